@@ -200,8 +200,8 @@ class Stages:
         self._user_tensor_names = user_names.read_embedded(data) or self._job.signature_names
         self._columns = input_columns.read_embedded(data)
         self._readings = find_readings(task.summary, data, self._job.sensor)
-        own = class_names.read_embedded(data)
-        self._classes = class_names.UserClassNames.from_names(self._job.classes, own)
+        embedded_classes = class_names.read_embedded(data)
+        self._classes = class_names.UserClassNames.from_names(self._job.classes, embedded_classes)
         if max_samples := self._description.can.calibration_samples:
             self._load_calibration(files, calibration, max_samples)
         self._announce("compiling")
@@ -375,7 +375,8 @@ class Stages:
             classes=tuple(map(to_utf8, self._classes)),
             own_classes=tuple(map(to_utf8, class_names.find_own_names(self._classes))),
             tensor_names={
-                to_utf8(own): to_utf8(name) for own, name in self._user_tensor_names.items()
+                to_utf8(model_name): to_utf8(name)
+                for model_name, name in self._user_tensor_names.items()
             },
             logit=job.logit,
             from_float=self._from_float,
@@ -411,17 +412,19 @@ class Stages:
         if library.other:
             return {library_path(task.name, target.float_abi): library.other}
         self._announce(f"building the library for {target.float_abi}")
-        made = build_library(output.files, output.compiled, task.name, target, cache=self._cache)
-        return {library_path(task.name, target.float_abi): made.library}
+        other_library = build_library(
+            output.files, output.compiled, task.name, target, cache=self._cache
+        )
+        return {library_path(task.name, target.float_abi): other_library.library}
 
-    def _announce(self, what: str) -> None:
+    def _announce(self, stage: str) -> None:
         name = candidate_name(
             self._job.compiler,
             self._task.kernels,
             self._task.options,
             whole=bool(self._task.target.vendor_chip),
         )
-        self._progress.stage(name, what)
+        self._progress.stage(name, stage)
 
     def _compile(self, data: bytes) -> Output:
         """Run the compiler on the model file `data`, and check its output.

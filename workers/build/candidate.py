@@ -107,8 +107,8 @@ def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
 
     compiler = tools.compilers.get(job.compiler)
     if expected is not None:  # a user's folder of compilers may change while a worker runs
-        found = compiler.describe()
-        if (found.version, found.build) != expected:
+        description = compiler.describe()
+        if (description.version, description.build) != expected:
             raise CompilerVersionChanged(f"{job.compiler} has changed since this worker started")
     files = fetch_model_files(job, tools.store)
     stages = Stages(job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool)

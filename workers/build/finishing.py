@@ -110,5 +110,5 @@ def _with_headings(facts: JobFacts, archive: Archive, tools: BuildTools) -> JobF
 
 def _read_in_sandbox(head: bytes) -> tuple[str, ...]:
     step = sandbox.WorkKind.INSPECT
-    what = "reading the samples' headings"
-    return tuple(sandbox.call(read_headings, head, step=step, what=what, log=Path(os.devnull)))
+    activity = "reading the samples' headings"
+    return tuple(sandbox.call(read_headings, head, step=step, what=activity, log=Path(os.devnull)))

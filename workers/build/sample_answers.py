@@ -38,19 +38,24 @@ class SampleAnswers:
 
         key = _hash_model_and_samples(files, samples)
         with self._lock:
-            if (found := self._recent.get(key)) is None:
-                found = reference_for_user_samples(files, samples)
-                vectors = found.vectors
-                arrays = (*vectors.inputs, *vectors.outputs, *found.second, *found.inner_arrays)
-                self._recent.put(key, found, sum(each.nbytes for each in arrays))
-        return found
+            if (reference := self._recent.get(key)) is None:
+                reference = reference_for_user_samples(files, samples)
+                vectors = reference.vectors
+                arrays = (
+                    *vectors.inputs,
+                    *vectors.outputs,
+                    *reference.second,
+                    *reference.inner_arrays,
+                )
+                self._recent.put(key, reference, sum(array.nbytes for array in arrays))
+        return reference
 
 
 def _hash_model_and_samples(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> bytes:
     """Return a key of all that the answers depend on. The summary has the samples' shapes."""
     parts = [files.summary.model_dump_json().encode(), files.static, files.source or b""]
     parts.append(repr(files.signature).encode())
-    key = hashlib.sha256(b"".join(hashlib.sha256(each).digest() for each in parts))
+    key = hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts))
     for sample in samples:
         for tensor in sample:
             key.update(tensor.tobytes())

@@ -22,9 +22,9 @@ MAX_CALIBRATION_BYTES = 64 << 20
 
 
 def select_calibration(
-    file: UserFile, job: CandidateJob, model: bytes, most: int
+    file: UserFile, job: CandidateJob, model: bytes, max_count: int
 ) -> list[list[Array]]:
-    """Return up to `most` samples from all over `file`. The same file always gives the same.
+    """Return up to `max_count` samples from all over `file`. The same file always gives the same.
 
     Raises:
         UsageError: the file has no samples for the job's `model`.
@@ -38,7 +38,7 @@ def select_calibration(
         sensor=job.sensor,
         columns=input_columns.read_embedded(model),
     )
-    limit = max(min(most, MAX_CALIBRATION_BYTES // max(tensors.sample_bytes, 1)), 1)
+    limit = max(min(max_count, MAX_CALIBRATION_BYTES // max(tensors.sample_bytes, 1)), 1)
     return read_samples(file, tensors, limit, spread=True).samples
 
 
@@ -46,17 +46,19 @@ def attach_calibration(
     task: CompileTask, samples: Sequence[Sample]
 ) -> tuple[CompileTask, dict[str, bytes]]:
     """Return the task that names the calibration `samples`, and the file that has them."""
-    named = CalibrationSamples(samples=len(samples))
-    content = b"".join(_encode_sample(each, task.summary.inputs) for each in samples)
-    return task.model_copy(update={"calibration": named}), {named.file: content}
+    calibration = CalibrationSamples(samples=len(samples))
+    content = b"".join(_encode_sample(sample, task.summary.inputs) for sample in samples)
+    return task.model_copy(update={"calibration": calibration}), {calibration.file: content}
 
 
 def find_unseen(
-    samples: Sequence[Sample], seen: Sequence[Sample], inputs: Sequence[TensorSpec]
+    samples: Sequence[Sample], calibration_samples: Sequence[Sample], inputs: Sequence[TensorSpec]
 ) -> Array:
-    """Return the indices of the `samples` that equal none of those that a compiler has `seen`."""
-    known = {sha256(_encode_sample(each, inputs)) for each in seen}
-    return np.flatnonzero([sha256(_encode_sample(each, inputs)) not in known for each in samples])
+    """Return the indices of the `samples` that equal none of the `calibration_samples`."""
+    seen_digests = {sha256(_encode_sample(sample, inputs)) for sample in calibration_samples}
+    return np.flatnonzero(
+        [sha256(_encode_sample(sample, inputs)) not in seen_digests for sample in samples]
+    )
 
 
 def _encode_sample(sample: Sample, inputs: Sequence[TensorSpec]) -> bytes:

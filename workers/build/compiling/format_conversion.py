@@ -41,15 +41,17 @@ def _rewrite_in_sandbox(
     task: CompileTask,
     model: bytes,
     rewrite: Callable[[bytes, ModelSummary], tuple[bytes, ModelSummary]],
-    what: str,
+    activity: str,
 ) -> tuple[CompileTask, bytes]:
-    own = task.summary
+    original_summary = task.summary
     data, summary = sandbox.call(
-        rewrite, model, own.unstreamed(), step=WorkKind.REFERENCE, what=what
+        rewrite, model, original_summary.unstreamed(), step=WorkKind.REFERENCE, what=activity
     )
-    if own.stream is not None or own.front_end is not None:
+    if original_summary.stream is not None or original_summary.front_end is not None:
         io_fields = ("inputs", "outputs", "stream", "front_end")
-        summary = summary.model_copy(update={name: getattr(own, name) for name in io_fields})
+        summary = summary.model_copy(
+            update={name: getattr(original_summary, name) for name in io_fields}
+        )
     changed = {"format": summary.format, "summary": summary, "model": f"model.{summary.format}"}
     return task.model_copy(update=changed), data
 
@@ -59,9 +61,9 @@ def check_operators(compiler: CompilerDescription, converted: ModelSummary) -> N
 
     The scheduler checks this for unconverted models, and compilers rely on it.
     """
-    lacking = compiler.lacking(converted)
-    reasons = [f"as {converted.format}: {use.unsupported}" for use in lacking]
-    floats = any(use.dtype is DType.FLOAT32 for use in lacking)
+    unsupported_uses = compiler.lacking(converted)
+    reasons = [f"as {converted.format}: {use.unsupported}" for use in unsupported_uses]
+    floats = any(use.dtype is DType.FLOAT32 for use in unsupported_uses)
     if floats and converted.quantised and compiler.can.integers_only:
         reasons.append(_PARTLY_FLOAT.format(compiler=compiler.name))
     if reasons:
@@ -75,10 +77,10 @@ def restore_tensor_names(compiled: Compiled, summary: ModelSummary) -> Compiled:
     node.
     """
 
-    def renamed(made: ArenaTensor, own: TensorSpec) -> ArenaTensor:
-        steps = made.spec.quantization if own.quantization else None
-        spec = made.spec.model_copy(update={"name": own.name, "quantization": steps})
-        return ArenaTensor(spec=spec, offset=made.offset)
+    def renamed(tensor: ArenaTensor, original_spec: TensorSpec) -> ArenaTensor:
+        steps = tensor.spec.quantization if original_spec.quantization else None
+        spec = tensor.spec.model_copy(update={"name": original_spec.name, "quantization": steps})
+        return ArenaTensor(spec=spec, offset=tensor.offset)
 
     inputs = tuple(map(renamed, compiled.inputs, summary.inputs))
     outputs = tuple(map(renamed, compiled.outputs, summary.outputs))

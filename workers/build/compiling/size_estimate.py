@@ -28,7 +28,7 @@ def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
         DoesNotFit: flash or RAM or both are too small; names the sizes.
     """
     reasons = []
-    for kind, what, needed, certain in (
+    for kind, memory_name, needed, certain in (
         (MemoryKind.FLASH, "flash", estimate.flash_bytes, estimate.flash_at_least),
         (MemoryKind.RAM, "RAM", estimate.ram_bytes, estimate.ram_at_least),
     ):
@@ -38,7 +38,7 @@ def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
             reasons.append(
                 Code.ESTIMATED_TOO_LARGE(
                     needed=format_size(size),
-                    memory=what,
+                    memory=memory_name,
                     available=format_size(capacity),
                     needed_bytes=size,
                 )
@@ -81,21 +81,26 @@ def estimate_with_variants(
         Rejection: the compiler cannot take the task.
     """
     variants = variants_to_estimate(compiler.describe(), task)
-    others = (task.model_copy(update={"options": options}) for options in variants)
-    own, *variant_estimates = estimate_each([task, *others], model, compiler)
-    if variants and isinstance(own, Rejection):  # a batch loses the error's type, so ask again
-        own = _estimate_or_rejection(task, model, compiler)
-    if isinstance(own, Rejection):
-        raise own
-    return own, tuple(
-        compare_variant(each, options, own, task.target)
-        for options, each in zip(variants, variant_estimates, strict=True)
-        if isinstance(each, Estimate)
+    variant_tasks = (task.model_copy(update={"options": options}) for options in variants)
+    base_estimate, *variant_estimates = estimate_each([task, *variant_tasks], model, compiler)
+    if variants and isinstance(
+        base_estimate, Rejection
+    ):  # a batch loses the error's type, so ask again
+        base_estimate = _estimate_or_rejection(task, model, compiler)
+    if isinstance(base_estimate, Rejection):
+        raise base_estimate
+    return base_estimate, tuple(
+        compare_variant(estimate, options, base_estimate, task.target)
+        for options, estimate in zip(variants, variant_estimates, strict=True)
+        if isinstance(estimate, Estimate)
     )
 
 
 def compare_variant(
-    variant: Estimate, options: dict[str, str], own: Estimate | None, target: CapabilityClass
+    variant: Estimate,
+    options: dict[str, str],
+    base_estimate: Estimate | None,
+    target: CapabilityClass,
 ) -> VariantEstimate:
     """Return how the `variant` with `options` differs from the module that is being built."""
     comparison = VariantEstimate(
@@ -103,13 +108,14 @@ def compare_variant(
         cycles_at_least=variant.cycles_at_least,
         too_large_to_run=too_large_to_run(variant, target),
     )
-    if own is None:
+    if base_estimate is None:
         return comparison
     differences: dict[str, object] = {
-        "same_code": bool(own.code_digest) and variant.code_digest == own.code_digest
+        "same_code": bool(base_estimate.code_digest)
+        and variant.code_digest == base_estimate.code_digest
     }
-    if (extra := variant.comparable_cycles - own.comparable_cycles) > 0:
-        pairs = zip(_code_and_constants(variant), _code_and_constants(own), strict=True)
+    if (extra := variant.comparable_cycles - base_estimate.comparable_cycles) > 0:
+        pairs = zip(_code_and_constants(variant), _code_and_constants(base_estimate), strict=True)
         smaller = any(size < _CLEARLY_SMALLER * other for size, other in pairs)
         differences |= {"extra_cycles": extra, "may_wait_less": smaller}
         differences |= {"flash_bytes": variant.flash_bytes, "ram_bytes": variant.ram_bytes}

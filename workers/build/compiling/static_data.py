@@ -28,8 +28,8 @@ def static_data_remark(library: Library) -> str:
 
 def _describe(library: Library) -> str:
     names = [one_line(name[:_MAX_NAME_CHARS]) for name in library.variables]
-    listed = ", ".join(names[:_LISTED])
+    names_text = ", ".join(names[:_LISTED])
     if len(names) > _LISTED:
-        listed += ", …"
+        names_text += ", …"
     size = sum(library.variables.values())
-    return f"the module has {size:,} B of writable static data outside its arena ({listed})"
+    return f"the module has {size:,} B of writable static data outside its arena ({names_text})"

@@ -31,37 +31,37 @@ class ChipTooSmall(DoesNotFit):
 
 def check_resources(compiled: Compiled) -> None:
     """Raise ChipTooSmall if a module needs more logic, memory or the like than its chip has."""
-    lacking = [
-        f"needs {each.used:,} {each.name} of {each.available:,}"
-        for each in compiled.resources
-        if each.available is not None and each.used > each.available
+    shortages = [
+        f"needs {resource.used:,} {resource.name} of {resource.available:,}"
+        for resource in compiled.resources
+        if resource.available is not None and resource.used > resource.available
     ]
     memory = compiled.own_memory
-    if not lacking and memory is not None and memory.needed_bytes > memory.available_bytes:
+    if not shortages and memory is not None and memory.needed_bytes > memory.available_bytes:
         needed = memory.needed_bytes
         available = memory.available_bytes
-        lacking = [f"needs {needed:,} B of the chip's own memory, which has {available:,} B"]
-    if lacking:
-        raise ChipTooSmall(compiled, *lacking)
+        shortages = [f"needs {needed:,} B of the chip's own memory, which has {available:,} B"]
+    if shortages:
+        raise ChipTooSmall(compiled, *shortages)
 
 
-def find_chip(task: CompileTask, compiled: Compiled, ran: Ran | None) -> Chip | None:
+def find_chip(task: CompileTask, compiled: Compiled, vendor_run: Ran | None) -> Chip | None:
     """Describe the vendor's chip for a module's manifest; None for an ordinary CPU target."""
-    if ran is None:
+    if vendor_run is None:
         name = task.target.vendor_chip
         return Chip(name=name, resources=compiled.resources) if name else None
     return Chip(
         name=task.target.vendor_chip or task.target.accelerator,
         run_by=f"{compiled.compiler} {compiled.version}",
-        cycles=ran.cycles,
-        cycle_level=None if ran.cycles is None else ran.cycle_level,
-        clock_hz=ran.clock_hz,
+        cycles=vendor_run.cycles,
+        cycle_level=None if vendor_run.cycles is None else vendor_run.cycle_level,
+        clock_hz=vendor_run.clock_hz,
         resources=compiled.resources,
     )
 
 
 def reported_footprint(
-    library: Library, compiled: Compiled, target: CapabilityClass, ran: Ran
+    library: Library, compiled: Compiled, target: CapabilityClass, vendor_run: Ran
 ) -> Footprint:
     """Return the sizes of the firmware as the compiler states them, or else of its objects.
 
@@ -69,22 +69,32 @@ def reported_footprint(
         ModuleDoesNotFit: the board has less.
         CompilerCrashed: the sizes are impossible.
     """
-    if ran.flash_bytes is None or ran.ram_bytes is None:
+    if vendor_run.flash_bytes is None or vendor_run.ram_bytes is None:
         return object_footprint(library, compiled, target)
     arena = compiled.arena.size
-    if ran.ram_bytes < arena:
+    if vendor_run.ram_bytes < arena:
         raise CompilerCrashed(
             f"{compiled.compiler}: its 'run' step reports less RAM than the arena alone takes"
         )
     sections = (
-        Section(".text", 0, 0, ran.flash_bytes, writable=False, stored=True, executable=True),
-        Section(".bss", 0, 0, ran.ram_bytes - arena, writable=True, stored=False, executable=False),
+        Section(
+            ".text", 0, 0, vendor_run.flash_bytes, writable=False, stored=True, executable=True
+        ),
+        Section(
+            ".bss",
+            0,
+            0,
+            vendor_run.ram_bytes - arena,
+            writable=True,
+            stored=False,
+            executable=False,
+        ),
         Section(ARENA, 0, 0, arena, writable=True, stored=False, executable=False),
     )
-    weights = min(max(compiled.weight_bytes, 0), ran.flash_bytes)
-    linked = Sizes(sections, arena, ModuleBytes(ran.flash_bytes - weights, weights))
+    weights = min(max(compiled.weight_bytes, 0), vendor_run.flash_bytes)
+    linked = Sizes(sections, arena, ModuleBytes(vendor_run.flash_bytes - weights, weights))
     footprint = footprint_of(linked, default_placement(target), target)
-    footprint = footprint.model_copy(update={"level": Level(ran.size_level)})
+    footprint = footprint.model_copy(update={"level": Level(vendor_run.size_level)})
     if reasons := overflow_reasons(footprint, target):
         raise ModuleDoesNotFit(footprint, *reasons)
     return footprint

@@ -42,11 +42,11 @@ def add_features_and_streaming(network: Output, task: CompileTask) -> Output:
     Raises:
         UnsupportedModel: see `compiler.wrapper.wrap_compiled_network`.
     """
-    what = "adding features, stream and state"
-    made = sandbox.call(
-        wrap_in_sandbox, network.compiled, network.files, task, step=WorkKind.COMPILE, what=what
+    activity = "adding features, stream and state"
+    wrapped_parts = sandbox.call(
+        wrap_in_sandbox, network.compiled, network.files, task, step=WorkKind.COMPILE, what=activity
     )
-    return Output(*made)
+    return Output(*wrapped_parts)
 
 
 def wrap_in_sandbox(network: Compiled, files: Files, task: CompileTask) -> tuple[Compiled, Files]:

@@ -102,23 +102,23 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     _check_address(target, address, without_self_test.selftest)
     golden = decode_golden(archive.members)
     self_test_inputs = generate_self_test_inputs(
-        first_seed(manifest), [each.spec for each in manifest.inputs]
+        first_seed(manifest), [tensor.spec for tensor in manifest.inputs]
     )
     samples = split_samples(golden.inputs, golden.samples)
     interface = manifest.model_copy(update={"stateful": may_keep_state(archive)})
     if interface.stateful:  # the self-test and the golden samples each begin after a setup
-        first, ran = (
-            _simulate(without_self_test, manifest, each, cache)
-            for each in ([self_test_inputs], samples)
+        first, simulation = (
+            _simulate(without_self_test, manifest, calls, cache)
+            for calls in ([self_test_inputs], samples)
         )
-        ran = replace(ran, outputs=first.outputs + ran.outputs)
+        simulation = replace(simulation, outputs=first.outputs + simulation.outputs)
     else:
-        ran = _simulate(without_self_test, manifest, [self_test_inputs, *samples], cache)
+        simulation = _simulate(without_self_test, manifest, [self_test_inputs, *samples], cache)
     # The first outputs are those for the self-test's inputs, and the rest for the golden samples.
-    verify_golden(archive, golden, replace(ran, outputs=ran.outputs[1:]))
+    verify_golden(archive, golden, replace(simulation, outputs=simulation.outputs[1:]))
     selftest = make_self_test(
         manifest,
-        ran.outputs[0],
+        simulation.outputs[0],
         lambda tried: _simulate(without_self_test, interface, tried, cache, sequence=False).outputs,
     )
     _check_address(target, address, without_self_test.selftest + len(selftest))
@@ -131,10 +131,12 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         without_self_test, content=without_self_test.content + selftest, meaning=meaning
     )
     if linked.stack_bound is None:
-        finished = replace(finished, stack_bytes=max(finished.stack_bytes, ran.stack_bytes or 0))
+        finished = replace(
+            finished, stack_bytes=max(finished.stack_bytes, simulation.stack_bytes or 0)
+        )
     if address is None:  # the agent does not run on an AVR
-        finished = add_test_sequence(finished, manifest, samples, ran.outputs[1:])
-    return UnsignedImage(finished, ran, layer_entries(archive, functions))
+        finished = add_test_sequence(finished, manifest, samples, simulation.outputs[1:])
+    return UnsignedImage(finished, simulation, layer_entries(archive, functions))
 
 
 def link_image(
@@ -149,10 +151,10 @@ def link_image(
     return call_shared(link, recipe, tools=tools, step=WorkKind.COMPILE, what="linking the image")
 
 
-def link_glue(archive: Archive, made: Image, cache: Path) -> Glue:
-    """Link the function through which MicroPython calls the image `made`."""
+def link_glue(archive: Archive, module_image: Image, cache: Path) -> Glue:
+    """Link the function through which MicroPython calls `module_image`."""
     manifest = archive.manifest
-    files = {"source.c": generate_glue(archive, made)}
+    files = {"source.c": generate_glue(archive, module_image)}
     recipe = ImageRecipe(
         manifest.target.core, files, (*files,), manifest.compiler.cflags, GLUE_SYMBOLS
     )
@@ -223,20 +225,22 @@ int32_t {name}_image_run(uint8_t *arena) {{
 """
 
 
-def _stub_library_sources(made: Image) -> dict[str, str]:
+def _stub_library_sources(module_image: Image) -> dict[str, str]:
     """Return the sources of a library that holds the image and calls it."""
-    if made.address == image.ANYWHERE:
-        calls = _CALLS.format(name=made.name, setup=made.setup, run=made.run)
+    if module_image.address == image.ANYWHERE:
+        calls = _CALLS.format(
+            name=module_image.name, setup=module_image.setup, run=module_image.run
+        )
         return {"image.S": Path(__file__).with_name("image.S").read_text(), "calls.c": calls}
     # The largest power of two that is not above the address.
-    aligned = 1 << made.address.bit_length() - 1
+    aligned = 1 << module_image.address.bit_length() - 1
     names = {
         "ALIGNED": aligned,
-        "SKIPPED": made.address - aligned,
-        "SETUP": f"{made.name}_image_setup",
-        "SETUP_ADDRESS": made.address + made.setup,
-        "RUN": f"{made.name}_image_run",
-        "RUN_ADDRESS": made.address + made.run,
+        "SKIPPED": module_image.address - aligned,
+        "SETUP": f"{module_image.name}_image_setup",
+        "SETUP_ADDRESS": module_image.address + module_image.setup,
+        "RUN": f"{module_image.name}_image_run",
+        "RUN_ADDRESS": module_image.address + module_image.run,
     }
     defined = "".join(f"#define {name} {value}\n" for name, value in names.items())
     return {"image.S": defined + Path(__file__).with_name("image_avr.S").read_text()}
@@ -252,19 +256,21 @@ class _ImageInterface:
     stateful: bool = False
 
 
-def run_image(made: Image, samples: list[list[Array]], cache: Path) -> RunResult:
+def run_image(module_image: Image, samples: list[list[Array]], cache: Path) -> RunResult:
     """Run an image without its module; each tensor is one row. Raises as `run_module` does."""
-    tensors = tuple(image.decode_tensors(made))
-    target = made.target
-    arena = ArenaPlan(size=made.arena_bytes, alignment=made.arena_alignment)
-    interface = _ImageInterface(tensors[: made.inputs], tensors[made.inputs :], arena)
+    tensors = tuple(image.decode_tensors(module_image))
+    target = module_image.target
+    arena = ArenaPlan(size=module_image.arena_bytes, alignment=module_image.arena_alignment)
+    interface = _ImageInterface(
+        tensors[: module_image.inputs], tensors[module_image.inputs :], arena
+    )
     if target.fpu is not Fpu.NONE:  # the simulator's firmware must switch the FPU on
         target = target.model_copy(update={"float_abi": FloatAbi.HARD})
-    return _simulate(replace(made, name="net", target=target), interface, samples, cache)
+    return _simulate(replace(module_image, name="net", target=target), interface, samples, cache)
 
 
 def _simulate(
-    made: Image,
+    module_image: Image,
     manifest: ModuleInterface,
     samples: list[list[Array]],
     cache: Path,
@@ -272,8 +278,8 @@ def _simulate(
     sequence: bool = True,
 ) -> RunResult:
     """Run a device image in the simulator, embedded in a stub library that only calls into it."""
-    name = made.name
-    sources = {path: text.encode() for path, text in _stub_library_sources(made).items()}
+    name = module_image.name
+    sources = {path: text.encode() for path, text in _stub_library_sources(module_image).items()}
     compiled = Compiled(
         compiler="image",
         version="1",
@@ -286,6 +292,8 @@ def _simulate(
         inputs=manifest.inputs,
         outputs=manifest.outputs,
     )
-    files = {"image.bin": image.encode(made), **sources}
-    library = build_library(files, compiled, name, made.target, cache=cache)
-    return run_module(library, name, made.target, manifest, samples, cache=cache, sequence=sequence)
+    files = {"image.bin": image.encode(module_image), **sources}
+    library = build_library(files, compiled, name, module_image.target, cache=cache)
+    return run_module(
+        library, name, module_image.target, manifest, samples, cache=cache, sequence=sequence
+    )

@@ -55,7 +55,9 @@ def make_self_test(
     seed's test is then appended: devices ignore it, but rollouts recognise the model by it.
     `rounds_otherwise` widens the tolerance, for code that the firmware's own C compiler builds.
     """
-    inputs, specs = ([each.spec for each in side] for side in (manifest.inputs, manifest.outputs))
+    inputs, specs = (
+        [tensor.spec for tensor in side] for side in (manifest.inputs, manifest.outputs)
+    )
 
     def rate(tried: tuple[int, Outputs]) -> float:
         return _rate_sensitivity(specs, tried[1])
@@ -63,19 +65,21 @@ def make_self_test(
     seed = first_seed(manifest)
     # Each is a pair of a seed and the module's outputs for it.
     best = default = seed, first
-    for wanted in _SEEDS_PER_ROUND:
-        count = min(wanted, _count_affordable_seeds(manifest))
+    for round_size in _SEEDS_PER_ROUND:
+        count = min(round_size, _count_affordable_seeds(manifest))
         if rate(best) >= SENSITIVE or not count:
             break
         # This advances `seed`, so that the next round continues where this one ends.
         seeds = [seed := (seed + _SEED_STRIDE) % (1 << 32) for _ in range(count)]
         try:
-            outputs = run([generate_self_test_inputs(each, inputs) for each in seeds])
+            outputs = run(
+                [generate_self_test_inputs(candidate_seed, inputs) for candidate_seed in seeds]
+            )
         except RunFailed:  # it refuses some inputs, such as an index beyond a table
             break
         best = max(best, *zip(seeds, outputs, strict=True), key=rate)
     tests = [best] if best is default else [best, default]
-    return b"".join(_encode(*each, rounds_otherwise=rounds_otherwise) for each in tests)
+    return b"".join(_encode(*test, rounds_otherwise=rounds_otherwise) for test in tests)
 
 
 def generate_first_calls(manifest: ModuleManifest) -> list[list[Array]]:
@@ -83,7 +87,7 @@ def generate_first_calls(manifest: ModuleManifest) -> list[list[Array]]:
 
     That is one sample, or a sequence of samples if the model has state.
     """
-    inputs = [each.spec for each in manifest.inputs]
+    inputs = [tensor.spec for tensor in manifest.inputs]
     count = max(min(_MAX_CALLS, _count_affordable_seeds(manifest)), 1) if manifest.stateful else 1
     arrays = iter(generate_self_test_inputs(first_seed(manifest), inputs * count))
     return [[next(arrays) for _ in inputs] for _ in range(count)]
@@ -97,9 +101,11 @@ def make_seeded_calls_test(
     `answers` are the outputs for `generate_first_calls`. The test stops at the call in their second
     half whose answer is most sensitive to damage.
     """
-    specs = [each.spec for each in manifest.outputs]
+    specs = [tensor.spec for tensor in manifest.outputs]
     count = len(answers)
-    last = max(range(count // 2, count), key=lambda at: (_rate_sensitivity(specs, answers[at]), at))
+    last = max(
+        range(count // 2, count), key=lambda call: (_rate_sensitivity(specs, answers[call]), call)
+    )
     return last + 1, _encode(first_seed(manifest), answers[last], rounds_otherwise=rounds_otherwise)
 
 
@@ -120,10 +126,10 @@ def add_test_sequence(
     answers = list(takewhile(_is_finite, answers[:count]))
     if not answers:
         return image
-    bounds = [_find_bound(each, manifest, rounds_otherwise) for each in stack(answers)]
+    bounds = [_find_bound(output, manifest, rounds_otherwise) for output in stack(answers)]
     calls = [
-        b"".join(map(_to_bytes, (*given, *expected)))
-        for given, expected in zip(inputs, answers, strict=False)
+        b"".join(map(_to_bytes, (*call_inputs, *expected)))
+        for call_inputs, expected in zip(inputs, answers, strict=False)
     ]
     return with_sequence(image, bounds, calls)
 
@@ -143,7 +149,7 @@ def _find_bound(values: Array, manifest: ModuleManifest, rounds_otherwise: bool)
 
 
 def _is_finite(outputs: Outputs) -> bool:
-    return all(np.isfinite(each).all() for each in outputs)
+    return all(np.isfinite(output).all() for output in outputs)
 
 
 def _to_bytes(array: Array) -> bytes:
@@ -154,12 +160,12 @@ def _rate_sensitivity(specs: Sequence[TensorSpec], outputs: Outputs) -> float:
     """Return how well `outputs` would show damage to a module; -1 if they are not finite."""
     if not _is_finite(outputs):
         return -1.0
-    return measure_sensitivity(specs, [np.unique(each).tolist() for each in outputs])
+    return measure_sensitivity(specs, [np.unique(output).tolist() for output in outputs])
 
 
 def _count_affordable_seeds(manifest: ModuleManifest) -> int:
     """Return how many self-test inputs may be tried at once, given the cost of an inference."""
-    elements = sum(each.spec.size for each in (*manifest.inputs, *manifest.outputs))
+    elements = sum(tensor.spec.size for tensor in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
     cost = (measured or manifest.footprint.flash_bytes) * record_of(manifest.target.core).slowness
     return min(_MAX_INSTRUCTIONS // max(cost, 1), _MAX_ELEMENTS // max(elements, 1))
@@ -170,7 +176,7 @@ def _encode(seed: int, outputs: Outputs, *, rounds_otherwise: bool) -> bytes:
     if rounds_otherwise:
         stepped = any(array.dtype.kind in "iu" and array.itemsize <= 2 for array in outputs)
         tolerance = _OWN_BUILD_STEPS_TOLERANCE if stepped else _OWN_BUILD_TOLERANCE
-    return encode_selftest_table(seed, tolerance, [_to_bytes(each) for each in outputs])
+    return encode_selftest_table(seed, tolerance, [_to_bytes(output) for output in outputs])
 
 
 def generate_self_test_inputs(seed: int, inputs: Sequence[TensorSpec]) -> list[Array]:

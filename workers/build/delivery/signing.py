@@ -46,8 +46,8 @@ def _says_less(statement: Statement, outcome: Outcome, image: StoredImage | None
     """Return whether a signed provenance omits the device image or sandbox that its module has."""
     if statement.image_digest is None and image is not None and image.digest is not None:
         return True
-    stated = statement.predicate.build_definition.internal_parameters.sandbox
-    return stated == sandbox.NONE and outcome.report.sandbox != sandbox.NONE
+    signed_sandbox = statement.predicate.build_definition.internal_parameters.sandbox
+    return signed_sandbox == sandbox.NONE and outcome.report.sandbox != sandbox.NONE
 
 
 def _sign(

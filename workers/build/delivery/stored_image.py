@@ -72,21 +72,21 @@ def store_device_image(module: bytes, job: CandidateJob, tools: BuildTools) -> S
             return StoredImage()
         if isinstance(error, NotInstalled):  # another worker may have it
             raise
-        why = str(error).removeprefix("no image can be made: ")
+        reason = str(error).removeprefix("no image can be made: ")
         return StoredImage(
-            notes=(Code.NO_DEVICE_IMAGE(why=why),), failed=isinstance(error, Failure)
+            notes=(Code.NO_DEVICE_IMAGE(why=reason),), failed=isinstance(error, Failure)
         )
-    made = image.encode(unsigned.image)
-    tools.store.put(keys.module_image(archive.digest, sha256(made)), made)
-    return StoredImage(sha256(made), encode_entries(unsigned.layers), micropython_glue=glue)
+    image_bytes = image.encode(unsigned.image)
+    tools.store.put(keys.module_image(archive.digest, sha256(image_bytes)), image_bytes)
+    return StoredImage(sha256(image_bytes), encode_entries(unsigned.layers), micropython_glue=glue)
 
 
-def _link_micropython_glue(archive: Archive, made: image.Image, tools: BuildTools) -> str:
+def _link_micropython_glue(archive: Archive, module_image: image.Image, tools: BuildTools) -> str:
     """Link and encode the function through which MicroPython calls the image; "" if that fails."""
     from tinymlaas.workers.build.delivery.device_image import link_glue
 
     try:
-        glue = link_glue(archive, made, tools.toolchain_cache)
+        glue = link_glue(archive, module_image, tools.toolchain_cache)
     except (StoreError, MachineFault, SignerUnavailable):
         raise
     except (Rejection, Failure):

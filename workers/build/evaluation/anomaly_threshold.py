@@ -72,7 +72,7 @@ def compute_threshold(
     max_scored = max_simulated if own_arithmetic else _SCORED_PER_RUN * max_simulated
     count = min(len(real), max(max_scored, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
     real = real[np.arange(count) * len(real) // count]  # from all over the file: it may be sorted
-    samples = [[each] for each in quantised(real, summary.inputs[0])]
+    samples = [[sample] for sample in quantised(real, summary.inputs[0])]
     vectors = reference_for_user_samples(model, samples).vectors
     if vectors.samples != count:
         raise UsageError(
@@ -85,7 +85,12 @@ def compute_threshold(
     if run is not None:
         rescored = count if own_arithmetic else min(max_simulated, count // _SCORED_PER_RUN + 2)
         highest = np.argsort(-scores, kind="stable")[:rescored]
-        outputs = np.stack([each[output_index] for each in run([samples[at] for at in highest])])
+        outputs = np.stack(
+            [
+                sample_outputs[output_index]
+                for sample_outputs in run([samples[index] for index in highest])
+            ]
+        )
         reconstructed = to_real_values(outputs, summary.outputs[output_index])
         scores[highest] = anomaly_scores(reconstructed, real[highest])
     value = min(threshold_for_false_alarms(scores), MAX_ANOMALY_SCORE)

@@ -87,7 +87,7 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
         "facts": np.array([checking.of_data, measure, context.labelled_output], np.int64),
         "indices": checking.indices,
         "overlap": np.array(round(context.overlap)),
-        **{f"output{number}": each for number, each in enumerate(checking.expected)},
+        **{f"output{number}": output for number, output in enumerate(checking.expected)},
     }
     for name, array in (
         ("labels", context.labels),
@@ -147,7 +147,7 @@ def plan_loss(
     module: str,
     job: CandidateJob,
     files: Sequence[UserFile],
-    asked: Measuring,
+    measuring: Measuring,
     service: str,
     tools: BuildTools,
     criteria: Criteria,
@@ -162,44 +162,50 @@ def plan_loss(
         Failure: the module crashed, or a tool failed.
         StoreError: the module or the original's outputs are missing from the store.
     """
-    facts = {"loss": module, "checking": asked.checking, "service": service} | criteria.facts()
-    key = keys.accuracy(tools.pool, digest_of(facts | {"files": [each.digest for each in files]}))
+    facts = {"loss": module, "checking": measuring.checking, "service": service} | criteria.facts()
+    key = keys.accuracy(
+        tools.pool, digest_of(facts | {"files": [user_file.digest for user_file in files]})
+    )
 
     def measure() -> MeasuredLoss:
         archive = read_archive(tools.store.get(keys.module_archive(module)))
         names = [spec.name for spec in get_io_tensors(archive).outputs]
-        held_out = decode_outputs(tools.store.get(keys.blob(asked.checking)), names, criteria)
+        held_out = decode_outputs(tools.store.get(keys.blob(measuring.checking)), names, criteria)
         if (threshold := read_record(archive).anomaly_threshold) is not None:
             context = replace(held_out.context, header_threshold=threshold.value)
             held_out = replace(held_out, context=context)
         file = files[0 if held_out.of_data else -1]
-        if seen := list_seen_samples(job, files[-1], tools):
-            held_out = _without_seen_samples(held_out, archive, file, seen)
+        if calibration_samples := list_seen_samples(job, files[-1], tools):
+            held_out = _without_seen_samples(held_out, archive, file, calibration_samples)
         return _measure_loss(module, archive, job, file, held_out, service, tools, criteria)
 
-    def add_remarks(found: MeasuredLoss) -> MeasuredLoss:
-        doubts = judging.check_limits(found.loss, criteria).doubts
-        remarks = (*found.remarks, *judging.sample_size_warnings(found.loss, asked.most), *doubts)
-        return found.model_copy(update={"remarks": remarks})
+    def add_remarks(measurement: MeasuredLoss) -> MeasuredLoss:
+        doubts = judging.check_limits(measurement.loss, criteria).doubts
+        remarks = (
+            *measurement.remarks,
+            *judging.sample_size_warnings(measurement.loss, measuring.most),
+            *doubts,
+        )
+        return measurement.model_copy(update={"remarks": remarks})
 
-    reads = [keys.module_archive(module), keys.blob(asked.checking)]
+    reads = [keys.module_archive(module), keys.blob(measuring.checking)]
     return CachedWork(key, MeasuredLoss, measure, reads=reads, annotate=add_remarks)
 
 
 def _without_seen_samples(
-    held_out: HeldOutSet, archive: Archive, file: UserFile, seen: Tensors
+    held_out: HeldOutSet, archive: Archive, file: UserFile, calibration_samples: Tensors
 ) -> HeldOutSet:
     """Leave out the samples with which the module's compiler has calibrated."""
     tensors = get_io_tensors(archive)
     unseen = find_unseen(
-        load_samples(archive.manifest, file, tensors).samples, seen, tensors.inputs
+        load_samples(archive.manifest, file, tensors).samples, calibration_samples, tensors.inputs
     )
-    if not (kept := np.flatnonzero(np.isin(held_out.indices, unseen))).size:
+    if not (unseen_positions := np.flatnonzero(np.isin(held_out.indices, unseen))).size:
         raise UsageError(
             f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left to "
             "measure its loss: give others as --data"
         )
-    return held_out.select_subset(kept)
+    return held_out.select_subset(unseen_positions)
 
 
 def _measure_loss(
@@ -248,16 +254,20 @@ def _measure_loss(
                 f"to keep the simulation short, the loss was measured on {len(outputs):,} of "
                 f"{len(all_held_out.indices):,} samples",
             )
-    got = [list(map(to_real_values, sample, tensors.outputs)) for sample in outputs]
-    loss = judging.measure_loss(held_out, got, criteria.limits)
-    if loss.accuracy is not None and loaded.labels is not None and len(got) == len(loaded.labels):
+    real_outputs = [list(map(to_real_values, sample, tensors.outputs)) for sample in outputs]
+    loss = judging.measure_loss(held_out, real_outputs, criteria.limits)
+    if (
+        loss.accuracy is not None
+        and loaded.labels is not None
+        and len(real_outputs) == len(loaded.labels)
+    ):
         # For the report's confusion matrix, as a job without a limit on the loss stores it.
         scores = [sample[loaded.output] for sample in outputs]
         logit = is_logit(loss.evaluation, loaded.output)
         matrix = confusion_counts(
             scores, held_out.context.labels, tensors.outputs[loaded.output], logit=logit
         )
-        identity = {"module": module, "data": file.digest, "samples": len(got)}
+        identity = {"module": module, "data": file.digest, "samples": len(real_outputs)}
         accuracy = Accuracy(
             **identity, accuracy=loss.accuracy, confusion=matrix, evaluation=loss.evaluation
         )
@@ -270,7 +280,7 @@ def _measure_loss(
             limits=criteria.limits,
         )
         tools.store.put_if_absent(key, accuracy.model_dump_json().encode())
-    error = _max_relative_error(loss, held_out.expected, got)
+    error = _max_relative_error(loss, held_out.expected, real_outputs)
     played = manifest.stream is not None or manifest.front_end is not None
     return MeasuredLoss(loss=loss, max_error=error, remarks=remarks, played=played)
 
@@ -295,21 +305,21 @@ class _SampleRunner:
     def _history_size(self) -> int | None:
         return history_in_calls(self.archive.manifest.stream, self.archive.manifest.front_end)
 
-    def calls_for(self, wanted: Array) -> Array:
-        """Return the inferences to run for the `wanted` outputs, including a stream's history."""
+    def calls_for(self, sample_indices: Array) -> Array:
+        """Return the inferences to run for these samples' outputs, including a stream's history."""
         if self._history_size is None:
-            return np.arange(wanted.max() + 1)
-        return np.unique(np.maximum(wanted[:, None] - np.arange(self._history_size), 0))
+            return np.arange(sample_indices.max() + 1)
+        return np.unique(np.maximum(sample_indices[:, None] - np.arange(self._history_size), 0))
 
-    def select_within_time_budget(self, wanted: Array) -> Array:
-        """Return the positions of those `wanted` samples that the simulator has time to run."""
+    def select_within_time_budget(self, sample_indices: Array) -> Array:
+        """Return the positions in `sample_indices` that the simulator has time to run."""
         if self._history_size is None:  # its state cannot be carried from one run to the next
-            count = max(int((wanted < _RUNS_AT_ONCE * self.each).sum()), _MIN_SAMPLES)
-            return np.arange(min(count, len(wanted)))
-        if len(self.calls_for(wanted)) <= _MAX_RUNS * self.each:
-            return np.arange(len(wanted))
+            count = max(int((sample_indices < _RUNS_AT_ONCE * self.each).sum()), _MIN_SAMPLES)
+            return np.arange(min(count, len(sample_indices)))
+        if len(self.calls_for(sample_indices)) <= _MAX_RUNS * self.each:
+            return np.arange(len(sample_indices))
         return _even_indices(
-            len(wanted), max(_MAX_RUNS * self.each // self._history_size, _MIN_SAMPLES)
+            len(sample_indices), max(_MAX_RUNS * self.each // self._history_size, _MIN_SAMPLES)
         )
 
     @property
@@ -320,8 +330,8 @@ class _SampleRunner:
             return np.arange(min(count, len(self.calls)))
         return _even_indices(len(self.calls), max(min(self.each // self._history_size, count), 1))
 
-    def run_in_simulator(self, wanted: Array) -> Tensors:
-        """Run the module in its simulator, and return its outputs for the `wanted` samples."""
+    def run_in_simulator(self, sample_indices: Array) -> Tensors:
+        """Run the module in its simulator, and return its outputs for `sample_indices`."""
         archive = self.archive
         tools = self.tools
         run = partial(
@@ -331,9 +341,9 @@ class _SampleRunner:
             sequence=archive.manifest.is_streaming,
             runners=tools.compilers.get,
         )
-        return self._run_in_batches(run, wanted, _RUNS_AT_ONCE * self.each)
+        return self._run_in_batches(run, sample_indices, _RUNS_AT_ONCE * self.each)
 
-    def run_host_build(self, wanted: Array) -> Tensors | None:
+    def run_host_build(self, sample_indices: Array) -> Tensors | None:
         """Return the module's outputs from a fast host build of its C sources, or None.
 
         The host build is used only if it matches the simulator bit for bit on some samples.
@@ -346,42 +356,50 @@ class _SampleRunner:
             if (built := HostLibrary.of(self.archive)) is None:
                 return None
             run = partial(built.run, cache=self.tools.toolchain_cache)
-            here = self._run_in_batches(run, self.cross_check_samples, _MAX_RUNS * self.each)
-            outputs = self._run_in_batches(run, wanted, _MAX_RUNS * self.each)
+            host_outputs = self._run_in_batches(
+                run, self.cross_check_samples, _MAX_RUNS * self.each
+            )
+            outputs = self._run_in_batches(run, sample_indices, _MAX_RUNS * self.each)
         except MachineFault:  # falling back would store a loss measured on fewer samples
             raise
         except Failure:  # the module's C works only on its own core
             return None
-        pairs = zip(here, self.run_in_simulator(self.cross_check_samples), strict=True)
+        pairs = zip(host_outputs, self.run_in_simulator(self.cross_check_samples), strict=True)
         return outputs if all(all(map(np.array_equal, *pair)) for pair in pairs) else None
 
-    def _run_in_batches(self, run: Callable[..., RunResult], wanted: Array, most: int) -> Tensors:
-        """Return the outputs at the `wanted` calls, from runs of up to about `most` calls."""
-        at_once = len(wanted) if self._history_size is None else max(most // self._history_size, 1)
+    def _run_in_batches(
+        self, run: Callable[..., RunResult], sample_indices: Array, max_calls: int
+    ) -> Tensors:
+        """Return the outputs for `sample_indices`, from runs of up to about `max_calls` calls."""
+        at_once = (
+            len(sample_indices)
+            if self._history_size is None
+            else max(max_calls // self._history_size, 1)
+        )
         outputs: list[Sequence[Array]] = []
-        for first in range(0, len(wanted), at_once):
-            stage = f"measuring the loss: {first:,} of {len(wanted):,}"
+        for first in range(0, len(sample_indices), at_once):
+            stage = f"measuring the loss: {first:,} of {len(sample_indices):,}"
             self.tools.progress.stage(self.archive.digest[:12], stage)
-            part = wanted[first : first + at_once]
+            part = sample_indices[first : first + at_once]
             calls = self.calls_for(part)
             resets = np.flatnonzero(np.isin(calls, self.starts)).tolist()
-            found = run([self.calls[number] for number in calls], resets=resets).outputs
-            outputs += [found[place] for place in np.searchsorted(calls, part)]
+            batch_outputs = run([self.calls[number] for number in calls], resets=resets).outputs
+            outputs += [batch_outputs[place] for place in np.searchsorted(calls, part)]
         return outputs
 
 
-def _even_indices(total: int, most: int) -> Array:
-    """Return up to `most` evenly spaced indices below `total`, since samples may be sorted."""
-    return np.arange(min(most, total)) * total // min(most, total)
+def _even_indices(total: int, max_count: int) -> Array:
+    """Return up to `max_count` evenly spaced indices below `total`, since samples may be sorted."""
+    return np.arange(min(max_count, total)) * total // min(max_count, total)
 
 
-def _max_relative_error(loss: Loss, expected: Sequence[Array], got: Tensors) -> float:
+def _max_relative_error(loss: Loss, expected: Sequence[Array], module_outputs: Tensors) -> float:
     """Return a module's largest output error, as a fraction of the original model's range.
 
     The evaluation has it for each single value, but not for the outputs of a classifier.
     """
     errors = [largest_error(loss.evaluation) if loss.evaluation else 0.0]
-    for number, wanted in enumerate(each.astype(np.float64) for each in expected):
-        actual = np.stack([sample[number] for sample in got]).reshape(wanted.shape)
-        errors.append(float(np.abs(actual - wanted).max() / (np.ptp(wanted) or 1.0)))
+    for number, original in enumerate(output.astype(np.float64) for output in expected):
+        actual = np.stack([sample[number] for sample in module_outputs]).reshape(original.shape)
+        errors.append(float(np.abs(actual - original).max() / (np.ptp(original) or 1.0)))
     return max(errors)

@@ -86,8 +86,8 @@ def compare_on_samples(
 ) -> SampleCheck:
     """Compare a module on samples. Only if it `shows_layers` may the model be compiled again."""
 
-    def say(what: str) -> None:
-        tools.progress.stage(archive.digest[:12], what)
+    def say(stage: str) -> None:
+        tools.progress.stage(archive.digest[:12], stage)
 
     model = fetch_model_files(job, tools.store)
     compiler = tools.compilers.get(job.compiler)
@@ -99,12 +99,12 @@ def compare_on_samples(
             samples += _pick_samples(file, archive, job, model, remarks)
         except Rejection as error:
             # Only a remark: where such a file is an error, quantising or the accuracy reports it.
-            why = (
+            reason = (
                 _HOLDS_FEATURES_REASON.format(file.name)
                 if _holds_features(file, archive)
                 else error
             )
-            remarks.append(f"the module was not compared on {why}")
+            remarks.append(f"the module was not compared on {reason}")
     try:
         reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
     except Rejection as error:
@@ -120,7 +120,7 @@ def compare_on_samples(
     say("running in the simulator")
     cache = tools.toolchain_cache
     view = ArenaView.from_members(archive.members)
-    ran = run_archive(
+    simulation = run_archive(
         archive,
         reference.samples,
         cache,
@@ -137,21 +137,21 @@ def compare_on_samples(
         compiler if shows_layers else None,
         exact,
         cache,
-        ran.machine,
+        simulation.machine,
         say,
         without_clamps=lacks_clamps(read_record(archive), model.summary),
     )
     golden = decode_golden(archive.members)
     try:
-        comparison = verifier.verify_user_data(reference, ran.outputs, golden)
-        verifier.verify_arenas(reference, view, ran.arenas)
+        comparison = verifier.verify_user_data(reference, simulation.outputs, golden)
+        verifier.verify_arenas(reference, view, simulation.arenas)
     except Rejection as error:  # no fault of the samples, so only this candidate is lost
         raise Failure(*error.reasons) from error
     if is_its_own_reference(job, reference):
         remarks.append("on your samples the module was compared with TFLM, whose kernels it uses")
 
-    def trace(chosen: Sequence[Sample]) -> SampleWork | None:
-        return run_archive(archive, chosen, cache, trace_all=True).sample_work
+    def trace(traced_samples: Sequence[Sample]) -> SampleWork | None:
+        return run_archive(archive, traced_samples, cache, trace_all=True).sample_work
 
     first = read_cycle_counts(archive)
     tracer = trace if model.summary.trees else None
@@ -160,13 +160,13 @@ def compare_on_samples(
         samples=reference.vectors.samples,
         inconclusive=comparison.inconclusive,
         numerics=comparison.numerics,
-        rms_error=find_rms_error(reference, ran.outputs, comparison.numerics),
+        rms_error=find_rms_error(reference, simulation.outputs, comparison.numerics),
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark, *comparison.remarks])),
         work=measure_sample_work(
             first=first.total if first else None,
             samples=reference.samples,
-            costs=ran.costs,
+            costs=simulation.costs,
             tracer=tracer,
             given=True,
         ),
@@ -183,7 +183,7 @@ def _holds_features(file: UserFile, archive: Archive) -> bool:
         return False
     inputs = [tensors.front_end.feeds, *tensors.inputs[1:]]
     if (stream := archive.manifest.stream) is not None:
-        inputs = [stream.inputs[at] for at in stream.given]
+        inputs = [stream.inputs[position] for position in stream.given]
     try:
         read_samples(file, replace(tensors, inputs=inputs, front_end=None, sensor=None), 1)
     except Rejection:

@@ -24,29 +24,37 @@ def count_user_samples(task: CompileTask) -> int:
     return budget.recording_count(task) if recording else budget.user_count(task)
 
 
-def select_samples(files: ModelFiles, samples: list[list[Array]], most: int) -> list[list[Array]]:
-    """Choose up to `most` of the user's `samples` to verify a module on, keeping their order.
+def select_samples(
+    files: ModelFiles, samples: list[list[Array]], max_count: int
+) -> list[list[Array]]:
+    """Choose up to `max_count` of the user's `samples` to verify a module on, keeping their order.
 
     They are evenly spread, but include those for which the model predicts a rare class or activates
     rarely used channels. A model with state gets runs of consecutive samples.
     """
-    if len(samples) <= most:
+    if len(samples) <= max_count:
         return samples
     # A chunk is a run of consecutive samples. Without state, each sample is a chunk of its own.
-    chunk_length = max(most // _RECORDING_CHUNKS, 1) if files.summary.stateful else 1
-    chunks = [samples[at : at + chunk_length] for at in range(0, len(samples), chunk_length)]
+    chunk_length = max(max_count // _RECORDING_CHUNKS, 1) if files.summary.stateful else 1
     chunks = [
-        chunks[number] for number in _spread(len(chunks), _SEARCH_FACTOR * most // chunk_length)
+        samples[start : start + chunk_length] for start in range(0, len(samples), chunk_length)
     ]
-    evenly_spread = _spread(len(chunks), most // chunk_length)
+    chunks = [
+        chunks[number]
+        for number in _spread(len(chunks), _SEARCH_FACTOR * max_count // chunk_length)
+    ]
+    evenly_spread = _spread(len(chunks), max_count // chunk_length)
     searched = [sample for chunk in chunks for sample in chunk]
     if files.summary.trees is not None:  # their samples also give the mean time
         needed = []
-    elif most <= _MAX_PICKED_BY_ACTIVITY and not files.summary.stateful:
-        needed = _pick_by_activity(files, searched, most // 2)
+    elif max_count <= _MAX_PICKED_BY_ACTIVITY and not files.summary.stateful:
+        needed = _pick_by_activity(files, searched, max_count // 2)
     else:
         classes = classify_samples(files, searched)
-        won = [set(classes[at : at + chunk_length]) for at in range(0, len(classes), chunk_length)]
+        won = [
+            set(classes[start : start + chunk_length])
+            for start in range(0, len(classes), chunk_length)
+        ]
         needed = _find_rare_classes(evenly_spread, won, with_previous=chunk_length > 1)[
             : len(evenly_spread)
         ]
@@ -60,24 +68,24 @@ def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int)
     return [ranked[n] for n in rank_samples(files, [samples[n] for n in ranked], count)]
 
 
-def _spread(total: int, most: int) -> list[int]:
-    """Return up to `most` evenly spaced indices below `total`."""
-    count = min(total, most)
+def _spread(total: int, max_count: int) -> list[int]:
+    """Return up to `max_count` evenly spaced indices below `total`."""
+    count = min(total, max_count)
     return [number * total // count for number in range(count)]
 
 
 def _find_rare_classes(
-    chosen: Sequence[int], won: Sequence[set[int]], *, with_previous: bool
+    preferred_chunks: Sequence[int], won: Sequence[set[int]], *, with_previous: bool
 ) -> list[int]:
     """Pick chunks of samples until every predicted class occurs in one; return their indices.
 
-    `won[i]` has the classes predicted in chunk i. The indices in `chosen` are tried first.
+    `won[i]` has the classes predicted in chunk i. The `preferred_chunks` are tried first.
     `with_previous` adds the chunk before each, because the event may begin there.
     """
     needed: dict[int, None] = {}
-    seen: set[int] = set()
-    for number in (*chosen, *range(len(won))) if won else ():
-        if not won[number] <= seen:
-            seen |= won[number]
+    covered_classes: set[int] = set()
+    for number in (*preferred_chunks, *range(len(won))) if won else ():
+        if not won[number] <= covered_classes:
+            covered_classes |= won[number]
             needed |= dict.fromkeys((max(number - with_previous, 0), number))
     return list(needed)

@@ -55,9 +55,9 @@ def plan_task_loss(
         UsageError: the samples do not match the module.
         Failure: the module crashed or computes wrong numbers, or a tool failed.
     """
-    facts = {"task loss": work.module, "files": [each.digest for each in files], "service": service}
-    asked = work.model_dump(mode="json", include={"sequence", "criteria"})
-    key = keys.accuracy(tools.pool, digest_of(facts | asked | {"all": _uses_test_samples(work)}))
+    facts = {"task loss": work.module, "files": [file.digest for file in files], "service": service}
+    settings = work.model_dump(mode="json", include={"sequence", "criteria"})
+    key = keys.accuracy(tools.pool, digest_of(facts | settings | {"all": _uses_test_samples(work)}))
     reads = [keys.module_archive(work.module)]
     return CachedWork(
         key, SampleCheck, lambda: _measure_task_loss(work, job, files, tools), reads=reads
@@ -70,8 +70,10 @@ def list_seen_samples(
     """Return the samples that the compiler of `job` was given, which must not judge its module."""
     if job.calibration is None:
         return []
-    most = tools.compilers.get(job.compiler).describe().can.calibration_samples
-    return select_calibration(calibration, job, tools.store.get(keys.blob(job.static_digest)), most)
+    max_count = tools.compilers.get(job.compiler).describe().can.calibration_samples
+    return select_calibration(
+        calibration, job, tools.store.get(keys.blob(job.static_digest)), max_count
+    )
 
 
 def _uses_test_samples(work: JudgeTask) -> bool:
@@ -89,10 +91,10 @@ def _measure_task_loss(
     remarks = list[str]()
     if manifest.front_end is None and not manifest.is_streaming:
         rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), tensors.inputs)
-        if _uses_test_samples(work) and (seen := len(loaded.samples) - len(rows)):
+        if _uses_test_samples(work) and (seen_count := len(loaded.samples) - len(rows)):
             remarks.append(
-                f"{seen:,} of {len(loaded.samples):,} samples were left out of the accuracy and "
-                f"the loss, since {job.compiler} has calibrated with them"
+                f"{seen_count:,} of {len(loaded.samples):,} samples were left out of the "
+                f"accuracy and the loss, since {job.compiler} has calibrated with them"
             )
         if not _uses_test_samples(work) and len(rows) > MAX_USER_SAMPLES:
             rows = rows[np.arange(MAX_USER_SAMPLES) * len(rows) // MAX_USER_SAMPLES]
@@ -103,15 +105,17 @@ def _measure_task_loss(
     model_outputs = compute_model_outputs(
         model, loaded.samples, sequence=linked, resets=loaded.starts
     )
-    got = _run_module(archive, loaded, tools, linked=linked)
-    expected = split_samples(model_outputs, len(got))
+    module_outputs = _run_module(archive, loaded, tools, linked=linked)
+    expected = split_samples(model_outputs, len(module_outputs))
     criteria = work.criteria or Criteria()
-    numerics = check_plausible(tensors.outputs, expected, got, job.compiler, "the reference")
+    numerics = check_plausible(
+        tensors.outputs, expected, module_outputs, job.compiler, "the reference"
+    )
     evaluation = evaluate_outputs(
         manifest,
         tensors,
         loaded,
-        got,
+        module_outputs,
         original=list(map(real_values, stack_outputs(expected), tensors.outputs)),
         meanings=criteria.meanings,
         limits=criteria.limits,
@@ -119,7 +123,7 @@ def _measure_task_loss(
     )
     loss = judging.summarise_loss(evaluation)
     return SampleCheck(
-        samples=len(got),
+        samples=len(module_outputs),
         numerics=numerics,
         unvaried=flat_outputs(model.summary, model_outputs, exact=False),
         remarks=(*remarks, *judging.sample_size_warnings(loss, None)),

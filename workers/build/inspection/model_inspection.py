@@ -146,11 +146,11 @@ def inspect_with_integer_io(data: bytes, name: str, shapes: Shapes) -> Inspected
     return with_integer_io(data, name, shapes)
 
 
-def inspect_as_stream(found: InspectedModel, asked: StreamRequest) -> InspectedModel:
+def inspect_as_stream(inspection: InspectedModel, request: StreamRequest) -> InspectedModel:
     """Plan how an inspected model streams; imports the compiler only inside the sandbox."""
     from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
-    return add_stream_summary(found, asked)
+    return add_stream_summary(inspection, request)
 
 
 def _pick_reader(
@@ -161,21 +161,23 @@ def _pick_reader(
     Raises:
         UsageError: the model is TensorFlow's, which is not installed.
     """
-    what = "inspecting the model"
+    activity = "inspecting the model"
     if is_tensorflow_model(data):
         from tinymlaas.frameworks.from_tensorflow import convert_and_inspect
 
         libraries.require_libraries(FloatFormat.KERAS)
         warm = TENSORFLOW_MODULES
         return convert_and_inspect, JobOptions(
-            step=sandbox.WorkKind.QUANTISE, what=what, preload=warm
+            step=sandbox.WorkKind.QUANTISE, what=activity, preload=warm
         )
     imports: tuple[str, ...] = READER_MODULES
     # A TFLite file, which has its identifier at these bytes, needs none of ONNX's modules.
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
         imports += ("tinymlaas.graph.accumulators", "tinymlaas.graph.from_tflite")
-    return inspect_with_sums, JobOptions(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)
+    return inspect_with_sums, JobOptions(
+        step=sandbox.WorkKind.INSPECT, what=activity, imports=imports
+    )
 
 
 def read_graph_scales(summary: ModelSummary, model: bytes) -> dict[str, Quantization]:
@@ -189,11 +191,14 @@ def read_graph_scales(summary: ModelSummary, model: bytes) -> dict[str, Quantiza
     return sandbox.call(io_quantizations, model, step=step, what="reading the scales")
 
 
-def _validate_inspection(found: InspectedModel) -> None:
-    check_size_limits(found.summary)
-    if (found.summary.digest, found.summary.format) != (sha256(found.model), found.format):
+def _validate_inspection(inspection: InspectedModel) -> None:
+    check_size_limits(inspection.summary)
+    if (inspection.summary.digest, inspection.summary.format) != (
+        sha256(inspection.model),
+        inspection.format,
+    ):
         raise CompilerCrashed("inspecting the model returned a summary of another model")
-    notes = found.notes
+    notes = inspection.notes
     if len(notes) > _MAX_NOTES or any(
         len(note) > _MAX_NOTE_CHARS or not note.isprintable() for note in notes
     ):

@@ -15,46 +15,48 @@ from tinymlaas.models.summary import InspectedModel
 from tinymlaas.workers.compilers.native.with_tvm import lower_with_placeholders
 
 
-def add_stream_summary(found: InspectedModel, asked: StreamRequest) -> InspectedModel:
+def add_stream_summary(inspection: InspectedModel, request: StreamRequest) -> InspectedModel:
     """Return an inspected model with its streaming module's summary, and notes for the user.
 
     Raises:
         UsageError: the model has no such state or axis, its window is shorter than the hop, or it
             streams by itself.
     """
-    summary = found.summary
-    notes = list(found.notes)
-    original = state_pairs.as_original_format(summary, found.model)
-    pairs, remarks = _choose_state_pairs(original, asked)
+    summary = inspection.summary
+    notes = list(inspection.notes)
+    original = state_pairs.as_original_format(summary, inspection.model)
+    pairs, remarks = _choose_state_pairs(original, request)
     notes += remarks
     io_specs = {"inputs": summary.inputs, "outputs": summary.outputs}
-    stream = Stream(asked=asked, state=pairs, macs=summary.macs, **io_specs)
-    if asked.hop is not None:
-        program = lower_with_placeholders(found.model, found.format, Switches()) or _stub_program(
-            summary
-        )
-        analysis = analyse_streaming(program, summary.inputs, stream.given, asked.hop, asked)
+    stream = Stream(asked=request, state=pairs, macs=summary.macs, **io_specs)
+    if request.hop is not None:
+        program = lower_with_placeholders(
+            inspection.model, inspection.format, Switches()
+        ) or _stub_program(summary)
+        analysis = analyse_streaming(program, summary.inputs, stream.given, request.hop, request)
         macs = round(summary.macs * analysis.share)
         stream = stream.model_copy(update={"window": analysis.window, "macs": macs})
         notes += analysis.notes
         notes += _window_overlap_warnings(summary, program, stream)
         if not program.steps:
             notes.append("no layer streams: the model has operators that only TVM compiles")
-    return replace(found, summary=summary.streamed(stream), notes=tuple(notes))
+    return replace(inspection, summary=summary.streamed(stream), notes=tuple(notes))
 
 
 def _choose_state_pairs(
-    summary: ModelSummary, asked: StreamRequest
+    summary: ModelSummary, request: StreamRequest
 ) -> tuple[state_pairs.Pairs, list[str]]:
     """Return the inputs and outputs that the module keeps as state, and notes for the user."""
     if declared := state_pairs.find_declared_pairs(summary.inputs, summary.outputs):
-        named = state_pairs.resolve_user_pairs(summary, asked.state) if asked.state else ()
-        names = {str(given): str(computed) for given, computed in (*declared, *named)}
+        user_pairs = state_pairs.resolve_user_pairs(summary, request.state) if request.state else ()
+        names = {
+            str(state_input): str(computed) for state_input, computed in (*declared, *user_pairs)
+        }
         note = state_pairs.describe_declared_pairs(summary, declared)
         return state_pairs.resolve_user_pairs(summary, names), [note]
-    if asked.state:
-        return state_pairs.resolve_user_pairs(summary, asked.state), []
-    find = state_pairs.pair_by_name if asked.state is None else state_pairs.detect_pairs
+    if request.state:
+        return state_pairs.resolve_user_pairs(summary, request.state), []
+    find = state_pairs.pair_by_name if request.state is None else state_pairs.detect_pairs
     notes = []
     if pairs := find(summary):
         notes.append(
@@ -71,10 +73,10 @@ def _window_overlap_warnings(summary: ModelSummary, program: Program, stream: St
     notes = []
     if summary.stateful:
         names = {use.name for use in summary.operators} & STATEFUL_OPERATORS
-        if own := sorted(name for name in names if "_SEQUENCE_" not in name):
+        if stateful_names := sorted(name for name in names if "_SEQUENCE_" not in name):
             raise UsageError(
-                f"--stream: the model streams by itself (it has {own[0]}), and windows that "
-                "overlap would give it each step of time again: leave --stream out"
+                f"--stream: the model streams by itself (it has {stateful_names[0]}), and "
+                "windows that overlap would give it each step of time again: leave --stream out"
             )
         notes.append("the state of its recurrent layers is reset in each window")
     steps = max((getattr(step.layer, "steps", 0) for step in program.steps), default=0)

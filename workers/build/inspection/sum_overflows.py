@@ -32,43 +32,43 @@ def name_overflowing_layers(model: bytes, format: ModelFormat, *, dynamic: bool 
             graph = OnnxModel(model, refused=()).read(bound_sums=False)
     except Rejection:  # the compilers say why
         return ""
-    found = find_dynamic_overflows(graph) if dynamic else find_overflows(graph)
-    if not found:
+    overflows = find_dynamic_overflows(graph) if dynamic else find_overflows(graph)
+    if not overflows:
         return ""
-    return f"{found[0]}" + (f", and {len(found) - 1:,} more" if found[1:] else "")
+    return f"{overflows[0]}" + (f", and {len(overflows) - 1:,} more" if overflows[1:] else "")
 
 
 def inspect_with_sums(
     data: bytes, name: str, shapes: Shapes, signature: str | None
 ) -> InspectedModel:
     """Inspect a model, and warn of sums that overflow in a module as in the model's interpreter."""
-    found = inspect(data, name, shapes, signature)
-    notes = list(found.notes)
-    name_layers = partial(name_overflowing_layers, found.model, found.format)
-    is_tflite = found.format is ModelFormat.TFLITE
-    if is_tflite and found.summary.quantised and (layers := name_layers()):
+    inspection = inspect(data, name, shapes, signature)
+    notes = list(inspection.notes)
+    name_layers = partial(name_overflowing_layers, inspection.model, inspection.format)
+    is_tflite = inspection.format is ModelFormat.TFLITE
+    if is_tflite and inspection.summary.quantised and (layers := name_layers()):
         notes.append(Code.SUMS_OVERFLOW(layers=layers))
-    if _may_have_long_dynamic_sums(found) and (layers := name_layers(dynamic=True)):
+    if _may_have_long_dynamic_sums(inspection) and (layers := name_layers(dynamic=True)):
         notes.append(Code.DYNAMIC_SUMS_OVERFLOW(layers=layers))
-    return replace(found, notes=(*notes, *_warn_of_divisions(found)))
+    return replace(inspection, notes=(*notes, *_warn_of_divisions(inspection)))
 
 
-def _warn_of_divisions(found: InspectedModel) -> list[str]:
-    if not any(use.name in ("DIV", "IF", "WHILE") for use in found.summary.operators):
+def _warn_of_divisions(inspection: InspectedModel) -> list[str]:
+    if not any(use.name in ("DIV", "IF", "WHILE") for use in inspection.summary.operators):
         return []
     from tinymlaas.graph import from_tflite
     from tinymlaas.graph.divisions import find_faulty_divisions
 
     try:
-        faulty = find_faulty_divisions(from_tflite.read(found.model))
+        faulty = find_faulty_divisions(from_tflite.read(inspection.model))
     except Rejection:  # the compilers say why
         return []
-    return [Code.DIVISION_FAULT(layer=str(each)) for each in faulty[:1]]
+    return [Code.DIVISION_FAULT(layer=str(division)) for division in faulty[:1]]
 
 
-def _may_have_long_dynamic_sums(found: InspectedModel) -> bool:
-    if len(found.model) <= _MAX_SAFE_WEIGHTS:
+def _may_have_long_dynamic_sums(inspection: InspectedModel) -> bool:
+    if len(inspection.model) <= _MAX_SAFE_WEIGHTS:
         return False
-    if found.format is ModelFormat.TFLITE:
-        return any(use.dtype is DType.FLOAT32 for use in found.summary.operators)
-    return any(use.name == "DynamicQuantizeLinear" for use in found.summary.operators)
+    if inspection.format is ModelFormat.TFLITE:
+        return any(use.dtype is DType.FLOAT32 for use in inspection.summary.operators)
+    return any(use.name == "DynamicQuantizeLinear" for use in inspection.summary.operators)

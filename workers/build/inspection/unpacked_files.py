@@ -64,7 +64,7 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     index = tools.store.get(keys.blob(task.index.digest)) if task.index else b""
     step = "model" if task.role in _MODEL_ROLES else "samples"
     tools.progress.stage(step, "unpacking")
-    found = sandbox.call(
+    content = sandbox.call(
         read_upload,
         data,
         task,
@@ -73,14 +73,14 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
         what=f"unpacking {task.file.filename}",
         files=_SCRATCH_BYTES,
     )
-    tools.store.put(keys.blob_of(found.data), found.data)
+    tools.store.put(keys.blob_of(content.data), content.data)
     tools.progress.end(step, "unpacked")
-    is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(found.data)
+    is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(content.data)
     return UnpackedFile(
-        digest=sha256(found.data),
+        digest=sha256(content.data),
         is_keras=is_keras,
-        notes=found.notes[:_MAX_NOTES],
-        data_set=found.data_set,
+        notes=content.notes[:_MAX_NOTES],
+        data_set=content.data_set,
     )
 
 
@@ -99,17 +99,17 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
         path = _name_by_content(data, name)
         path.write_bytes(data)
     if task.role in _MODEL_ROLES:
-        found = _read_model(path, name)
+        content = _read_model(path, name)
     elif task.role == "recordings":
-        found = _read_recordings(path, task, index)
+        content = _read_recordings(path, task, index)
     else:
-        found = _read_samples(path, task)
-    if len(found.data) > MAX_FILE_BYTES:
+        content = _read_samples(path, task)
+    if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
-            f"{name}: its content takes {len(found.data):,} bytes, and a farm takes at most "
+            f"{name}: its content takes {len(content.data):,} bytes, and a farm takes at most "
             f"{MAX_FILE_BYTES:,}: send less, or use the tinymlaas command on your own machine"
         )
-    return found
+    return content
 
 
 def _name_by_content(data: bytes, name: str) -> Path:

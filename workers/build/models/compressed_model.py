@@ -28,7 +28,7 @@ from tinymlaas.workers.build.inspection.model_inspection import ModelSource, ins
 
 def compress_model(
     work: QuantiseTask,
-    asked: Compressing,
+    settings: Compressing,
     files: tuple[UserFile, UserFile, UserFile | None, UserFile | None],
     service: str,
     seconds: float,
@@ -63,8 +63,8 @@ def compress_model(
             model.name,
             calibration.whole(),
             calibration.name,
-            asked.target or CapabilityClass(core=Core.HOST),
-            asked.goal or Goal(),
+            settings.target or CapabilityClass(core=Core.HOST),
+            settings.goal or Goal(),
             data.whole() if data else None,
             data.name if data else "",
             work.shapes,
@@ -76,9 +76,9 @@ def compress_model(
             classes=work.classes or (),
             criteria=work.criteria or Criteria(),
             sensor=work.sensor,
-            timing=asked.timing,
+            timing=settings.timing,
         )
-        if asked.goal is None:
+        if settings.goal is None:
             tools.progress.stage("original", "running the samples")
             result = sandboxed.select_test_set(request, log, seconds)
             tools.progress.end("original", "done")
@@ -87,11 +87,11 @@ def compress_model(
             tools.progress.end(sandboxed.WHO, "done")
     forms = []
     stream = _matching_stream_request(module)
-    for each in result.forms:
-        store.put(keys.blob_of(each.model), each.model)
-        source = ModelSource(sha256(each.model), "compressed.tflite", each.model.__bytes__)
+    for variant in result.forms:
+        store.put(keys.blob_of(variant.model), variant.model)
+        source = ModelSource(sha256(variant.model), "compressed.tflite", variant.model.__bytes__)
         inspection = inspect_cached(source, {}, service, store, Silent(), stream=stream)
-        forms.append(CompressedForm(form=each.form, inspection=inspection))
+        forms.append(CompressedForm(form=variant.form, inspection=inspection))
     checking = encode_original_outputs(result.checking)
     store.put(keys.blob_of(checking), checking)
     return CompressionOutcome(
@@ -111,6 +111,9 @@ def _matching_stream_request(original: Inspection | None) -> StreamRequest | Non
     stream = original.summary.stream if original else None
     if stream is None:
         return None
-    pairs = {stream.inputs[given].name: stream.outputs[new].name for given, new in stream.state}
+    pairs = {
+        stream.inputs[state_input].name: stream.outputs[new].name
+        for state_input, new in stream.state
+    }
     axis = stream.window.axis if stream.window else None
     return stream.asked.model_copy(update={"axis": axis, "state": pairs or stream.asked.state})

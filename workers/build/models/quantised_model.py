@@ -220,8 +220,10 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         evaluator = Evaluator.from_playback(model, playback, request.criteria)
         notes += _note_shortened(playback, evaluator, request.calibration_name)
         test_samples = (evaluator.playback or playback).judged
-        outputs = tuple(outputs[at] for at in playback.stream.shown)
-        expected = [list(each) for each in zip(*evaluator.original, strict=True)]
+        outputs = tuple(outputs[position] for position in playback.stream.shown)
+        expected = [
+            list(sample_outputs) for sample_outputs in zip(*evaluator.original, strict=True)
+        ]
         play = evaluator.play
     data_evaluator, data_remarks = _data_evaluator(model, module, request, test_samples.columns)
     if data_evaluator and data_evaluator.context.truth and test_samples.answers is None:
@@ -244,7 +246,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     else:
         tested, origins = _quantise_activations(model, request, calibration.samples.samples, judges)
     summary = tested.summary
-    got = tested.outputs
+    quantised_outputs = tested.outputs
     evaluation = tested.evaluation
     labelled_meaning = evaluator.meanings[test_samples.output]
     # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
@@ -266,8 +268,8 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         float_bytes=len(request.model),
         quantised_bytes=len(tested.model),
         float_accuracy=measure_accuracy(expected),
-        quantised_accuracy=measure_accuracy(got),
-        errors=deviation.output_errors(expected, got, outputs),
+        quantised_accuracy=measure_accuracy(quantised_outputs),
+        errors=deviation.output_errors(expected, quantised_outputs, outputs),
         float_reference=model.reference,
         quantised_reference=tested.reference,
         converter=converter,
@@ -378,18 +380,20 @@ def _warn_of_unseen_drift(
     if tested.damaged:
         return ()
     evaluators = (judges.calibration, judges.data)
-    if playbacks := [each.playback for each in evaluators if each and each.playback]:
+    if playbacks := [
+        evaluator.playback for evaluator in evaluators if evaluator and evaluator.playback
+    ]:
         return warn_of_short_recording(playbacks, model.run)
     if pairs := pair_by_name(as_original_format(tested.summary, tested.model)):
         return (Code.STATE_NOT_FED_BACK(pairs=format_pairs(tested.summary, pairs)),)
     return ()
 
 
-def _note_shortened(whole: Playback, evaluator: Evaluator, name: str) -> tuple[str, ...]:
-    played = (evaluator.playback or whole).length
-    if played == whole.length:
+def _note_shortened(full_playback: Playback, evaluator: Evaluator, name: str) -> tuple[str, ...]:
+    played = (evaluator.playback or full_playback).length
+    if played == full_playback.length:
         return ()
-    return (Code.RECORDING_SHORTENED(name=name, played=played, calls=whole.length),)
+    return (Code.RECORDING_SHORTENED(name=name, played=played, calls=full_playback.length),)
 
 
 def _read_calibration(
@@ -440,8 +444,8 @@ def _read_calibration(
         rows = load_data(file, name, boundary, request.features, request.sensor)
     playback = from_single_calls(rows, module, model.run)
     # The playback has its own remarks on the file, since it may leave the labels out.
-    kept = [each for each in calibration.warnings if each not in rows.remarks]
-    return replace(calibration, warnings=(*playback.judged.remarks, *kept)), playback
+    other_warnings = [warning for warning in calibration.warnings if warning not in rows.remarks]
+    return replace(calibration, warnings=(*playback.judged.remarks, *other_warnings)), playback
 
 
 def _summarise_module_with_state(
@@ -563,7 +567,7 @@ def _quantise_in_sandbox(
     request: Request, source: FloatFormat, store: ObjectStore, seconds: float, progress: Progress
 ) -> QuantisationOutcome:
     with guardian.scratch_folder("quantise") as scratch:
-        given = ModelInput(
+        model_input = ModelInput(
             request.model,
             request.model_name,
             request.shapes or {},
@@ -573,7 +577,7 @@ def _quantise_in_sandbox(
             stream=request.stream,
             sensor=request.sensor,
         )
-        excerpt = inspect_samples(given, request.calibration_file, scratch / "log")
+        excerpt = inspect_samples(model_input, request.calibration_file, scratch / "log")
         data = request.data.whole() if isinstance(request.data, UserFile) else request.data
         form = "int8 weights" if request.int8_weights else request.activations
         progress.stage(WHO, f"quantising to {form}")

@@ -39,10 +39,10 @@ def warn_of_rounding_loss(original: bytes, rounded: RoundedModel) -> tuple[str, 
     samples = _draw_samples(original, summary)
     try:
         expected = stack([*map(open_reference(original, summary.format).run, samples)])
-        got = stack([*map(rounded.open_runtime().run, samples)])
+        rounded_outputs = stack([*map(rounded.open_runtime().run, samples)])
     except Rejection:  # the model refuses such inputs
         return ()
-    error = max(map(_measure_notable_error, expected, got), default=0.0)
+    error = max(map(_measure_notable_error, expected, rounded_outputs), default=0.0)
     return (Code.INT8_WEIGHTS_HARM(share=error),) if error else ()
 
 
@@ -67,15 +67,17 @@ def _draw_samples(model: bytes, summary: ModelSummary) -> Sequence[Sample]:
     return samples
 
 
-def _measure_notable_error(expected: Array, got: Array) -> float:
+def _measure_notable_error(expected: Array, rounded_output: Array) -> float:
     """Return an output's RMS error as a share of its deviation; 0 if most inputs are unharmed."""
-    pairs = np.stack([expected, got]).reshape(2, len(got), -1).astype(np.float64)
-    wanted, actual = pairs[:, np.isfinite(pairs).all(axis=(0, 2))]
-    if expected.dtype.kind != "f" or not wanted.size:
+    pairs = (
+        np.stack([expected, rounded_output]).reshape(2, len(rounded_output), -1).astype(np.float64)
+    )
+    original, actual = pairs[:, np.isfinite(pairs).all(axis=(0, 2))]
+    if expected.dtype.kind != "f" or not original.size:
         return 0.0
-    deviation = np.sqrt(wanted.var(axis=0).mean())
-    if deviation <= _MIN_DEVIATION * np.abs(wanted).max():
+    deviation = np.sqrt(original.var(axis=0).mean())
+    if deviation <= _MIN_DEVIATION * np.abs(original).max():
         return 0.0
-    errors = np.sqrt(np.mean((actual - wanted) ** 2, axis=1)) / deviation
+    errors = np.sqrt(np.mean((actual - original) ** 2, axis=1)) / deviation
     is_notable = np.percentile(errors, _PERCENTILE) > _MAX_HARMLESS_ERROR
     return float(np.sqrt(np.mean(errors**2))) if is_notable else 0.0

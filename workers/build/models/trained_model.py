@@ -31,8 +31,10 @@ def train_model(
     """
     tools.progress.stage(sandboxed.WHO, "starting")
     with guardian.scratch_folder("train") as scratch:
-        made = sandboxed.train(recordings, goal, scratch / "log", tools.progress, seconds)
-    for file in (made.model, made.samples):
+        training_outcome = sandboxed.train(
+            recordings, goal, scratch / "log", tools.progress, seconds
+        )
+    for file in (training_outcome.model, training_outcome.samples):
         tools.store.put(keys.blob_of(file), file)
     tools.progress.end(sandboxed.WHO, "done")
-    return made.facts
+    return training_outcome.facts

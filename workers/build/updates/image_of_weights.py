@@ -38,9 +38,11 @@ def make_own_weights_image(archive: Archive, cache: Path) -> tuple[Image, RunRes
     require_verified(archive)
     bound = with_constants(archive, read_constants(archive))
     golden = decode_golden(archive.members)
-    ran, tested = run_with_self_test(bound, split_samples(golden.inputs, golden.samples), cache)
-    verify_golden(archive, golden, ran)
-    return pack_weights(bound, cache, ran, tested), ran
+    simulation, tested = run_with_self_test(
+        bound, split_samples(golden.inputs, golden.samples), cache
+    )
+    verify_golden(archive, golden, simulation)
+    return pack_weights(bound, cache, simulation, tested), simulation
 
 
 def require_verified(archive: Archive) -> None:
@@ -67,19 +69,19 @@ def run_with_self_test(
     """
     count = len(samples)
     inputs = [*samples, *generate_first_calls(bound.manifest)]
-    ran = run_archive(bound, inputs, cache, thorough=thorough, shown=shown, resets=[count])
-    return replace(ran, outputs=ran.outputs[:count]), ran.outputs[count:]
+    simulation = run_archive(bound, inputs, cache, thorough=thorough, shown=shown, resets=[count])
+    return replace(simulation, outputs=simulation.outputs[:count]), simulation.outputs[count:]
 
 
-def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -> Image:
+def pack_weights(bound: Archive, cache: Path, simulation: RunResult, tested: Outputs) -> Image:
     """Return the unsigned image that brings a module's weights to devices, with a self-test.
 
-    `bound` is the module with those weights, from `with_constants`. `ran` and `tested` come from
-    `run_with_self_test`, on samples that begin with the golden ones.
+    `bound` is the module with those weights, from `with_constants`. `simulation` and `tested`
+    come from `run_with_self_test`, on samples that begin with the golden ones.
     """
     manifest = bound.manifest
     rounds = require_updatable(bound).has_floats
-    made = describe_weights(bound, read_constants(bound))
+    weights_image = describe_weights(bound, read_constants(bound))
 
     def run(samples: list[list[Array]]) -> Outputs:
         return run_archive(bound, samples, cache).outputs
@@ -91,21 +93,27 @@ def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -
         test = make_self_test(manifest, tested[0], run, rounds_otherwise=rounds)
     golden = decode_golden(bound.members)
     meaning = image_meaning.infer_meaning_code(manifest, golden)
-    made = replace(made, content=made.content + test, selftest_calls=calls, meaning=meaning)
+    weights_image = replace(
+        weights_image, content=weights_image.content + test, selftest_calls=calls, meaning=meaning
+    )
     if not require_updatable(bound).has_test_sequence:
-        return made
+        return weights_image
     inputs = split_samples(golden.inputs, golden.samples)
-    return add_test_sequence(made, manifest, inputs, ran.outputs, rounds_otherwise=rounds)
+    return add_test_sequence(
+        weights_image, manifest, inputs, simulation.outputs, rounds_otherwise=rounds
+    )
 
 
 def run_weights_image(
-    made: Image, code: Archive, samples: list[list[Array]], cache: Path
+    weights_image: Image, code: Archive, samples: list[list[Array]], cache: Path
 ) -> RunResult:
-    """Simulate the module `code` on `samples`, with the weights in the image `made`.
+    """Simulate the module `code` on `samples`, with the weights in `weights_image`.
 
     An image without weights selects the module's own. Raises as `run_archive` does.
     """
-    constants = decode_weights(made).constants if made.setup else read_constants(code)
-    shapes = [each.spec.shape for each in code.manifest.inputs]
+    constants = (
+        decode_weights(weights_image).constants if weights_image.setup else read_constants(code)
+    )
+    shapes = [tensor.spec.shape for tensor in code.manifest.inputs]
     shaped = [[x.reshape(shape) for x, shape in zip(s, shapes, strict=True)] for s in samples]
     return run_archive(with_constants(code, constants), shaped, cache)

@@ -128,9 +128,11 @@ def make_new_weights(
     compiler = tools.compilers.get(job.compiler)
     exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
     probe_compiler = compiler if files.quantised and not exact else None
-    verdict, inputs, ran, self_test_outputs = _verify(module, job, files, probe_compiler, tools)
-    module = _with_results(module, verdict, ran)
-    run = NewWeightsRun(stored, module, ran, cache, inputs if files.summary.trees else ())
+    verdict, inputs, simulation, self_test_outputs = _verify(
+        module, job, files, probe_compiler, tools
+    )
+    module = _with_results(module, verdict, simulation)
+    run = NewWeightsRun(stored, module, simulation, cache, inputs if files.summary.trees else ())
     notes = (*verdict.coverage.notes, *check_cost(run, max_seconds))
     error = verdict.numerics.max_rel_error
     if samples:
@@ -143,9 +145,9 @@ def make_new_weights(
         record = record.model_copy(update={"anomaly_threshold": threshold})
         module = replace(module, members={**module.members, **encode_record(record)})
         notes = (*notes, *filter(None, [threshold.doubt]))
-    made = pack_weights(module, cache, ran, self_test_outputs)
+    weights_image = pack_weights(module, cache, simulation, self_test_outputs)
     tools.progress.end(WHO, "verified")
-    return NewWeights(made, module, ran, notes, error)
+    return NewWeights(weights_image, module, simulation, notes, error)
 
 
 def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleRecord:
@@ -154,12 +156,14 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
     Class names, scales, columns, and the sensor's and detector's settings are replaced.
     """
     old = read_record(stored)
-    own = class_names.read_embedded(model)
-    classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(old)
+    embedded_classes = class_names.read_embedded(model)
+    classes = class_names.UserClassNames.from_names(
+        job.classes, embedded_classes
+    ) or class_names_of(old)
     code = require_updatable(stored)
     return old.model_copy(
         update={
-            "classes": tuple(each.encode(errors="replace").decode() for each in classes),
+            "classes": tuple(name.encode(errors="replace").decode() for name in classes),
             "own_classes": tuple(class_names.find_own_names(classes)),
             "from_float": was_quantised_from_float(model),
             "scales": read_graph_scales(job.task.summary, model),
@@ -202,17 +206,17 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
         "decision": (_describe_decision(new), _describe_decision(old)),
     }
     if new.readings and old.readings:
-        axes = tuple([*map(to_key, each.names)] for each in (new.readings, old.readings))
+        axes = tuple([*map(to_key, readings.names)] for readings in (new.readings, old.readings))
         if sorted(axes[0]) == sorted(axes[1]):  # other headings may well mean the same axes
             facts["axes"] = axes
         rate = new.readings.rate
         old_rate = old.readings.rate
         if rate and old_rate and abs(rate / old_rate - 1) > RATE_TOLERANCE:
             facts["rate"] = (f"{rate:g} Hz", f"{old_rate:g} Hz")
-    for what, (in_model, in_header) in facts.items():
+    for fact_name, (in_model, in_header) in facts.items():
         if in_model != in_header:
             raise UnsupportedModel(
-                f"the model does not suit the module's header: it has the {what} "
+                f"the model does not suit the module's header: it has the {fact_name} "
                 f"{str(in_model)[:200]}, and the module {str(in_header)[:200]}; {_ADVICE}"
             )
     max_hops = max(MAX_SMOOTHED, old.detector.smooth if old.detector else 1)
@@ -223,11 +227,11 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
 
 
 def _list_types(specs: Sequence[TensorSpec]) -> str:
-    return ", ".join(f"{each.dtype}{list(each.shape)}" for each in specs)
+    return ", ".join(f"{spec.dtype}{list(spec.shape)}" for spec in specs)
 
 
 def _list_categories(record: ModuleRecord) -> dict[int, list[str]]:
-    return {each.place: list(each.categories) for each in record.columns if each.categories}
+    return {column.place: list(column.categories) for column in record.columns if column.categories}
 
 
 def _describe_decision(record: ModuleRecord) -> str:
@@ -281,8 +285,8 @@ def _verify(
         Failure: the module's results differ from the reference's.
     """
 
-    def say(what: str) -> None:
-        tools.progress.stage(WHO, what)
+    def say(stage: str) -> None:
+        tools.progress.stage(WHO, stage)
 
     say("running the reference")
     summary = files.summary
@@ -292,15 +296,15 @@ def _verify(
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, target))
     say("running in the simulator")
     view = ArenaView.from_members(module.members)
-    shown = view.samples_to_show(reference.inner, target)
-    ran, self_test_outputs = run_with_self_test(
-        module, reference.samples, cache, thorough=True, shown=shown
+    dumped_samples = view.samples_to_show(reference.inner, target)
+    simulation, self_test_outputs = run_with_self_test(
+        module, reference.samples, cache, thorough=True, shown=dumped_samples
     )
     # An older module states the stack of its golden inputs, and its devices may refuse more.
-    if ran.stack and read_record(module).stack_is_bound is not None:
-        ran = replace(ran, stack_bytes=ran.stack.deepest)
-    described = tools.compilers.get(job.compiler).describe()
-    exact = promises_exactness(described, summary, job.task.kernels)
+    if simulation.stack and read_record(module).stack_is_bound is not None:
+        simulation = replace(simulation, stack_bytes=simulation.stack.deepest)
+    description = tools.compilers.get(job.compiler).describe()
+    exact = promises_exactness(description, summary, job.task.kernels)
     record = read_record(module)
     verifier = Verifier(
         job,
@@ -308,29 +312,31 @@ def _verify(
         probe_compiler,
         exact,
         cache,
-        ran.machine,
+        simulation.machine,
         say,
         record.classes,
         without_clamps=lacks_clamps(record, summary),
     )
     try:
-        verdict = verifier.verify_generated_inputs(reference, ran.outputs)
-        verifier.verify_arenas(reference, view, ran.arenas)
+        verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
+        verifier.verify_arenas(reference, view, simulation.arenas)
     except Failure as error:
         advice = f"the module's code cannot be trusted with these weights: {_ADVICE}"
         raise type(error)(*error.reasons, advice) from error
-    return verdict, reference.samples, ran, self_test_outputs
+    return verdict, reference.samples, simulation, self_test_outputs
 
 
-def _with_results(module: Archive, verdict: Verdict, ran: RunResult) -> Archive:
+def _with_results(module: Archive, verdict: Verdict, simulation: RunResult) -> Archive:
     manifest: ModuleManifest = module.manifest
     footprint = manifest.footprint
-    if ran.stack_bytes and ran.stack_bytes > (footprint.stack_bytes or 0):
-        footprint = with_stack(footprint, ran.stack_bytes, manifest.target)  # the board's RAM too
+    if simulation.stack_bytes and simulation.stack_bytes > (footprint.stack_bytes or 0):
+        footprint = with_stack(
+            footprint, simulation.stack_bytes, manifest.target
+        )  # the board's RAM too
     verification = manifest.verification
     if verification is not None:  # a measured tolerance belongs to the golden data
-        found = {"numerics": verdict.numerics, "samples": verdict.golden.samples}
-        verification = verification.model_copy(update=found)
+        new_fields = {"numerics": verdict.numerics, "samples": verdict.golden.samples}
+        verification = verification.model_copy(update=new_fields)
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     return replace(
         module,

@@ -85,18 +85,20 @@ def _check_time(run: NewWeightsRun, max_seconds: float | None) -> list[str]:
     if max_seconds is None:
         return _compare_time(run, record.time_limit)
     limit = _replace_time_limit(record, max_seconds)
-    stated = f"--max-time {1e3 * max_seconds:g}ms"
+    user_option = f"--max-time {1e3 * max_seconds:g}ms"
     is_stated = limit is not None and limit.most_milliseconds == 1e3 * max_seconds
-    notes = _compare_time(run, limit, stated if is_stated else "")
+    notes = _compare_time(run, limit, user_option if is_stated else "")
     if limit is None:
-        notes.append(Code.LIMIT_UNCHECKED(limit=stated, why="the module does not record its time"))
+        notes.append(
+            Code.LIMIT_UNCHECKED(limit=user_option, why="the module does not record its time")
+        )
     return notes
 
 
-def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, stated: str = "") -> list[str]:
+def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, user_option: str = "") -> list[str]:
     """Estimate the inference time with new weights; return a note if it is over 10% longer.
 
-    `stated` is the user's option that set `limit`, if any. A limit that cannot be checked gives a
+    `user_option` is the option that set `limit`, if any. A limit that cannot be checked gives a
     note too.
 
     Raises:
@@ -104,14 +106,14 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, stated: str = "")
             model makes them miss the module's own limit, or a looser one.
     """
     stored = run.stored
-    ran = run.ran
+    simulation = run.ran
     cache = run.cache
     record = read_record(stored)
     verified = stored.manifest.verification
-    if not (verified and verified.instructions and ran.instructions):
+    if not (verified and verified.instructions and simulation.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []
-    ratio = ran.instructions / verified.instructions
-    where = ""
+    ratio = simulation.instructions / verified.instructions
+    slowest_layer = ""
     # The instruction count is the maximum over several inputs. A trace of one input gives the
     # cycles per instruction.
     stored_trace = read_cycle_counts(stored) if limit or ratio > _REPORTED_SLOWDOWN else None
@@ -131,30 +133,42 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, stated: str = "")
             / _cycles_per_instruction(own_trace.total, board)
             for board in boards or (None,)
         )
-        where = _name_slowest(own_trace, new_trace)
+        slowest_layer = _name_slowest(own_trace, new_trace)
     if limit and (took_ms := ratio * correction * limit.milliseconds) > limit.most_milliseconds:
         limit_ms = limit.most_milliseconds
         own_limit = record.time_limit
-        is_tighter = bool(stated) and (own_limit is None or limit_ms < own_limit.most_milliseconds)
+        is_tighter = bool(user_option) and (
+            own_limit is None or limit_ms < own_limit.most_milliseconds
+        )
         if not is_tighter and ratio <= _EQUALLY_FAST and ratio * limit.milliseconds <= limit_ms:
             return [Code.TIME_LIMIT_NOW_MISSED(took_ms=took_ms, limit_ms=limit_ms)]
-        if stated:
-            why = f"an inference would take {took_ms:.4g} ms{where}"
-            raise Rejection(Code.WEIGHTS_BREAK_LIMIT(limit=stated, why=why))
+        if user_option:
+            reason = f"an inference would take {took_ms:.4g} ms{slowest_layer}"
+            raise Rejection(Code.WEIGHTS_BREAK_LIMIT(limit=user_option, why=reason))
         raise Rejection(
-            Code.WEIGHTS_TOO_SLOW(took_ms=took_ms, limit_ms=limit_ms, ratio=ratio, where=where)
+            Code.WEIGHTS_TOO_SLOW(
+                took_ms=took_ms, limit_ms=limit_ms, ratio=ratio, where=slowest_layer
+            )
         )
-    return [Code.SLOWER_WEIGHTS(ratio=ratio, where=where)] if ratio > _REPORTED_SLOWDOWN else []
+    return (
+        [Code.SLOWER_WEIGHTS(ratio=ratio, where=slowest_layer)]
+        if ratio > _REPORTED_SLOWDOWN
+        else []
+    )
 
 
 def _estimate_timing_change(
-    run: NewWeightsRun, limit: TimeLimit, boards: Sequence[DeviceProfile], former: Work, own: Work
+    run: NewWeightsRun,
+    limit: TimeLimit,
+    boards: Sequence[DeviceProfile],
+    former: Work,
+    current: Work,
 ) -> float:
     """Return the module's own time today, over the one in `limit`.
 
-    `former` is its stored trace, and `own` today's. The largest ratio of all `boards` counts.
+    `former` is its stored trace, and `current` today's. The largest ratio of all `boards` counts.
     """
-    core_ratio = _count_cycles(own, None) / _count_cycles(former, None)
+    core_ratio = _count_cycles(current, None) / _count_cycles(former, None)
     if not boards:
         return max(core_ratio, 1.0)  # any share of the time may be waits, which have not shrunk
     has_changed = core_ratio != 1 or limit.board not in (None, *boards)
@@ -163,13 +177,16 @@ def _estimate_timing_change(
     def find_ratio(board: DeviceProfile) -> float:
         before = limit.board or board
         if calls is None:
-            return _count_cycles(own, board) / _count_cycles(former, before)
+            return _count_cycles(current, board) / _count_cycles(former, before)
         return _worst_cycles(calls, board) / _worst_cycles(calls, before, 1 / core_ratio)
 
     correction = max(map(find_ratio, boards))
     if limit.board is None and (costs := run.ran.costs):
         # The former waits are unknown, but no worst case is below today's fastest input.
-        times = (cycles_to_milliseconds(_count_cycles(own, each), each) or 0.0 for each in boards)
+        times = (
+            cycles_to_milliseconds(_count_cycles(current, candidate), candidate) or 0.0
+            for candidate in boards
+        )
         fastest = min(times) * min(costs) / max(costs)
         correction = max(correction, fastest / limit.milliseconds)
     return correction
@@ -180,7 +197,7 @@ def _find_current_boards(stored: Archive, limit: TimeLimit) -> list[DeviceProfil
     board = limit.board
     if board is None:
         target = stored.manifest.target
-        return [each for each in catalog.all_boards() if each.capability_class() == target]
+        return [profile for profile in catalog.all_boards() if profile.capability_class() == target]
     if read_record(stored).board is not None:
         return [_replace_former_timing(board)]
     try:
@@ -203,28 +220,28 @@ def _replace_former_timing(board: DeviceProfile) -> DeviceProfile:
 
 def _trace_trees(run: NewWeightsRun) -> SampleWork | None:
     """Trace the module's own trees on many inputs: the nodes of one alone may fit the cache."""
-    chosen = choose_traced_samples(len(run.tree_samples), run.ran.instructions or 1)
-    if len(chosen) < 2:
+    sample_numbers = choose_traced_samples(len(run.tree_samples), run.ran.instructions or 1)
+    if len(sample_numbers) < 2:
         return None
-    samples = [run.tree_samples[number] for number in chosen]
+    samples = [run.tree_samples[number] for number in sample_numbers]
     return run_archive(run.stored, samples, run.cache, trace_all=True).sample_work
 
 
 def _worst_cycles(calls: SampleWork, board: DeviceProfile, core_factor: float = 1.0) -> int:
     """Return the cycles of the slowest call, with those of the core scaled by `core_factor`."""
     scaled = (
-        each.model_copy(update={"cycles": round(core_factor * each.cycles)})
-        for each in calls.slowest
+        work.model_copy(update={"cycles": round(core_factor * work.cycles)})
+        for work in calls.slowest
     )
-    return max(1, *(estimate_cycles(each, board, calls.total) for each in scaled))
+    return max(1, *(estimate_cycles(work, board, calls.total) for work in scaled))
 
 
-def _trace(bound: Archive, own: ModuleWork, cache: Path) -> ModuleWork | None:
+def _trace(bound: Archive, stored_trace: ModuleWork, cache: Path) -> ModuleWork | None:
     golden = decode_golden(bound.members)
     layers = tuple(
-        CompiledLayer(function=each.function, operator=each.operator)
-        for each in own.layers
-        if each.function
+        CompiledLayer(function=layer.function, operator=layer.operator)
+        for layer in stored_trace.layers
+        if layer.function
     )
     first = split_samples(golden.inputs, golden.samples)[:1]
     return run_archive(bound, first, cache, layers=layers).work
@@ -240,9 +257,9 @@ def _cycles_per_instruction(work: Work, board: DeviceProfile | None) -> float:
     return _count_cycles(work, board) / work.instructions if work.instructions else 1.0
 
 
-def _name_slowest(own: ModuleWork, new: ModuleWork) -> str:
+def _name_slowest(old: ModuleWork, new: ModuleWork) -> str:
     """Return a text like ", chiefly in CONV_2D" for the layer that new weights slow most, or ""."""
-    before = {each.function: each.work.cycles for each in own.layers}
-    added = [(each.work.cycles - before[each.function], each.operator) for each in new.layers]
+    before = {layer.function: layer.work.cycles for layer in old.layers}
+    added = [(layer.work.cycles - before[layer.function], layer.operator) for layer in new.layers]
     cycles, operator = max(added, default=(0, ""))
     return f", chiefly in {operator}" if cycles > 0 else ""

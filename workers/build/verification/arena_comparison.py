@@ -50,8 +50,8 @@ class ArenaView(Model):
     def _pair_with(self, inner: InnerTensors) -> Iterator[tuple[VisibleTensor, Array]]:
         arrays = dict(zip(inner.places, inner.arrays, strict=True))
         for tensor in self.tensors:
-            if (found := arrays.get((tensor.layer, tensor.output))) is not None:
-                yield tensor, found
+            if (reference_array := arrays.get((tensor.layer, tensor.output))) is not None:
+                yield tensor, reference_array
 
     def find_difference(self, inner: InnerTensors, arenas: Sequence[bytes]) -> str:
         """Describe the first tensor in which `arenas` differ from the reference; "" if none does.
@@ -65,10 +65,10 @@ class ArenaView(Model):
         for tensor, arrays in self._pair_with(inner):
             spec = tensor.tensor.spec
             offset = tensor.tensor.offset
-            got = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
-            wrong = (got != _to_module_layout(tensor, arrays[: len(arenas)], got))[
-                :, tensor.start : tensor.end
-            ].sum(axis=1)
+            module_values = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
+            wrong = (
+                module_values != _to_module_layout(tensor, arrays[: len(arenas)], module_values)
+            )[:, tensor.start : tensor.end].sum(axis=1)
             if wrong.any():
                 return (
                     f"layer {tensor.layer} {tensor.operator} {spec.name!r} differs after "
@@ -80,12 +80,12 @@ class ArenaView(Model):
 
 def _to_module_layout(tensor: VisibleTensor, arrays: Array, like: Array) -> Array:
     try:
-        found = np.stack([to_tap_layout(tensor, each).ravel() for each in arrays])
+        rows = np.stack([to_tap_layout(tensor, array).ravel() for array in arrays])
     except (IndexError, ValueError):
-        found = np.zeros(0)
-    if (found.shape, found.dtype) != (like.shape, like.dtype):
+        rows = np.zeros(0)
+    if (rows.shape, rows.dtype) != (like.shape, like.dtype):
         raise CompilerCrashed(
             f"the compiler's visible tensor {tensor.tensor.spec.name!r} is not the model's tensor "
             f"after layer {tensor.layer}"
         )
-    return found
+    return rows

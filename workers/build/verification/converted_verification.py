@@ -44,20 +44,22 @@ class ConvertedProbe(LayerProbe):
         results = []
         done = 0
         while done < len(samples):
-            taps, ran = sandbox.call(
+            taps, batch_tensors = sandbox.call(
                 run_converted_layers,
                 self.data,
                 samples[done:],
                 step=WorkKind.REFERENCE,
                 what="the reference",
             )
-            if not taps or {len(each) for each in ran} != {count + len(taps)}:
+            if not taps or {len(sample_tensors) for sample_tensors in batch_tensors} != {
+                count + len(taps)
+            }:
                 raise CannotProbe(
                     "the converted model shows no layers: it has no intermediate tensors to compare"
                 )
-            batch = slice(done, done + len(ran))
-            self._check_same_outputs([sample[:count] for sample in ran], outputs[batch])
-            tensors = [sample[count:] for sample in ran]
+            batch = slice(done, done + len(batch_tensors))
+            self._check_same_outputs([sample[:count] for sample in batch_tensors], outputs[batch])
+            tensors = [sample[count:] for sample in batch_tensors]
             results.append(
                 self.compare_stepwise(golden.select(batch), outputs[batch], taps, tensors)
             )
@@ -109,8 +111,8 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
             spec = TensorSpec(
                 name=name, shape=rewriter.shape(name), dtype=DType(rewriter.dtype(name).name)
             )
-            kept = ArenaTensor(spec=spec, offset=0)
-            taps.append(Tap(layer=index, operator=node.op_type, tensor=kept))
+            tap_tensor = ArenaTensor(spec=spec, offset=0)
+            taps.append(Tap(layer=index, operator=node.op_type, tensor=tap_tensor))
     opened = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)
     interpreter = open_reference(opened, ModelFormat.TFLITE, DType.INT8)
     first = plan_batches(len(samples), [tap.tensor for tap in taps])[0]

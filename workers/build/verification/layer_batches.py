@@ -34,7 +34,7 @@ class ProbeResult:
 
 def plan_batches(samples: int, tensors: Sequence[ArenaTensor]) -> list[slice]:
     """Split `samples`, each of which records these `tensors`, into batches of similar size."""
-    sample_bytes = max(sum(each.spec.nbytes for each in tensors), 1)
+    sample_bytes = max(sum(tensor.spec.nbytes for tensor in tensors), 1)
     count = ceil(samples / max(_MAX_BATCH_BYTES // sample_bytes, 1))
     borders = (ceil(number * samples / count) for number in range(count + 1))
     return [slice(start, stop) for start, stop in pairwise(borders)]
@@ -57,20 +57,20 @@ def join_results(batches: Sequence[ProbeResult]) -> ProbeResult:
     """Return the result for consecutive `batches`, with each tensor's worst error."""
     rows = tuple(
         same[0].model_copy(update={"numerics": _pick_worst([row.numerics for row in same])})
-        for same in zip(*(each.rows for each in batches), strict=True)
+        for same in zip(*(batch.rows for batch in batches), strict=True)
     )
-    parts = [each.stepwise for each in batches if each.stepwise]
+    parts = [batch.stepwise for batch in batches if batch.stepwise]
     stepwise = None
     if parts:
         stepwise = replace(
             parts[0],
-            numerics=[*map(_pick_worst, zip(*(each.numerics for each in parts), strict=True))],
-            outputs=[*map(np.concatenate, zip(*(each.outputs for each in parts), strict=True))],
-            inconclusive=sum(each.inconclusive for each in parts),
+            numerics=[*map(_pick_worst, zip(*(part.numerics for part in parts), strict=True))],
+            outputs=[*map(np.concatenate, zip(*(part.outputs for part in parts), strict=True))],
+            inconclusive=sum(part.inconclusive for part in parts),
         )
     return ProbeResult(rows, summarise(rows, batches[0].layers.tensors), stepwise)
 
 
 def _pick_worst(errors: Sequence[Numerics]) -> Numerics:
-    exact = all(each.bit_exact for each in errors)
+    exact = all(numerics.bit_exact for numerics in errors)
     return max(errors, key=tolerance_usage).model_copy(update={"bit_exact": exact})

@@ -76,8 +76,8 @@ class OutputMismatch(CannotProbe):
 
 def can_probe(compiler: Compiler) -> bool:
     """Return whether `compiler` can build a module that exposes its intermediate tensors."""
-    described = compiler.describe()
-    return described.taps and not described.runs  # its run shows only the outputs
+    description = compiler.describe()
+    return description.taps and not description.runs  # its run shows only the outputs
 
 
 def list_exact_operators(
@@ -196,12 +196,12 @@ class LayerProbe:
         results = []
         for batch in batches:
             parts = zip(*(run(samples[batch]) for run in runs), strict=True)
-            ran = [[*chain.from_iterable(each)] for each in parts]
-            final_outputs: Outputs = [each[:output_count] for each in ran]
+            recorded_samples = [[*chain.from_iterable(tensor_groups)] for tensor_groups in parts]
+            final_outputs: Outputs = [sample[:output_count] for sample in recorded_samples]
             if not restarts:
                 self._check_second_build(final_outputs, outputs[batch], on_host=on_host)
                 final_outputs = outputs[batch]
-            tensors = [each[output_count:] for each in ran]
+            tensors = [sample[output_count:] for sample in recorded_samples]
             results.append(
                 self._compare_batch(compiled, vectors.select(batch), final_outputs, tensors)
             )
@@ -230,9 +230,13 @@ class LayerProbe:
             target = HOST
 
         def link(tensors: tuple[ArenaTensor, ...]) -> Run:
-            shown = compiled.model_copy(update={"outputs": tensors})
-            library = build_library(output.files, shown, task.name, target, cache=self.cache)
-            run = partial(run_module, library, task.name, target, shown, cache=self.cache)
+            recording_module = compiled.model_copy(update={"outputs": tensors})
+            library = build_library(
+                output.files, recording_module, task.name, target, cache=self.cache
+            )
+            run = partial(
+                run_module, library, task.name, target, recording_module, cache=self.cache
+            )
             return lambda samples: run(samples).outputs
 
         return compiled, link
@@ -278,7 +282,7 @@ class LayerProbe:
         summary = self.job.task.summary
         samples = split_samples(vectors.inputs, vectors.samples)
         pairs = zip(outputs, tensors or [()] * len(outputs), strict=True)
-        found = sandbox.call(
+        comparison = sandbox.call(
             compare_stepwise,
             self.data,
             summary,
@@ -291,27 +295,33 @@ class LayerProbe:
         )
         count = len(summary.outputs)
         if (
-            not len(found.compared) == len(found.numerics) == len(found.loose) >= count
-            or not set(found.compared[count:]) <= set(range(count, count + len(taps)))
-            or [each.shape for each in found.outputs] != [each.shape for each in vectors.outputs]
+            not len(comparison.compared)
+            == len(comparison.numerics)
+            == len(comparison.loose)
+            >= count
+            or not set(comparison.compared[count:]) <= set(range(count, count + len(taps)))
+            or [output.shape for output in comparison.outputs]
+            != [output.shape for output in vectors.outputs]
         ):
             raise CompilerCrashed("the reference returned the wrong tensors")
-        inner_errors = zip(found.compared[count:], found.numerics[count:], strict=True)
-        rows = [describe_tap(taps[position - count], each) for position, each in inner_errors]
-        return ProbeResult(tuple(rows), summarise(rows, found.tensors), found)
+        inner_errors = zip(comparison.compared[count:], comparison.numerics[count:], strict=True)
+        rows = [
+            describe_tap(taps[position - count], numerics) for position, numerics in inner_errors
+        ]
+        return ProbeResult(tuple(rows), summarise(rows, comparison.tensors), comparison)
 
     def _check_same_outputs(self, probe: Outputs, module: Outputs) -> None:
         """Raise an error if the layer-recording build's outputs differ from the real module's."""
         bounds = [relative_rounding_error([s[i] for s in module]) for i in range(len(module[0]))]
         kinds = [array.dtype.kind for array in module[0]]
         bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
-        found = compare(module, probe, bounds)
-        if found.max_rel_error > found.tolerance:
+        numerics = compare(module, probe, bounds)
+        if numerics.max_rel_error > numerics.tolerance:
             raise OutputMismatch("the module gives different results when it keeps its tensors")
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
         places = [(tap.layer, tap.output) for tap in compiled.taps]
-        found = sandbox.call(
+        reply = sandbox.call(
             read_reference_tensors,
             self.data,
             self.job,
@@ -320,8 +330,10 @@ class LayerProbe:
             step=WorkKind.REFERENCE,
             what="the reference",
         )
-        tensors, count = found
-        if count < len(places) or [len(each) for each in tensors] != [len(places)] * len(samples):
+        tensors, count = reply
+        if count < len(places) or [len(sample_tensors) for sample_tensors in tensors] != [
+            len(places)
+        ] * len(samples):
             raise CompilerCrashed("the reference returned the wrong tensors")
         return tensors, count
 
@@ -349,5 +361,5 @@ def read_reference_tensors(
     task = job.task
     reference = open_reference(data, task.format, choose_reference_type(task.summary), places)
     outputs = len(task.summary.outputs)
-    found = [reference.run(sample)[outputs:] for sample in samples]
-    return found, count_computed_tensors(data, task.format)
+    tensors = [reference.run(sample)[outputs:] for sample in samples]
+    return tensors, count_computed_tensors(data, task.format)

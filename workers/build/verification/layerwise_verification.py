@@ -88,14 +88,16 @@ def verify_each_layer(
         first = expected[:GOLDEN_SAMPLES]
         wide = tolerances(specs, first, stepped=True)
         results.append(compare(first, outputs[:GOLDEN_SAMPLES], wide))
-    for each in results:
-        if not is_within(each):
-            what = "after its last quantised layer it" if probed.rows else "an output"
-            how = f"{each.max_rel_error:.2g} of the range, allowed {each.tolerance:.2g}"
-            raise _mismatch_error(probe, reference, f"{what} is off by {how}")
+    for numerics in results:
+        if not is_within(numerics):
+            subject = "after its last quantised layer it" if probed.rows else "an output"
+            error_text = (
+                f"{numerics.max_rel_error:.2g} of the range, allowed {numerics.tolerance:.2g}"
+            )
+            raise _mismatch_error(probe, reference, f"{subject} is off by {error_text}")
     bounds = tolerances(specs, [stepwise.outputs, golden.outputs], stepped=True)
     if probed.rows:  # after a rounding that the module hides, the predicted class may differ
-        bounds = [inf if is_discrete(s) else each for s, each in zip(specs, bounds, strict=True)]
+        bounds = [inf if is_discrete(s) else bound for s, bound in zip(specs, bounds, strict=True)]
     return LayerwiseResult(
         layers=probed.layers if probed.rows else None,
         outputs=expected,
@@ -127,10 +129,10 @@ def _compare_stretches(
     return None
 
 
-def _mismatch_error(probe: LayerProbe, reference: Reference, how: str) -> Failure:
+def _mismatch_error(probe: LayerProbe, reference: Reference, difference: str) -> Failure:
     task = probe.job.task
     in_integers = task.format is ModelFormat.ONNX and task.options.get("integer-onnx") != "off"
     advice = [_IN_FLOAT] if in_integers else []
     return Failure(
-        f"{probe.job.compiler} gives different results from {reference.name}: {how}", *advice
+        f"{probe.job.compiler} gives different results from {reference.name}: {difference}", *advice
     )

@@ -50,25 +50,25 @@ def measure_golden_tolerance(
         return 0.0
     moved = measure_tolerance(files, reference, golden, sequence=True)
     scales = sample_errors(golden.outputs, golden.outputs, golden.outputs, stepped=False).scale
-    real = [bool(each) for each in float_tolerances(summary.outputs)]
+    real = [bool(tolerance) for tolerance in float_tolerances(summary.outputs)]
     share = float((moved / scales)[:, real].max(initial=0.0))
     # Two digits keep the last bits of this machine's reference out of the certificate.
     return min(float(f"{share:.2g}"), QUANTIZED_TOLERANCE if dynamic else MAX_FLOAT_TOLERANCE)
 
 
 def measure_rerun_tolerance(
-    files: ModelFiles, expected: Vectors, got: Sequence[Array], golden: Vectors
+    files: ModelFiles, expected: Vectors, module_outputs: Sequence[Array], golden: Vectors
 ) -> float:
     """Return the tolerance for later checks of a module against its stored `golden` outputs.
 
     This is for modules that were verified in segments between their quantised tensors.
 
     Another C compiler, or an image's own math.h, may round a float to the next step. The measure
-    is how far noise moves these outputs, or how far what the module `got` is from `expected`.
+    is how far noise moves these outputs, or how far `module_outputs` are from `expected`.
     """
     specs = files.summary.outputs
     bounds = float_tolerances(specs)
-    errors = sample_errors(expected.outputs, got, golden.outputs, stepped=False)
+    errors = sample_errors(expected.outputs, module_outputs, golden.outputs, stepped=False)
     moved = (errors.absolute * errors.exceeding(bounds)).max(axis=0)
     inputs = to_network_inputs(
         files.summary.front_end, split_samples(golden.inputs, golden.samples)

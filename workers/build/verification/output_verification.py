@@ -185,7 +185,7 @@ class Verifier:
         reference = defined.reference
         outputs = defined.outputs
         golden = self._golden_to_store(reference, outputs)
-        got = outputs[: golden.samples]
+        golden_outputs = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
         stepwise = self._verify_layer_by_layer(reference, outputs, golden)
         export = export_mark.read_check(self.files.static, self.files.source or b"")
@@ -201,13 +201,17 @@ class Verifier:
         else:
             self.say("comparing with the reference")
             bounds = self._tolerances(reference, expected)
-            expected_golden, remark = self._choose_expected_outputs(reference, golden, got, bounds)
+            expected_golden, remark = self._choose_expected_outputs(
+                reference, golden, golden_outputs, bounds
+            )
             vectors = _replace_leading_outputs(reference.vectors, expected_golden)
             by_float64 = expected_golden is not golden
-            golden, got, bounds = self._allow_for_rounding(
+            golden, golden_outputs, bounds = self._allow_for_rounding(
                 reference, expected_golden, outputs, bounds
             )
-            numerics, layers = self._check_golden_outputs(reference, golden, got, bounds, remark)
+            numerics, layers = self._check_golden_outputs(
+                reference, golden, golden_outputs, bounds, remark
+            )
             all_inputs = self._check_each(
                 reference, vectors, outputs, expected_golden, sequence=True
             )
@@ -236,10 +240,10 @@ class Verifier:
         These are the `total` errors that have accumulated, with the tolerance for later runs.
         """
         specs = self._summary.outputs
-        got = outputs[: golden.samples]
+        golden_outputs = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
-        numerics = _with_achievable_tolerance(expected, got, total.numerics)
-        proven = replace(golden, proven=stack(got))
+        numerics = _with_achievable_tolerance(expected, golden_outputs, total.numerics)
+        proven = replace(golden, proven=stack(golden_outputs))
         if self._summary.format is ModelFormat.ONNX and not is_mixed(self._summary):
             # Integers are the same with every C compiler.
             in_integers = self.job.task.options.get("integer-onnx") != "off"
@@ -255,9 +259,9 @@ class Verifier:
             numerics = numerics.model_copy(update={"tolerance": rerun_tolerance})
         default_bounds = tolerances(specs, expected, stepped=True)
         # An output whose tolerance is 0 stays exact.
-        bounds = [each and numerics.tolerance for each in default_bounds]
+        bounds = [bound and numerics.tolerance for bound in default_bounds]
         # No tolerance covers a class number that differs at a tie.
-        return golden if is_within(compare(expected, got, bounds)) else proven, numerics
+        return golden if is_within(compare(expected, golden_outputs, bounds)) else proven, numerics
 
     def verify_arenas(self, reference: Reference, view: ArenaView, arenas: Sequence[bytes]) -> int:
         """Verify the tensors that a run has left in its `arenas`, and return how many there are.
@@ -306,13 +310,17 @@ class Verifier:
         longer = reference.vectors.select(slice(budget.golden_input_count(self._summary)))
         if longer.samples > GOLDEN_SAMPLES:
             expected = split_samples(longer.outputs, longer.samples)
-            got = outputs[: longer.samples]
-            if is_within(compare(expected, got, self._tolerances(reference, expected))):
+            module_outputs = outputs[: longer.samples]
+            if is_within(compare(expected, module_outputs, self._tolerances(reference, expected))):
                 return longer
         return reference.golden
 
     def _choose_expected_outputs(
-        self, reference: Reference, golden: Vectors, got: Outputs, bounds: Sequence[float]
+        self,
+        reference: Reference,
+        golden: Vectors,
+        module_outputs: Outputs,
+        bounds: Sequence[float],
     ) -> tuple[Vectors, str]:
         """Return the golden vectors to check a module against, and a remark on rounding.
 
@@ -320,15 +328,17 @@ class Verifier:
         nearer, these are returned instead. The module then stores them, so that firmware can repeat
         the check.
         """
-        passes = is_within(compare(split_samples(golden.outputs, golden.samples), got, bounds))
+        passes = is_within(
+            compare(split_samples(golden.outputs, golden.samples), module_outputs, bounds)
+        )
         if passes or not self._can_use_float64_reference(reference):
             return golden, ""
         exact = run_in_float64(self.files, golden, sequence=True)
-        decided = replace(golden, outputs=pick_nearer(golden.outputs, exact, stack(got)))
+        decided = replace(golden, outputs=pick_nearer(golden.outputs, exact, stack(module_outputs)))
         expected = split_samples(decided.outputs, golden.samples)
-        if is_within(compare(expected, got, bounds)):
+        if is_within(compare(expected, module_outputs, bounds)):
             return decided, ""
-        errors = sample_errors(exact, stack(got), exact, stepped=False)
+        errors = sample_errors(exact, stack(module_outputs), exact, stepped=False)
         return golden, _sensitivity_warning(
             reference, golden.outputs, exact, errors.exceeding(bounds)
         )
@@ -341,25 +351,31 @@ class Verifier:
         If the outputs exceed `bounds`, these are widened to what rounding can do. If that is too
         little, ill-conditioned inputs are left out instead, since no firmware could repeat them.
         """
-        got = outputs[: golden.samples]
+        golden_outputs = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
         # A layer with int8 weights rounds its inputs, and another C compiler may round otherwise.
-        if is_within(compare(expected, got, bounds)) and not self._summary.int8_weights:
-            return golden, got, bounds
+        if is_within(compare(expected, golden_outputs, bounds)) and not self._summary.int8_weights:
+            return golden, golden_outputs, bounds
         measured = measure_golden_tolerance(self.files, reference.name, golden)
         wider = widen_tolerances(self._summary.outputs, bounds, measured)
-        if is_within(compare(expected, got, wider)):
-            return golden, got, wider
+        if is_within(compare(expected, golden_outputs, wider)):
+            return golden, golden_outputs, wider
         linked = self._summary.stateful
-        kept = _find_passing_samples(golden, got, bounds, linked=linked)
+        passing_rows = _find_passing_samples(golden, golden_outputs, bounds, linked=linked)
         samples = enumerate(split_samples(golden.inputs, golden.samples))
         # One random input may lie at a threshold by chance, but several show a fault.
-        ordinary = sum(number not in kept and not is_flat(each) for number, each in samples)
+        ordinary = sum(
+            number not in passing_rows and not is_flat(sample) for number, sample in samples
+        )
         if (ordinary > 1 and not linked) or not self._is_explained_by_rounding(reference, outputs):
-            return golden, got, wider
-        if kept.size < _MIN_GOLDEN_SAMPLES:
-            return replace(golden, proven=stack(got)), got, wider
-        return golden.select(kept), [got[number] for number in kept], bounds
+            return golden, golden_outputs, wider
+        if passing_rows.size < _MIN_GOLDEN_SAMPLES:
+            return replace(golden, proven=stack(golden_outputs)), golden_outputs, wider
+        return (
+            golden.select(passing_rows),
+            [golden_outputs[number] for number in passing_rows],
+            bounds,
+        )
 
     def _is_explained_by_rounding(self, reference: Reference, outputs: Outputs) -> bool:
         """Return whether a float module passes most inputs, and rounding explains the rest."""
@@ -370,12 +386,12 @@ class Verifier:
             return False
         without_layers = replace(self, compiler=None)
         try:
-            found = without_layers._check_each(
+            comparison = without_layers._check_each(
                 reference, reference.vectors, outputs, golden, sequence=True
             )
         except OutputMismatch:
             return False
-        return 0 < 2 * found.inconclusive <= len(outputs)
+        return 0 < 2 * comparison.inconclusive <= len(outputs)
 
     def _can_use_float64_reference(self, reference: Reference) -> bool:
         """Return whether a float64 evaluation of the model can serve as a second reference."""
@@ -394,30 +410,34 @@ class Verifier:
         vectors = defined.reference.vectors
         golden = defined.reference.golden
         bounds = [
-            each and max(each, room) for each in self._tolerances(reference, [vectors.outputs])
+            bound and max(bound, room) for bound in self._tolerances(reference, [vectors.outputs])
         ]
-        found = self._check_each(
+        comparison = self._check_each(
             reference, vectors, defined.outputs, golden, sequence=True, bounds=bounds
         )
-        return self._build_coverage(reference, found.with_left_out(defined))
+        return self._build_coverage(reference, comparison.with_left_out(defined))
 
-    def _build_coverage(self, reference: Reference, found: ComparisonResult) -> Coverage:
+    def _build_coverage(self, reference: Reference, comparison: ComparisonResult) -> Coverage:
         facts = reference.facts
         vectors = reference.vectors
-        remarks = [facts.remark, *found.remarks, unfilled_warning(self._summary, vectors.samples)]
+        remarks = [
+            facts.remark,
+            *comparison.remarks,
+            unfilled_warning(self._summary, vectors.samples),
+        ]
         unseen, detector = name_unseen_classes(self._summary, vectors.outputs, self.classes)
         return Coverage(
             inputs=vectors.samples,
-            inconclusive=found.inconclusive,
+            inconclusive=comparison.inconclusive,
             references=(
                 facts.name,
-                *filter(None, [facts.second, FLOAT64 if found.by_float64 else ""]),
+                *filter(None, [facts.second, FLOAT64 if comparison.by_float64 else ""]),
             ),
             as_given=facts.as_given,
             unvaried=flat_outputs(self._summary, vectors.outputs, exact=self.exact and facts.exact),
             exhaustive=vectors.samples >= facts.needed,
             remarks=tuple(filter(None, remarks)),
-            layers_on_host=found.layers_on_host,
+            layers_on_host=comparison.layers_on_host,
             searched=facts.searched,
             unseen_classes=unseen,
             detector=detector,
@@ -439,8 +459,10 @@ class Verifier:
         if stepwise is not None:
             return stepwise[0].with_left_out(defined)
         linked = self._summary.stateful
-        found = self._check_each(reference, reference.vectors, outputs, golden, sequence=linked)
-        return found.with_left_out(defined)
+        comparison = self._check_each(
+            reference, reference.vectors, outputs, golden, sequence=linked
+        )
+        return comparison.with_left_out(defined)
 
     def _tolerances(self, reference: Reference, expected: Outputs) -> list[float]:
         bounds = tolerances(
@@ -449,19 +471,24 @@ class Verifier:
         return [0.0] * len(bounds) if self.exact and reference.facts.exact else bounds
 
     def _check_golden_outputs(
-        self, reference: Reference, golden: Vectors, got: Outputs, bounds: Sequence[float], why: str
+        self,
+        reference: Reference,
+        golden: Vectors,
+        module_outputs: Outputs,
+        bounds: Sequence[float],
+        remark: str,
     ) -> tuple[Numerics, Layers | None]:
         """Check a module's golden outputs against fixed `bounds`, as firmware will."""
         expected = split_samples(golden.proven or golden.outputs, golden.samples)
-        numerics = compare(expected, got, bounds)
+        numerics = compare(expected, module_outputs, bounds)
         layers = None
         finding = ""
         if not numerics.bit_exact and numerics.max_rel_error > FLOAT32_TOLERANCE:
             failed = not is_within(numerics)
-            layers, finding = self._find_bad_layer(reference, golden, got, failed=failed)
+            layers, finding = self._find_bad_layer(reference, golden, module_outputs, failed=failed)
         if not is_within(numerics):
             raise self._mismatch_error(
-                reference, numerics.max_rel_error, numerics.tolerance, "", finding, why
+                reference, numerics.max_rel_error, numerics.tolerance, "", finding, remark
             )
         return numerics, layers
 
@@ -483,10 +510,12 @@ class Verifier:
         `vectors` has the inputs and the expected outputs. `sequence` says that the samples were run
         one after another, without a reset.
         """
-        got = stack(outputs)
+        module_outputs = stack(outputs)
         if bounds is None:
             bounds = self._tolerances(reference, [vectors.outputs, golden.outputs])
-        errors = sample_errors(vectors.outputs, got, golden.outputs, stepped=self.files.quantised)
+        errors = sample_errors(
+            vectors.outputs, module_outputs, golden.outputs, stepped=self.files.quantised
+        )
         beyond = errors.exceeding(bounds)
         linked = sequence and self._summary.stateful
         by_float64 = False
@@ -497,9 +526,9 @@ class Verifier:
             computed = run_in_float64(self.files, vectors.select(rechecked), sequence=sequence)
             for all_values, recomputed in zip(in_float64, computed, strict=True):
                 all_values[rechecked] = recomputed
-            nearer = pick_nearer(vectors.outputs, in_float64, got)
+            nearer = pick_nearer(vectors.outputs, in_float64, module_outputs)
             # The ranges stay those of the reference, so that float64 cannot widen a tolerance.
-            nearer_errors = sample_errors(nearer, got, golden.outputs, stepped=False)
+            nearer_errors = sample_errors(nearer, module_outputs, golden.outputs, stepped=False)
             errors = replace(nearer_errors, scale=errors.scale)
             before = beyond
             beyond = errors.exceeding(bounds)
@@ -534,19 +563,21 @@ class Verifier:
             diagnosed = np.arange(failed[0] + 1) if linked else failed[:_MAX_DIAGNOSED_SAMPLES]
             finding = ""
             if not needs_probe(self._summary) and (sequence or not self._summary.stateful):
-                ran = [outputs[n] for n in diagnosed]
+                diagnosed_outputs = [outputs[n] for n in diagnosed]
                 finding = self._find_bad_layer(
-                    reference, vectors.select(diagnosed), ran, failed=True
+                    reference, vectors.select(diagnosed), diagnosed_outputs, failed=True
                 )[1]
             worst = np.where(wrong, errors.relative, -1).max(axis=0)
-            where = f" for {failed.size} of {len(outputs)} {'inputs' if sequence else 'samples'}"
-            raise self._mismatch_error(
-                reference, worst.max(), bounds[worst.argmax()], where, finding, remark
+            failure_count_text = (
+                f" for {failed.size} of {len(outputs)} {'inputs' if sequence else 'samples'}"
             )
-        is_bit_exact = compare([vectors.outputs], [got], bounds).bit_exact
-        counted = Errors(np.where(beyond, 0.0, errors.absolute), errors.scale)
+            raise self._mismatch_error(
+                reference, worst.max(), bounds[worst.argmax()], failure_count_text, finding, remark
+            )
+        is_bit_exact = compare([vectors.outputs], [module_outputs], bounds).bit_exact
+        conclusive_errors = Errors(np.where(beyond, 0.0, errors.absolute), errors.scale)
         return ComparisonResult(
-            _worst_case_numerics(counted, bounds, bit_exact=is_bit_exact),
+            _worst_case_numerics(conclusive_errors, bounds, bit_exact=is_bit_exact),
             doubtful.size,
             by_float64,
             (remark,),
@@ -576,16 +607,16 @@ class Verifier:
             proof = verify_each_layer(probe, reference, outputs, golden, generated=sequence)
         if proof is None:
             return None
-        got = stack(outputs)
+        module_outputs = stack(outputs)
         from_stretches = replace(reference.vectors, outputs=stack(proof.outputs))
         linked = sequence or self._summary.stateful
         rest = self._check_each(
             reference, from_stretches, outputs, golden, sequence=linked, bounds=proof.bounds
         )
-        total = compare([reference.vectors.outputs], [got], [1.0] * len(got))
-        other_class = max_differences(from_stretches.outputs, got)[:, np.isinf(proof.bounds)].any(
-            axis=1
-        )
+        total = compare([reference.vectors.outputs], [module_outputs], [1.0] * len(module_outputs))
+        other_class = max_differences(from_stretches.outputs, module_outputs)[
+            :, np.isinf(proof.bounds)
+        ].any(axis=1)
         inconclusive = min(
             proof.inconclusive + rest.inconclusive + int(other_class.sum()), len(outputs)
         )
@@ -628,21 +659,27 @@ class Verifier:
         exact = self.exact and reference.facts.exact
         probe = LayerProbe(self.job, self.compiler, self.files.static, exact, self.cache)
         try:
-            found = probe.compare_by_layer(vectors, outputs).layers
+            layers = probe.compare_by_layer(vectors, outputs).layers
         except MachineFault:
             raise
         except TinymlaasError as error:
             if not failed and not isinstance(error, Rejection | CannotProbe | CannotSimulate):
                 raise
             return None, f"its layers could not be compared: {error}"
-        return found, describe_layers(found)
+        return layers, describe_layers(layers)
 
     def _mismatch_error(
-        self, reference: Reference, error: float, allowed: float, where: str, *findings: str
+        self,
+        reference: Reference,
+        error: float,
+        allowed: float,
+        failure_count_text: str,
+        *findings: str,
     ) -> OutputMismatch:
         return OutputMismatch(
             f"{self.job.compiler} gives different results from {reference.name}: off by "
-            f"{error:.2g} of the range on {self.machine}{where}, allowed {allowed:.2g}",
+            f"{error:.2g} of the range on {self.machine}{failure_count_text}, "
+            f"allowed {allowed:.2g}",
             *filter(None, (*findings, reference.facts.remark)),
         )
 
@@ -680,10 +717,16 @@ def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs
         return None
     expected = split_samples(reference.second, count)
     total = compare(expected, outputs[:count], [1.0] * len(reference.second))
-    own = verdict.golden.select(slice(count))  # a stream carries more than `GOLDEN_SAMPLES`
-    golden = Vectors(own.inputs, stack(expected[: own.samples]), own.outputs)
+    first_golden = verdict.golden.select(
+        slice(count)
+    )  # a stream carries more than `GOLDEN_SAMPLES`
+    golden = Vectors(
+        first_golden.inputs, stack(expected[: first_golden.samples]), first_golden.outputs
+    )
     coverage = verdict.coverage.model_copy(update={"inputs": count, "references": (name,)})
-    numerics = _with_achievable_tolerance(expected[: own.samples], outputs[: own.samples], total)
+    numerics = _with_achievable_tolerance(
+        expected[: first_golden.samples], outputs[: first_golden.samples], total
+    )
     name = _name_with_export(name, coverage.export or NOT_CHECKED)
     return Verdict(name, numerics, golden, coverage.weighed())
 
@@ -708,21 +751,21 @@ def _describe_method(summary: ModelSummary, proof: LayerwiseResult) -> str:
 
 
 def _find_passing_samples(
-    golden: Vectors, got: Outputs, bounds: Sequence[float], *, linked: bool
+    golden: Vectors, module_outputs: Outputs, bounds: Sequence[float], *, linked: bool
 ) -> Array:
     """Return the indices of golden samples that are within `bounds` of their own outputs' range.
 
     If the samples are `linked` by state, they end before the first that is not.
     """
-    errors = max_differences(golden.outputs, stack(got))
-    kept = np.arange(golden.samples)
-    while kept.size:
-        ranges = np.array([value_range([each[kept]]) for each in golden.outputs])
-        passes = (errors[kept] / ranges <= np.array(bounds)).all(axis=1)
+    errors = max_differences(golden.outputs, stack(module_outputs))
+    passing_rows = np.arange(golden.samples)
+    while passing_rows.size:
+        ranges = np.array([value_range([output[passing_rows]]) for output in golden.outputs])
+        passes = (errors[passing_rows] / ranges <= np.array(bounds)).all(axis=1)
         if passes.all():
             break
-        kept = kept[np.logical_and.accumulate(passes) if linked else passes]
-    return kept
+        passing_rows = passing_rows[np.logical_and.accumulate(passes) if linked else passes]
+    return passing_rows
 
 
 def _outliers(beyond: Array, *, linked: bool) -> Array:
@@ -730,8 +773,8 @@ def _outliers(beyond: Array, *, linked: bool) -> Array:
 
     If the samples are `linked` by state, all earlier samples are included too.
     """
-    found = np.flatnonzero(beyond.any(axis=1))
-    return np.arange(found[-1] + 1) if linked else found
+    outlier_rows = np.flatnonzero(beyond.any(axis=1))
+    return np.arange(outlier_rows[-1] + 1) if linked else outlier_rows
 
 
 def _replace_leading_outputs(vectors: Vectors, first: Vectors) -> Vectors:
@@ -748,7 +791,7 @@ def _sensitivity_warning(
     It does so if the reference is also far from float64 on outputs that the module `missed`. An
     output that only the reference misses shows an inexact operator, not a fault of the model.
     """
-    is_float = [each.dtype.kind == "f" for each in expected]
+    is_float = [output.dtype.kind == "f" for output in expected]
     reference_errors = sample_errors(exact, expected, exact, stepped=False).relative
     worst = np.where(missed & is_float, reference_errors, 0.0).max(axis=1)
     if not (count := int((worst > _AMPLIFIED_ERROR_SHARE).sum())):
@@ -763,7 +806,7 @@ def _sensitivity_warning(
 def _worst_case_numerics(errors: Errors, bounds: Sequence[float], *, bit_exact: bool) -> Numerics:
     """Return the errors of the sample and output that use up most of their tolerance."""
     relative = errors.relative
-    found = (
+    worst_per_output = (
         Numerics(
             max_abs_error=errors.absolute[sample, number],
             max_rel_error=relative[sample, number],
@@ -772,7 +815,7 @@ def _worst_case_numerics(errors: Errors, bounds: Sequence[float], *, bit_exact: 
         )
         for number, sample in enumerate(relative.argmax(axis=0))
     )
-    return max(found, key=tolerance_usage)
+    return max(worst_per_output, key=tolerance_usage)
 
 
 def _worse_numerics(golden: Numerics, further: Numerics, outputs: Sequence[TensorSpec]) -> Numerics:
@@ -783,9 +826,11 @@ def _worse_numerics(golden: Numerics, further: Numerics, outputs: Sequence[Tenso
     return worse.model_copy(update={"bit_exact": further.bit_exact, "tolerance": tolerance})
 
 
-def _with_achievable_tolerance(expected: Outputs, got: Outputs, total: Numerics) -> Numerics:
+def _with_achievable_tolerance(
+    expected: Outputs, module_outputs: Outputs, total: Numerics
+) -> Numerics:
     """Return a module's overall errors, with a tolerance wide enough for its golden outputs."""
-    golden = compare(expected, got, [1.0] * len(expected[0]))
+    golden = compare(expected, module_outputs, [1.0] * len(expected[0]))
     room = max(QUANTIZED_TOLERANCE, golden.max_rel_error + FLOAT32_TOLERANCE)
-    worse = max(golden, total, key=lambda each: each.max_rel_error)
+    worse = max(golden, total, key=lambda numerics: numerics.max_rel_error)
     return worse.model_copy(update={"bit_exact": total.bit_exact, "tolerance": room})

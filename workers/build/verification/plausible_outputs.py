@@ -28,7 +28,11 @@ MAX_OTHER_CLASSES = 0.5
 
 
 def check_plausible(
-    specs: Sequence[TensorSpec], expected: Outputs, got: Outputs, module: str, reference: str
+    specs: Sequence[TensorSpec],
+    expected: Outputs,
+    module_outputs: Outputs,
+    module: str,
+    reference: str,
 ) -> Numerics:
     """Return the errors of a module's outputs, if these follow the `expected` ones at all.
 
@@ -37,32 +41,38 @@ def check_plausible(
     Raises:
         OutputMismatch: an output is too far off for any way of rounding.
     """
-    errors = compare(expected, got, [1.0] * len(specs))
+    errors = compare(expected, module_outputs, [1.0] * len(specs))
     bounds = tolerances(specs, expected, stepped=True)
-    for spec, bound, wanted, actual in zip(specs, bounds, stack(expected), stack(got), strict=True):
-        if compare([[wanted]], [[actual]], [bound]).max_rel_error <= bound:
+    for spec, bound, expected_output, actual in zip(
+        specs, bounds, stack(expected), stack(module_outputs), strict=True
+    ):
+        if compare([[expected_output]], [[actual]], [bound]).max_rel_error <= bound:
             continue  # an output that hardly varies has no noise to speak of
-        if why := _describe_mismatch(spec, wanted, actual):
+        if mismatch := _describe_mismatch(spec, expected_output, actual):
             raise OutputMismatch(
-                f"{module} gives different results from {reference}: on {len(got):,} inputs, "
-                f"output {spec.name[:60]!r} {why}, which no way of rounding explains"
+                f"{module} gives different results from {reference}: on {len(module_outputs):,} "
+                f"inputs, output {spec.name[:60]!r} {mismatch}, which "
+                "no way of rounding explains"
             )
     return errors
 
 
-def _describe_mismatch(spec: TensorSpec, wanted: Array, actual: Array) -> str:
+def _describe_mismatch(spec: TensorSpec, expected: Array, actual: Array) -> str:
     """Return how far an output is off, or nothing if it is plausible. Axis 0 counts samples."""
     if is_discrete(spec):
-        share = float((wanted != actual).mean())
+        share = float((expected != actual).mean())
         return f"differs in {share:.0%} of its values" if share > MAX_OTHER_CLASSES else ""
-    wanted, actual = (each.astype(np.float64) for each in (wanted, actual))
-    finite = np.isfinite(wanted)
+    expected, actual = (array.astype(np.float64) for array in (expected, actual))
+    finite = np.isfinite(expected)
     if not np.isfinite(actual[finite]).all():
         return "is not finite"
-    wanted = np.where(finite, wanted, 0.0)
+    expected = np.where(finite, expected, 0.0)
     actual = np.where(finite, actual, 0.0)
-    mean = wanted.mean(axis=0) if len(wanted) >= GOLDEN_SAMPLES else wanted.mean()
-    error, spread = (float(np.sqrt(np.mean(each**2))) for each in (actual - wanted, wanted - mean))
+    mean = expected.mean(axis=0) if len(expected) >= GOLDEN_SAMPLES else expected.mean()
+    error, spread = (
+        float(np.sqrt(np.mean(difference**2)))
+        for difference in (actual - expected, expected - mean)
+    )
     if error <= MAX_NOISE * spread:
         return ""
     return f"is off by {error:.3g} (RMS) where the reference varies by {spread:.3g}"
@@ -84,8 +94,8 @@ def check_build(
     golden = generated.golden
     expected = split_samples(vectors.outputs, vectors.samples)
     first = outputs[: golden.samples]
-    got = outputs[-vectors.samples :]
-    errors = check_plausible(summary.outputs, expected, got, module, tried.name)
+    tried_outputs = outputs[-vectors.samples :]
+    errors = check_plausible(summary.outputs, expected, tried_outputs, module, tried.name)
     stored = split_samples(golden.outputs, golden.samples)
     on_golden = compare(stored, first, [1.0] * len(summary.outputs))
     tolerance = max(errors.max_rel_error, on_golden.max_rel_error) + FLOAT32_TOLERANCE

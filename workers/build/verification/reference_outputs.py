@@ -86,8 +86,10 @@ class Reference:
     @property
     def inner(self) -> InnerTensors:
         """The reference's intermediate tensors and state, if it is exact."""
-        whole = InnerTensors(self.facts.inner_places, self.facts.inner_samples, self.inner_arrays)
-        return whole.head(self.vectors.samples)
+        all_tensors = InnerTensors(
+            self.facts.inner_places, self.facts.inner_samples, self.inner_arrays
+        )
+        return all_tensors.head(self.vectors.samples)
 
     @property
     def name(self) -> str:
@@ -106,7 +108,7 @@ class Reference:
 
     def head(self, count: int) -> Reference:
         """Return this reference data cut down to its first `count` test inputs."""
-        second = tuple(each[:count] for each in self.second)
+        second = tuple(output[:count] for output in self.second)
         return replace(self, vectors=self.vectors.select(slice(count)), second=second)
 
 
@@ -133,11 +135,13 @@ def make_reference(files: ModelFiles) -> Reference:
     """
     summary = files.summary
     check_size_limits(summary)
-    found = _with_fallbacks(
+    golden_vectors = _with_fallbacks(
         lambda effort: sandbox.call(jobs.generate_vectors, files, effort, **_sandbox_job(files)),
         *Effort,
     )
-    return _validate_reference(found, summary, range(GOLDEN_SAMPLES, _max_samples(summary) + 1))
+    return _validate_reference(
+        golden_vectors, summary, range(GOLDEN_SAMPLES, _max_samples(summary) + 1)
+    )
 
 
 def reference_for_user_samples(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> Reference:
@@ -148,12 +152,12 @@ def reference_for_user_samples(files: ModelFiles, samples: Sequence[Sequence[Arr
     """
     lists = [list(sample) for sample in samples]
     job = _sandbox_job(files)
-    found = _with_fallbacks(
+    golden_vectors = _with_fallbacks(
         lambda effort: sandbox.call(jobs.vectors_for_samples, files, lists, effort, **job),
         Effort.BOTH,
         Effort.ONE_REFERENCE,
     )
-    return _validate_reference(found, files.summary, range(1, len(samples) + 1))
+    return _validate_reference(golden_vectors, files.summary, range(1, len(samples) + 1))
 
 
 def compute_model_outputs(
@@ -166,65 +170,70 @@ def compute_model_outputs(
     Raises:
         UnsupportedModel, CompilerCrashed: see `make_reference`.
     """
-    found = sandbox.call(
+    outputs = sandbox.call(
         jobs.run_samples, files, samples, sequence, resets, **_sandbox_job(files)
     ).outputs
-    wanted = [(np.dtype(s.dtype.value), (len(samples), *s.shape)) for s in files.summary.outputs]
-    if [(each.dtype, each.shape) for each in found] != wanted:
+    types_and_shapes = [
+        (np.dtype(s.dtype.value), (len(samples), *s.shape)) for s in files.summary.outputs
+    ]
+    if [(output.dtype, output.shape) for output in outputs] != types_and_shapes:
         raise CompilerCrashed("the reference returned tensors that are not the model's")
-    return found
+    return outputs
 
 
 def classify_samples(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> list[int]:
     """Return the class that wins for each of a sequence of `samples`; none if that is unknown."""
     lists = [list(sample) for sample in samples]
     try:
-        found = sandbox.call(jobs.classify_samples, files, lists, **_sandbox_job(files))
+        classes = sandbox.call(jobs.classify_samples, files, lists, **_sandbox_job(files))
     except (Rejection, CompilerCrashed):  # the comparison that follows reports it
         return []
-    return found if len(found) == len(samples) else []
+    return classes if len(classes) == len(samples) else []
 
 
 def rank_samples(files: ModelFiles, samples: Sequence[Sequence[Array]], count: int) -> list[int]:
     """Return the indices of up to `count` samples that together reach most of the model."""
     lists = [list(sample) for sample in samples]
     try:
-        found = sandbox.call(jobs.rank_samples, files, lists, count, **_sandbox_job(files))
+        ranking = sandbox.call(jobs.rank_samples, files, lists, count, **_sandbox_job(files))
     except (Rejection, CompilerCrashed):  # the comparison that follows reports it
         return []
-    return [number for number in dict.fromkeys(found) if 0 <= number < len(samples)][:count]
+    return [number for number in dict.fromkeys(ranking) if 0 <= number < len(samples)][:count]
 
 
 def rate_singularities(files: ModelFiles, vectors: Vectors) -> list[int]:
     """Return the `Singularity` of each input; 0 if the reference cannot show its tensors."""
     samples = split_samples(vectors.inputs, vectors.samples)
     try:
-        found = sandbox.call(find_singularities, files, samples, **_sandbox_job(files))
+        singularities = sandbox.call(find_singularities, files, samples, **_sandbox_job(files))
     except (Rejection, CompilerCrashed):
-        found = []
-    return found if len(found) == len(samples) else [0] * len(samples)
+        singularities = []
+    return singularities if len(singularities) == len(samples) else [0] * len(samples)
 
 
 def measure_tolerance(files: ModelFiles, name: str, vectors: Vectors, *, sequence: bool) -> Array:
     """Measure, per sample and output, how much rounding alone changes the reference's result."""
     samples = split_samples(vectors.inputs, vectors.samples)
-    found = sandbox.call(
+    rounding_errors = sandbox.call(
         jobs.measure_tolerance, files, samples, name, sequence, **_sandbox_job(files)
     )
-    return _validate_tolerances(found, vectors)
+    return _validate_tolerances(rounding_errors, vectors)
 
 
 def measure_summation_tolerance(files: ModelFiles, vectors: Vectors) -> Array:
     """Measure the same as `measure_tolerance` for the rounding of sums inside a float model."""
     samples = split_samples(vectors.inputs, vectors.samples)
-    found = sandbox.call(measure_summation_error, files, samples, **_sandbox_job(files))
-    return _validate_tolerances(found, vectors)
+    summation_errors = sandbox.call(measure_summation_error, files, samples, **_sandbox_job(files))
+    return _validate_tolerances(summation_errors, vectors)
 
 
-def _validate_tolerances(found: Array, vectors: Vectors) -> Array:
-    if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
+def _validate_tolerances(rounding_errors: Array, vectors: Vectors) -> Array:
+    if (
+        rounding_errors.shape != (vectors.samples, len(vectors.outputs))
+        or not (rounding_errors >= 0).all()
+    ):
         raise CompilerCrashed("the reference returned the wrong tolerances")
-    return found
+    return rounding_errors
 
 
 def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tuple[Array, ...]:
@@ -234,14 +243,23 @@ def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tu
     `vectors`.
     """
     samples = split_samples(vectors.inputs, vectors.samples)
-    found = sandbox.call(jobs.run_in_float64, files, samples, sequence, **_sandbox_job(files))
-    if not found:
+    exact_outputs = sandbox.call(
+        jobs.run_in_float64, files, samples, sequence, **_sandbox_job(files)
+    )
+    if not exact_outputs:
         return vectors.outputs
-    forms = [[(each.dtype, each.shape[1:]) for each in side] for side in (found, vectors.outputs)]
-    if forms[0] != forms[1] or any(not each.ndim or len(each) > len(samples) for each in found):
+    forms = [
+        [(output.dtype, output.shape[1:]) for output in side]
+        for side in (exact_outputs, vectors.outputs)
+    ]
+    if forms[0] != forms[1] or any(
+        not output.ndim or len(output) > len(samples) for output in exact_outputs
+    ):
         raise CompilerCrashed("the reference returned tensors that are not the model's")
-    pairs = zip(found, vectors.outputs, strict=True)
-    return tuple(np.concatenate([exact, own[len(exact) :]]) for exact, own in pairs)
+    pairs = zip(exact_outputs, vectors.outputs, strict=True)
+    return tuple(
+        np.concatenate([exact, reference_output[len(exact) :]]) for exact, reference_output in pairs
+    )
 
 
 def _sandbox_job(files: ModelFiles) -> JobOptions:
@@ -266,25 +284,27 @@ def _max_samples(summary: ModelSummary) -> int:
     return GOLDEN_SAMPLES + budget.extra_count(summary)
 
 
-def _validate_reference(found: GoldenVectors, summary: ModelSummary, counts: range) -> Reference:
-    second = found.second
+def _validate_reference(
+    golden_vectors: GoldenVectors, summary: ModelSummary, counts: range
+) -> Reference:
+    second = golden_vectors.second
     try:
         facts = ReferenceInfo(
-            name=found.answers.name,
-            exact=found.answers.exact,
+            name=golden_vectors.answers.name,
+            exact=golden_vectors.answers.exact,
             second=second.name if second else None,
-            as_given=found.as_given,
-            needed=found.needed,
-            remark=found.remark,
-            searched=found.searched,
-            inner_places=found.inner.places,
-            inner_samples=found.inner.samples,
+            as_given=golden_vectors.as_given,
+            needed=golden_vectors.needed,
+            remark=golden_vectors.remark,
+            searched=golden_vectors.searched,
+            inner_places=golden_vectors.inner.places,
+            inner_samples=golden_vectors.inner.samples,
         )
     except ValidationError:
         raise CompilerCrashed("the reference returned an invalid name or remark") from None
-    vectors = Vectors(tuple(found.inputs), tuple(found.answers.outputs))
+    vectors = Vectors(tuple(golden_vectors.inputs), tuple(golden_vectors.answers.outputs))
     reference = Reference(
-        facts, vectors, tuple(second.outputs) if second else (), found.inner.arrays
+        facts, vectors, tuple(second.outputs) if second else (), golden_vectors.inner.arrays
     )
     if (fault := _find_fault(reference, summary, counts)) is not None:
         raise CompilerCrashed(f"the reference returned {fault}")
@@ -300,13 +320,13 @@ def _find_fault(reference: Reference, summary: ModelSummary, counts: range) -> s
     if reference.facts.second is not None:
         sides.append((second, summary.outputs))
     for arrays, specs in sides:
-        types_and_shapes = [(each.dtype, each.shape[1:]) for each in arrays if each.ndim]
+        types_and_shapes = [(array.dtype, array.shape[1:]) for array in arrays if array.ndim]
         if len(arrays) != len(specs) or types_and_shapes != [
             (np.dtype(s.dtype.value), s.shape) for s in specs
         ]:
             return "tensors that are not the model's"
-    lengths = {len(each) for each in (*vectors.inputs, *vectors.outputs)}
-    second_lengths = {len(each) for each in second}
+    lengths = {len(array) for array in (*vectors.inputs, *vectors.outputs)}
+    second_lengths = {len(array) for array in second}
     if len(lengths) != 1 or vectors.samples not in counts or len(second_lengths) > 1:
         return "the wrong samples"
     inner = InnerTensors(facts.inner_places, facts.inner_samples, reference.inner_arrays)
@@ -332,9 +352,9 @@ def load_or_make_reference(
         discard(store, key, error)
     except ValueError as error:
         discard(store, key, ObjectDamaged(f"{key.path} is damaged: {error}"))
-    found = compute()
-    store.put_if_absent(key, _encode_reference(found))
-    return found
+    reference = compute()
+    store.put_if_absent(key, _encode_reference(reference))
+    return reference
 
 
 def _cache_key(job: CandidateJob, pool: str) -> keys.Key:
@@ -352,7 +372,7 @@ def _encode_reference(reference: Reference) -> bytes:
     sides = {"input": vectors.inputs, "output": vectors.outputs, "second": reference.second}
     sides["inner"] = reference.inner_arrays
     arrays: dict[str, Any] = {
-        f"{side}_{i}": each for side, tensors in sides.items() for i, each in enumerate(tensors)
+        f"{side}_{i}": array for side, tensors in sides.items() for i, array in enumerate(tensors)
     }
     arrays[_FACTS] = np.frombuffer(reference.facts.model_dump_json().encode(), np.uint8)
     file = io.BytesIO()
@@ -375,12 +395,12 @@ def _load_cached_reference(key: keys.Key, summary: ModelSummary, store: ObjectSt
         members = members + inner_tensors.MAX_PLACES
         bound = bound + inner_tensors.MAX_BYTES
     bound += members * _OVERHEAD_BYTES
-    found = store.head(key)
-    if found is None:
+    object_info = store.head(key)
+    if object_info is None:
         raise ObjectNotFound(f"{key.path} is missing")
-    if found.size > bound:
+    if object_info.size > bound:
         raise ValueError(
-            f"the cached reference outputs are too large for the model: {found.size} bytes"
+            f"the cached reference outputs are too large for the model: {object_info.size} bytes"
         )
     try:
         file = Npz(store.get(key), key.path, ZipLimits(members=members, unpacked_bytes=bound))

@@ -90,14 +90,14 @@ def keep_defined_answers(
     For `without_clamps`, see `lacks_clamps`.
     """
     vectors = reference.vectors
-    got = stack(outputs)
-    if [each.shape for each in got] != [each.shape for each in vectors.outputs]:
+    module_outputs = stack(outputs)
+    if [output.shape for output in module_outputs] != [output.shape for output in vectors.outputs]:
         return DefinedAnswers(reference, outputs)  # the comparison reports that
     # This mask and the following ones have an element for each sample.
-    lost = find_lost_numbers(vectors.outputs, got).any(axis=1)
+    lost = find_lost_numbers(vectors.outputs, module_outputs).any(axis=1)
     if not lost.any() and not has_singular_operators(files.summary):
         return DefinedAnswers(reference, outputs)
-    differs = _find_differing(files.summary, vectors.outputs, got)
+    differs = _find_differing(files.summary, vectors.outputs, module_outputs)
     if not (differs | lost).any():
         return DefinedAnswers(reference, outputs)
 
@@ -110,7 +110,7 @@ def keep_defined_answers(
     unsaturated = np.zeros_like(differs)
     if without_clamps:
         reached = np.logical_or.accumulate(is_singular) if files.summary.stateful else is_singular
-        unclamped = _match_without_clamps(files, vectors, got, differs & reached)
+        unclamped = _match_without_clamps(files, vectors, module_outputs, differs & reached)
     else:
         unsaturated = lost & is_singular & ~undefined & np.array([*map(is_flat, reference.samples)])
 
@@ -132,26 +132,26 @@ def keep_defined_answers(
 
 
 def _find_differing(
-    summary: ModelSummary, expected: Sequence[Array], got: Sequence[Array]
+    summary: ModelSummary, expected: Sequence[Array], actual: Sequence[Array]
 ) -> Array:
-    errors = sample_errors(expected, got, expected, stepped=False)
+    errors = sample_errors(expected, actual, expected, stepped=False)
     return np.asarray(errors.exceeding(float_tolerances(summary.outputs)).any(axis=1))
 
 
 def _match_without_clamps(
-    files: ModelFiles, vectors: Vectors, got: Sequence[Array], asked: Array
+    files: ModelFiles, vectors: Vectors, module_outputs: Sequence[Array], is_candidate: Array
 ) -> Array:
-    """Return for which `asked` inputs the model without clamps gives the outputs `got`."""
-    if not asked.any():
-        return asked
+    """Return for which candidate inputs the model without clamps gives the `module_outputs`."""
+    if not is_candidate.any():
+        return is_candidate
     stateful = files.summary.stateful
-    chosen = np.flatnonzero(asked | stateful)
-    expected = [each.copy() for each in vectors.outputs]
+    candidate_rows = np.flatnonzero(is_candidate | stateful)
+    expected = [output.copy() for output in vectors.outputs]
     unclamped = replace(files, saturates=False)
-    computed = run_in_float64(unclamped, vectors.select(chosen), sequence=stateful)
+    computed = run_in_float64(unclamped, vectors.select(candidate_rows), sequence=stateful)
     for all_values, recomputed in zip(expected, computed, strict=True):
-        all_values[chosen] = recomputed
-    return np.asarray(asked & ~_find_differing(files.summary, expected, got))
+        all_values[candidate_rows] = recomputed
+    return np.asarray(is_candidate & ~_find_differing(files.summary, expected, module_outputs))
 
 
 def _leave_out(
@@ -163,13 +163,13 @@ def _leave_out(
     They also do if hardly any input would remain.
     """
     vectors = reference.vectors
-    kept = np.flatnonzero(~left_out)
-    if summary.stateful or kept.size < _MIN_KEPT:
-        expected = tuple(each.copy() for each in vectors.outputs)
+    remaining_rows = np.flatnonzero(~left_out)
+    if summary.stateful or remaining_rows.size < _MIN_KEPT:
+        expected = tuple(output.copy() for output in vectors.outputs)
         for from_reference, from_module in zip(expected, stack(outputs), strict=True):
             from_reference[left_out] = from_module[left_out]
         vectors = replace(vectors, outputs=expected)
     else:
-        vectors = vectors.select(kept)
-        outputs = [outputs[number] for number in kept]
+        vectors = vectors.select(remaining_rows)
+        outputs = [outputs[number] for number in remaining_rows]
     return DefinedAnswers(replace(reference, vectors=vectors), outputs, int(left_out.sum()))

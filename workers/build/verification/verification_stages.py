@@ -133,9 +133,9 @@ class VerificationStages:
         self._calibrated: Reference | None = None  # the reference's outputs for some of them
         self._reference: Reference | None = None  # for the generated inputs
         # On a laptop, candidates are built in threads. One of them runs the reference for all.
-        own = threading.Lock()
-        self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), own)
-        self._shares_reference = self._reference_lock is not own
+        new_lock = threading.Lock()
+        self._reference_lock = _REFERENCE_LOCKS.setdefault((pool, job.static_digest), new_lock)
+        self._shares_reference = self._reference_lock is not new_lock
 
     def use_calibration(self, files: ModelFiles, samples: list[list[Array]]) -> None:
         """Compute reference outputs for some calibration `samples`, for `run` to verify on."""
@@ -230,7 +230,7 @@ class VerificationStages:
         self._announce("running in the compiler's simulator")
         samples = self._test_inputs(reference)
         with relay_progress_to(self._announce):
-            result, ran = run_on_chip(
+            result, vendor_run = run_on_chip(
                 runner=runner,
                 members=archive_members(library, task),
                 name=task.name,
@@ -239,12 +239,14 @@ class VerificationStages:
                 boundary=compiled,
                 samples=samples,
             )
-        footprint = footprint or reported_footprint(library, compiled, task.target, ran)
-        evidence = Evidence(footprint, golden=reference.golden, by_vendor=ran)
+        footprint = footprint or reported_footprint(library, compiled, task.target, vendor_run)
+        evidence = Evidence(footprint, golden=reference.golden, by_vendor=vendor_run)
         evidence = self._compare_with_reference(evidence, files, reference, result)
-        if ran.stack_bytes is None:
+        if vendor_run.stack_bytes is None:
             return evidence
-        return replace(evidence, footprint=with_stack(footprint, ran.stack_bytes, task.target))
+        return replace(
+            evidence, footprint=with_stack(footprint, vendor_run.stack_bytes, task.target)
+        )
 
     def _verify_on_host(
         self, files: ModelFiles, output: Output, unlinked: Unlinked, library: Library
@@ -265,7 +267,7 @@ class VerificationStages:
                 step=WorkKind.REFERENCE,
                 what=unlinked.interpreter,
             )
-        ran = RunResult(
+        host_run = RunResult(
             outputs=tuple(tuple(sample) for sample in outputs),
             instructions=None,
             instructions_by_sample=(),
@@ -276,7 +278,7 @@ class VerificationStages:
         )
         footprint = object_footprint(library, output.compiled, self._task.target)
         evidence = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
-        return self._compare_with_reference(evidence, files, reference, ran)
+        return self._compare_with_reference(evidence, files, reference, host_run)
 
     def _run_with_stand_ins(
         self, output: Output, samples: Sequence[Sample]
@@ -284,8 +286,10 @@ class VerificationStages:
         name = self._task.name
         complete = link_stand_ins(output.compiled)
         library = build_library(output.files, complete, name, HOST, cache=self._cache)
-        ran = run_module(library, name, HOST, complete, samples, cache=self._cache, thorough=True)
-        return ran.outputs
+        host_run = run_module(
+            library, name, HOST, complete, samples, cache=self._cache, thorough=True
+        )
+        return host_run.outputs
 
     def _simulate_and_verify(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
@@ -297,8 +301,8 @@ class VerificationStages:
             if compiled.driver_symbols:
                 raise CannotSimulate("it calls a driver, and its compiler does not answer 'run'")
             view = self._make_arena_view(compiled)
-            shown = view.samples_to_show(reference.inner, target)
-            ran = self._simulate(compiled, library, reference, shown)
+            dumped_samples = view.samples_to_show(reference.inner, target)
+            simulation = self._simulate(compiled, library, reference, dumped_samples)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
                 raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
@@ -306,15 +310,15 @@ class VerificationStages:
                 footprint, golden=reference.golden, remark=f"linked but not run: {error}"
             )
         remark = _NO_GPU if target.accelerator == GPU else ""
-        if ran.machine == OTHER_CORE:
+        if simulation.machine == OTHER_CORE:
             remark = explain_stand_in(target)
-        elif ran.machine == XTENSA_MACHINE:
+        elif simulation.machine == XTENSA_MACHINE:
             remark = ON_XTENSA
-        work = add_accelerator_cycles(ran.work, compiled.accelerator)
+        work = add_accelerator_cycles(simulation.work, compiled.accelerator)
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:
             slow = FAST_REGION in self._task.options
-            ran = run_module(
+            traced_run = run_module(
                 library,
                 self._task.name,
                 target,
@@ -324,27 +328,29 @@ class VerificationStages:
                 slow_arena=slow,
                 trace_all=True,
             )
-            return ran.sample_work
+            return traced_run.sample_work
 
         sample_work = measure_sample_work(
             first=work.total if work else None,
             samples=reference.samples,
-            costs=ran.costs,
+            costs=simulation.costs,
             tracer=trace if files.summary.trees else None,
             given=False,
         )
         evidence = Evidence(
             footprint, None, reference.golden, remark, work, sample_work=sample_work
         )
-        evidence = replace(evidence, view=view if shown else None)
-        evidence = self._compare_with_reference(evidence, files, reference, ran)
-        evidence = replace(evidence, input_costs=summarise_costs(work, ran.costs, sample_work))
-        if ran.stack is None:
+        evidence = replace(evidence, view=view if dumped_samples else None)
+        evidence = self._compare_with_reference(evidence, files, reference, simulation)
+        evidence = replace(
+            evidence, input_costs=summarise_costs(work, simulation.costs, sample_work)
+        )
+        if simulation.stack is None:
             return evidence
         return replace(
             evidence,
-            footprint=with_stack(footprint, ran.stack.stated, target),
-            stack_is_bound=ran.stack.bound is not None,
+            footprint=with_stack(footprint, simulation.stack.stated, target),
+            stack_is_bound=simulation.stack.bound is not None,
         )
 
     def _make_arena_view(self, compiled: Compiled) -> ArenaView:
@@ -357,12 +363,16 @@ class VerificationStages:
     def _get_reference_outputs(self, files: ModelFiles) -> Reference:
         """Return test inputs and reference outputs, as many as the simulator has time to run."""
         self._announce("running the reference")
-        found = self.load_reference(files)
+        reference = self.load_reference(files)
         further = budget.extra_count(self._task.summary, self._task.target)
-        return found.head(budget.GOLDEN_SAMPLES + further)
+        return reference.head(budget.GOLDEN_SAMPLES + further)
 
     def _simulate(
-        self, compiled: Compiled, library: Library, reference: Reference, shown: Sequence[int]
+        self,
+        compiled: Compiled,
+        library: Library,
+        reference: Reference,
+        dumped_samples: Sequence[int],
     ) -> RunResult:
         if family_of(self._task.target.core) is CoreFamily.MSP430:
             mspdebug.check_duration(self._task.summary)
@@ -376,56 +386,67 @@ class VerificationStages:
             self._test_inputs(reference),
             cache=self._cache,
             layers=tuple(
-                each.model_copy(update={"function": renamed.get(each.function, each.function)})
-                for each in compiled.layers
+                layer.model_copy(update={"function": renamed.get(layer.function, layer.function)})
+                for layer in compiled.layers
             ),
             thorough=True,
             bound_stack=True,
             skip_repeats=is_slow_to_simulate(self._task),
-            shown=shown,
+            shown=dumped_samples,
             slow_arena=FAST_REGION in self._task.options,
         )
 
     def _compare_with_reference(
-        self, evidence: Evidence, files: ModelFiles, reference: Reference, ran: RunResult
+        self, evidence: Evidence, files: ModelFiles, reference: Reference, simulation: RunResult
     ) -> Evidence:
         """Compare a simulator run with the reference, and record the result; raise if wrong."""
         job = self._job
         exact = promises_exactness(self._description, files.summary, job.task.kernels)
         names = tuple(map(to_utf8, self._classes))
         verifier = Verifier(
-            job, files, self._compiler, exact, self._cache, ran.machine, self._announce, names
+            job,
+            files,
+            self._compiler,
+            exact,
+            self._cache,
+            simulation.machine,
+            self._announce,
+            names,
         )
         verdict: Verdict | None
         if self._description.can.judged_by_loss:
             tried = self._calibrated or reference
-            module = f"{job.compiler} on {ran.machine}"
-            verdict = check_build(files, reference, tried, ran.outputs, module)
-            seen = {
+            module = f"{job.compiler} on {simulation.machine}"
+            verdict = check_build(files, reference, tried, simulation.outputs, module)
+            calibration_fields = {
                 "calibration": job.calibration,
                 "calibration_samples": self._calibration_samples,
             }
-            own = OwnArithmetic.model_validate({"reference": tried.name, **seen})
-            evidence = replace(evidence, own_arithmetic=own)
+            arithmetic = OwnArithmetic.model_validate(
+                {"reference": tried.name, **calibration_fields}
+            )
+            evidence = replace(evidence, own_arithmetic=arithmetic)
         else:
-            verdict = verifier.verify_generated_inputs(reference, ran.outputs)
+            verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
             if evidence.view is not None:
-                compared = {"tensors": verifier.verify_arenas(reference, evidence.view, ran.arenas)}
+                compared = {
+                    "tensors": verifier.verify_arenas(reference, evidence.view, simulation.arenas)
+                }
                 verdict = replace(verdict, coverage=verdict.coverage.model_copy(update=compared))
             if is_its_own_reference(job, reference):
-                verdict = recheck_with_second(verdict, reference, ran.outputs)
+                verdict = recheck_with_second(verdict, reference, simulation.outputs)
         if verdict is None:
             return replace(
                 evidence, remark="; ".join(filter(None, (evidence.remark, _ONLY_ITSELF)))
             )
         verification = Verification(
-            level=ran.level,
-            machine=ran.machine,
-            simulator=ran.simulator,
+            level=simulation.level,
+            machine=simulation.machine,
+            simulator=simulation.simulator,
             reference=verdict.reference,
             samples=verdict.golden.samples,
-            instructions=ran.instructions,
-            stack_bytes=ran.stack_bytes,
+            instructions=simulation.instructions,
+            stack_bytes=simulation.stack_bytes,
             numerics=verdict.numerics,
             layers=verdict.layers,
         )

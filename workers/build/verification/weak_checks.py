@@ -33,10 +33,12 @@ def flat_outputs(
     """Return the names of the outputs that vary so little that a constant would pass every test."""
     if not any(spec.size for spec in summary.inputs):
         return ()
-    moved = max_differences(outputs, [np.broadcast_to(each[0], each.shape) for each in outputs])
+    moved = max_differences(
+        outputs, [np.broadcast_to(output[0], output.shape) for output in outputs]
+    )
     bounds = [
-        bound * value_range([each]) if exact or spec.quantization is None else QUANTIZED_STEPS
-        for spec, bound, each in zip(
+        bound * value_range([output]) if exact or spec.quantization is None else QUANTIZED_STEPS
+        for spec, bound, output in zip(
             summary.outputs, float_tolerances(summary.outputs), outputs, strict=True
         )
     ]
@@ -58,9 +60,9 @@ def name_unseen_classes(
     if (number := find_decision_output(summary, outputs, len(names))) is None:
         return (), False
     spec = summary.outputs[number]
-    named = len(names) == spec.size > 1
+    has_class_names = len(names) == spec.size > 1
     unseen = tuple(
-        UnseenClass(number=n, name=names[n][:MAX_CLASS_LABEL_CHARS] if named else "")
+        UnseenClass(number=n, name=names[n][:MAX_CLASS_LABEL_CHARS] if has_class_names else "")
         for n in find_unseen_classes(outputs[number], spec)
     )
     return unseen, bool(unseen) and spec.size == 1
