@@ -90,9 +90,9 @@ class BuiltInCompiler:
 
         Its first call of `estimates` must be for that task, followed by its variants.
         """
-        own = copy.copy(self)
-        own._compiles_ahead = True
-        return own
+        compiler = copy.copy(self)
+        compiler._compiles_ahead = True
+        return compiler
 
     @property
     def origin(self) -> str:
@@ -104,14 +104,14 @@ class BuiltInCompiler:
 
     def describe(self) -> CompilerDescription:
         """Return the compiler's description; its build is a digest of our sources and its own."""
-        described = self._import_plugin().describe()
+        description = self._import_plugin().describe()
         build = _digest_sources(self._module)
         if self.trees():
-            build = digest_of([build, described.build])
+            build = digest_of([build, description.build])
         if not xtensa.tools_installed():  # not in `build`, which all cores' modules record
-            abilities = described.can.model_copy(update={"lacks_xtensa_tools": True})
-            described = described.model_copy(update={"abilities": abilities})
-        return described.model_copy(update={"build": build[:16]})
+            abilities = description.can.model_copy(update={"lacks_xtensa_tools": True})
+            description = description.model_copy(update={"abilities": abilities})
+        return description.model_copy(update={"build": build[:16]})
 
     def trees(self) -> tuple[TreeUse, ...]:
         """Return the vendor's source trees that the compiler looks for.
@@ -127,10 +127,10 @@ class BuiltInCompiler:
 
     def estimate(self, task: CompileTask, model: bytes) -> Estimate | None:
         """Return the compiler's estimate, or None if it makes none."""
-        (found,) = self.estimates([task], model)
-        if isinstance(found, Rejection):
-            raise found
-        return found
+        (hint,) = self.estimates([task], model)
+        if isinstance(hint, Rejection):
+            raise hint
+        return hint
 
     def estimates(self, tasks: Sequence[CompileTask], model: bytes) -> list[Hint]:
         """Return the estimate or the refusal for each of `tasks`, from one job of the sandbox.
@@ -147,16 +147,16 @@ class BuiltInCompiler:
             return [None] * len(tasks)
         if self._compiles_ahead:
             self._compiles_ahead = False  # after a failure, estimate and compile are tried apart
-            made = self._generate(tasks[0], model, [each.options for each in tasks[1:]])
-            found = made.estimates
-            self._compiled_ahead = (tasks[0], model, made.files)
+            code = self._generate(tasks[0], model, [variant.options for variant in tasks[1:]])
+            replies = code.estimates
+            self._compiled_ahead = (tasks[0], model, code.files)
         else:
-            found = self._estimate_in_sandbox(tasks, model)
-        if len(found) != len(tasks):
+            replies = self._estimate_in_sandbox(tasks, model)
+        if len(replies) != len(tasks):
             raise CompilerCrashed("the compiler's estimates are not those of its tasks")
         return [
-            UnsupportedModel(*trim_reasons(each.reasons)) if each.reasons else each.estimate
-            for each in found
+            UnsupportedModel(*trim_reasons(reply.reasons)) if reply.reasons else reply.estimate
+            for reply in replies
         ]
 
     def _estimate_in_sandbox(
@@ -207,10 +207,10 @@ class BuiltInCompiler:
         chip_tools += ["p4-pie"] if esp32_p4.can_verify_vector_unit(task.target) else []
         for_any_board = task.model_copy(update={"target": task.target.without_memory()})
 
-        def applies(made: GeneratedCode) -> bool:
-            if made.needs is None:
+        def applies(code: GeneratedCode) -> bool:
+            if code.needs is None:
                 return False
-            return has_room(task.target.memory, flash=made.needs.flash, ram=made.needs.ram)
+            return has_room(task.target.memory, flash=code.needs.flash, ram=code.needs.ram)
 
         return call_shared(
             compile_built_in,
@@ -240,8 +240,8 @@ class BuiltInCompiler:
         from tinymlaas.compiler.kernels.common.templates import precompile
 
         precompile()
-        own = getattr(self._import_plugin(), "PRELOADED_MODULES", ())
-        return self._module, _FORMAT_LIBRARIES[task.format], *own
+        plugin_modules = getattr(self._import_plugin(), "PRELOADED_MODULES", ())
+        return self._module, _FORMAT_LIBRARIES[task.format], *plugin_modules
 
     def _job_environment(self) -> dict[str, str]:
         """Return the environment variables that a job needs: kernel sources, and the simulator."""
@@ -252,5 +252,5 @@ class BuiltInCompiler:
 
     def _folders_to_mount(self) -> tuple[Path, ...]:
         """Return the vendor source folders to mount in the sandbox, without the SDK around them."""
-        found = (path for use in self.trees() if use.root for path in (use.root, *use.more))
-        return tuple(dict.fromkeys(found))
+        folders = (path for use in self.trees() if use.root for path in (use.root, *use.more))
+        return tuple(dict.fromkeys(folders))

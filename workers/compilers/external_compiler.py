@@ -87,12 +87,14 @@ class CommandCompiler:
         """
         if self._described is None:
             digest = self._folder_digest()
-            found = self._query_description()
+            description = self._query_description()
             # Without the sandbox, a compiler may write into its folder and so change the digest.
             # Then the build ID that it states itself is used alone.
-            self._described_digest = "" if found.build and sandbox.settings().unsafe else digest
-            build = "+".join(filter(None, (found.build, self._described_digest[:16])))
-            self._described = found.model_copy(update={"build": build})
+            self._described_digest = (
+                "" if description.build and sandbox.settings().unsafe else digest
+            )
+            build = "+".join(filter(None, (description.build, self._described_digest[:16])))
+            self._described = description.model_copy(update={"build": build})
         return self._described
 
     def is_edited(self) -> bool:
@@ -109,17 +111,17 @@ class CommandCompiler:
         self._described = None
 
     def _folder_digest(self) -> str:
-        return folder_digest(self._folder, [each.strip("/") for each in self._config.ignore])
+        return folder_digest(self._folder, [pattern.strip("/") for pattern in self._config.ignore])
 
     def _query_description(self) -> CompilerDescription:
-        what = f"{self.name}: describe"
-        found = parse(CompilerDescription, self._query_program("describe"), what)
-        if (found.name, found.version) != (self._config.name, self._config.version):
+        subject = f"{self.name}: describe"
+        description = parse(CompilerDescription, self._query_program("describe"), subject)
+        if (description.name, description.version) != (self._config.name, self._config.version):
             raise CompilerCrashed(
-                f"{what} says {found.name} {found.version}, its {CONFIG_FILE} says "
+                f"{subject} says {description.name} {description.version}, its {CONFIG_FILE} says "
                 f"{self._config.name} {self._config.version}"
             )
-        return found
+        return description
 
     def _task_files(self, task: CompileTask, model: bytes) -> Files:
         """Return the files to give an external compiler, with all model dimensions fixed."""
@@ -127,8 +129,10 @@ class CommandCompiler:
             return task_files(task, model)
         last = self._last_stripped
         if last is None or last[0] != model:
-            found = sandbox.call(strip, model, step=WorkKind.INSPECT, what="preparing the model")
-            last = self._last_stripped = model, found
+            stripped_model = sandbox.call(
+                strip, model, step=WorkKind.INSPECT, what="preparing the model"
+            )
+            last = self._last_stripped = model, stripped_model
         if (changed := last[1]) is None:
             return task_files(task, model)
         summary = task.summary.model_copy(update={"digest": sha256(changed)})
@@ -137,8 +141,8 @@ class CommandCompiler:
     def supports(self, task: CompileTask, model: bytes) -> Support:
         """Ask the external compiler whether it can compile `task`, and why not."""
         answer = self._query_program("supports", self._task_files(task, model))
-        found = parse(Support, answer, f"{self.name}: supports")
-        return Support(reasons=trim_reasons(found.reasons))
+        support = parse(Support, answer, f"{self.name}: supports")
+        return Support(reasons=trim_reasons(support.reasons))
 
     def estimate(self, task: CompileTask, model: bytes) -> Estimate | None:
         """Ask the external compiler for a size estimate; None if it offers no estimates."""
@@ -153,8 +157,8 @@ class CommandCompiler:
 
     def compile_with_files(self, task: CompileTask, model: bytes, files: Files) -> Output:
         """Run the external compiler on `task`, with further `files` beside the model."""
-        given = files | self._task_files(task, model)
-        ended = self._run("compile", WorkKind.COMPILE, self._compile_seconds, given)
+        input_files = files | self._task_files(task, model)
+        ended = self._run("compile", WorkKind.COMPILE, self._compile_seconds, input_files)
         if ended.status == EXIT_UNSUPPORTED:
             raise read_unsupported(ended.files, self.name)
         self._check_exit_status(ended, "compile")
@@ -167,8 +171,8 @@ class CommandCompiler:
 
     def run(self, task: RunTask, files: Files) -> tuple[Ran, bytes]:
         """Have the external compiler run a module in its own simulator, and return the results."""
-        given = files | {RUN_FILE: task.model_dump_json().encode()}
-        ended = self._run("run", WorkKind.SIMULATE, None, given)
+        input_files = files | {RUN_FILE: task.model_dump_json().encode()}
+        ended = self._run("run", WorkKind.SIMULATE, None, input_files)
         if ended.status == EXIT_UNSUPPORTED:
             raise read_unsupported(ended.files, self.name)
         self._check_exit_status(ended, "run")
@@ -196,12 +200,12 @@ class CommandCompiler:
 
     def _command(self) -> list[str]:
         program, *rest = self._config.command
-        beside = self._folder / program
-        return [str(beside) if beside.is_file() else program, *rest]
+        local_program = self._folder / program
+        return [str(local_program) if local_program.is_file() else program, *rest]
 
     def _run(self, verb: str, step: WorkKind, seconds: float | None, task: Files | None) -> JobEnd:
         """Run the program once in a sandbox job that can read the compiler's folder."""
-        what = f"{self.name}: {verb}"
+        subject = f"{self.name}: {verb}"
         try:
             ended = sandbox.call(
                 run_program,
@@ -210,15 +214,18 @@ class CommandCompiler:
                 verb,
                 task,
                 step=step,
-                what=what,
+                what=subject,
                 seconds=seconds,
                 files=self.simulation_file_bytes if step is WorkKind.SIMULATE else None,
                 readable=(self._folder,),
                 hears=plugin_progress.ProgressParser().feed,
             )
         except CompilerCrashed as error:
-            named = (each if each.startswith(what) else f"{what}: {each}" for each in error.reasons)
-            raise CompilerCrashed(*named) from None
+            prefixed_reasons = (
+                reason if reason.startswith(subject) else f"{subject}: {reason}"
+                for reason in error.reasons
+            )
+            raise CompilerCrashed(*prefixed_reasons) from None
         return ended
 
 
@@ -241,5 +248,5 @@ def _read_config(folder: Path) -> CommandConfig:
         raise UsageError(f"{path}: not TOML: {error}") from None
     except ValidationError as error:
         first = error.errors()[0]
-        where = ".".join(str(part) for part in first["loc"])
-        raise UsageError(f"{path}: {where}: {first['msg']}") from None
+        field_path = ".".join(str(part) for part in first["loc"])
+        raise UsageError(f"{path}: {field_path}: {first['msg']}") from None

@@ -118,12 +118,12 @@ def read_output_files() -> Files:
 def _minimal_environment() -> dict[str, str]:
     """Return a minimal environment: our Python first in PATH, a fixed locale, no credentials."""
     path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
-    here = str(Path.cwd())
+    working_folder = str(Path.cwd())
     return {
         **system_environment(),
         "PATH": path,
-        "HOME": here,
-        "TMPDIR": here,
+        "HOME": working_folder,
+        "TMPDIR": working_folder,
         "LANG": "C.UTF-8",
         "PYTHONHASHSEED": "0",
         "PYTHONDONTWRITEBYTECODE": "1",

@@ -25,12 +25,17 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     if a file's size or time has changed.
     """
     cache = settings.cache_folder(os.environ)
-    ours = (cache, os.environ.get(settings.STORE_VARIABLE))
-    skipped = {os.path.realpath(each) for each in ours if each}
+    tinymlaas_folders = (cache, os.environ.get(settings.STORE_VARIABLE))
+    skipped = {
+        os.path.realpath(skipped_folder) for skipped_folder in tinymlaas_folders if skipped_folder
+    }
     entries = list(_walk_files(str(folder), "", (*_IGNORED, *ignored), skipped))
     if cache is None or sum(status.st_size for _, status in entries) < _MIN_CACHED_FOLDER_BYTES:
         return _hash_file_contents(folder, entries)
-    stamps = [(path, each.st_size, each.st_mtime_ns, each.st_ctime_ns) for path, each in entries]
+    stamps = [
+        (path, file_status.st_size, file_status.st_mtime_ns, file_status.st_ctime_ns)
+        for path, file_status in entries
+    ]
     stamp = hashlib.sha256(ascii(stamps).encode()).hexdigest()
     cache_file = cache / "compilers" / hashlib.sha256(os.fsencode(folder)).hexdigest()
     with contextlib.suppress(OSError, ValueError):
@@ -58,7 +63,7 @@ def _walk_files(
         path = below + name
         is_signed_module = f"{name}.intoto.jsonl" in names
         if is_signed_module or any(
-            fnmatchcase(name, each) or fnmatchcase(path, each) for each in ignored
+            fnmatchcase(name, pattern) or fnmatchcase(path, pattern) for pattern in ignored
         ):
             continue
         with contextlib.suppress(OSError):  # a link to nothing
@@ -71,9 +76,9 @@ def _walk_files(
                 yield f"{path} -> {os.readlink(inner)}", os.lstat(inner)
 
 
-def _hash_file_contents(folder: Path, found: Sequence[tuple[str, os.stat_result]]) -> str:
+def _hash_file_contents(folder: Path, file_statuses: Sequence[tuple[str, os.stat_result]]) -> str:
     digest = hashlib.sha256()
-    for path, _ in found:
+    for path, _ in file_statuses:
         digest.update(os.fsencode(path) + b"\0")
         with contextlib.suppress(OSError), (folder / path).open("rb") as file:
             digest.update(hashlib.file_digest(file, "sha256").digest())

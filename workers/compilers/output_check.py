@@ -34,34 +34,36 @@ M = TypeVar("M", bound=Model)
 _PATH = TypeAdapter(RelativePath)
 
 
-def parse(model: type[M], data: bytes, what: str) -> M:
+def parse(model: type[M], data: bytes, subject: str) -> M:
     """Parse an external compiler's JSON answer `data` into the pydantic class `model`.
 
     Raises:
         CompilerCrashed: it is too large or breaks the schema; the message names the first mistake.
     """
     if len(data) > MAX_JSON_BYTES:
-        raise CompilerCrashed(f"{what} is larger than {MAX_JSON_BYTES >> 20} MiB")
+        raise CompilerCrashed(f"{subject} is larger than {MAX_JSON_BYTES >> 20} MiB")
     try:
         return model.model_validate_json(data)
     except ValidationError as error:
         first = error.errors()[0]
-        where = ".".join(str(part) for part in first["loc"]) or "the document"
-        raise CompilerCrashed(f"{what} breaks the interface: {where}: {first['msg']}") from None
+        field_path = ".".join(str(part) for part in first["loc"]) or "the document"
+        raise CompilerCrashed(
+            f"{subject} breaks the interface: {field_path}: {first['msg']}"
+        ) from None
 
 
 def read_unsupported(files: Files, name: str) -> UnsupportedModel:
     """Return the error that ``unsupported.json`` in `files` describes."""
-    what = f"{name}: {UNSUPPORTED_FILE}"
-    found = parse(Unsupported, _require_file(files, UNSUPPORTED_FILE, what), what)
-    return UnsupportedModel(*trim_reasons(found.reasons))
+    subject = f"{name}: {UNSUPPORTED_FILE}"
+    refusal = parse(Unsupported, _require_file(files, UNSUPPORTED_FILE, subject), subject)
+    return UnsupportedModel(*trim_reasons(refusal.reasons))
 
 
 def read_run_result(files: Files, name: str) -> tuple[Ran, bytes]:
     """Return the report (``ran.json``) and outputs of a run in a compiler's own simulator."""
-    what = f"{name}: {RAN_FILE}"
-    ran = parse(Ran, _require_file(files, RAN_FILE, what), what)
-    return ran, _require_file(files, OUTPUTS_FILE, f"{name}: {OUTPUTS_FILE}")
+    subject = f"{name}: {RAN_FILE}"
+    run_report = parse(Ran, _require_file(files, RAN_FILE, subject), subject)
+    return run_report, _require_file(files, OUTPUTS_FILE, f"{name}: {OUTPUTS_FILE}")
 
 
 def trim_reasons(reasons: Sequence[str]) -> tuple[str, ...]:
@@ -76,19 +78,21 @@ def read_compiled(files: Files, description: CompilerDescription) -> Output:
         CompilerCrashed: it breaks the schema, names another compiler, or names a file that is
             missing or has an odd name, or a tensor lies outside the arena.
     """
-    what = f"{description.name}: {COMPILED_FILE}"
-    compiled = parse(Compiled, _require_file(files, COMPILED_FILE, what), what)
+    subject = f"{description.name}: {COMPILED_FILE}"
+    compiled = parse(Compiled, _require_file(files, COMPILED_FILE, subject), subject)
     if (compiled.compiler, compiled.version) != (description.name, description.version):
-        raise CompilerCrashed(f"{what} claims to be from {compiled.compiler} {compiled.version}")
+        raise CompilerCrashed(f"{subject} claims to be from {compiled.compiler} {compiled.version}")
     if not compiled.sources and not compiled.objects:
-        raise CompilerCrashed(f"{what} names neither sources nor objects")
+        raise CompilerCrashed(f"{subject} names neither sources nor objects")
     for path in (*compiled.sources, *compiled.objects, *compiled.extras):
         if path not in files:
-            raise CompilerCrashed(f"{what} names {path}, which is not a regular file in its output")
+            raise CompilerCrashed(
+                f"{subject} names {path}, which is not a regular file in its output"
+            )
     _check_names(files, description.name)
-    kept = (tap.tensor for tap in (*compiled.taps, *compiled.visible))
-    for tensor in (*compiled.inputs, *compiled.outputs, *kept):
-        _check_tensor_placement(tensor, compiled, what)
+    inner_tensors = (tap.tensor for tap in (*compiled.taps, *compiled.visible))
+    for tensor in (*compiled.inputs, *compiled.outputs, *inner_tensors):
+        _check_tensor_placement(tensor, compiled, subject)
     return Output(compiled, files)
 
 
@@ -106,14 +110,18 @@ def _check_names(files: Files, name: str) -> None:
             ) from None
 
 
-def _require_file(files: Files, path: str, what: str) -> bytes:
+def _require_file(files: Files, path: str, subject: str) -> bytes:
     if path not in files:
-        raise CompilerCrashed(f"{what} was not written, although the compiler plugin must write it")
+        raise CompilerCrashed(
+            f"{subject} was not written, although the compiler plugin must write it"
+        )
     return files[path]
 
 
-def _check_tensor_placement(tensor: ArenaTensor, compiled: Compiled, what: str) -> None:
+def _check_tensor_placement(tensor: ArenaTensor, compiled: Compiled, subject: str) -> None:
     if tensor.offset + tensor.spec.nbytes > compiled.arena.size:
-        raise CompilerCrashed(f"{what}: tensor {tensor.spec.name} lies outside the arena")
+        raise CompilerCrashed(f"{subject}: tensor {tensor.spec.name} lies outside the arena")
     if tensor.offset % max(1, tensor.spec.dtype.itemsize):
-        raise CompilerCrashed(f"{what}: tensor {tensor.spec.name} is not aligned to its elements")
+        raise CompilerCrashed(
+            f"{subject}: tensor {tensor.spec.name} is not aligned to its elements"
+        )

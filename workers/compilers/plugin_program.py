@@ -37,10 +37,12 @@ def serve(
     """
     verb, *paths = sys.argv[1:]
     if verb == "run" and run is not None:
-        given, out = map(Path, paths)
+        task_file, out = map(Path, paths)
         with _report_unsupported(out):
-            ran = run(RunTask.model_validate_json(given.read_bytes()), given.parent, out)
-        (out / "ran.json").write_text(ran.model_dump_json(), newline="\n")
+            run_report = run(
+                RunTask.model_validate_json(task_file.read_bytes()), task_file.parent, out
+            )
+        (out / "ran.json").write_text(run_report.model_dump_json(), newline="\n")
         return
     description = describe()
     if verb == "describe":
@@ -90,7 +92,7 @@ def print_progress(stage: str) -> None:
 def _unsupported_reasons(task: CompileTask, description: CompilerDescription) -> tuple[str, ...]:
     if not description.has_core(task.target):
         return (f"no code generator for {task.target.core}",)
-    if all(each.format is not task.format for each in description.operators):
+    if all(support.format is not task.format for support in description.operators):
         return (f"does not read {task.format} models",)
     return tuple(use.unsupported for use in description.lacking(task.summary))
 

@@ -38,8 +38,8 @@ class Registry:
             raise UsageError(f"compiler {name} cannot be used: {self.unavailable[name]}")
         if name in FOR_ACCELERATORS:
             return discover_accelerators().get(name)
-        known = ", ".join(sorted(self.compilers)) or "none"
-        raise UsageError(f"no compiler is called '{name}'; there are: {known}")
+        available_names = ", ".join(sorted(self.compilers)) or "none"
+        raise UsageError(f"no compiler is called '{name}'; there are: {available_names}")
 
     def select_compilers(self, choice: str) -> dict[str, Compiler]:
         """Return the compilers that `choice` names, or all of them if they are to be compared.
@@ -66,19 +66,19 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
     compilers, unavailable = _load_installed(BUILT_IN)
     replaceable = {name for name, entry in BUILT_IN.items() if entry.package}
     for folder in folders:
-        found = external_compiler.load(folder.resolve())
-        if found.name in replaceable:  # users had plugins of these names before we did
-            replaceable.remove(found.name)
-            compilers.pop(found.name, None)
-            unavailable.pop(found.name, None)
-        elif found.name in {*compilers, *unavailable}:
-            raise _duplicate_name_error(folder, found.name)
+        compiler = external_compiler.load(folder.resolve())
+        if compiler.name in replaceable:  # users had plugins of these names before we did
+            replaceable.remove(compiler.name)
+            compilers.pop(compiler.name, None)
+            unavailable.pop(compiler.name, None)
+        elif compiler.name in {*compilers, *unavailable}:
+            raise _duplicate_name_error(folder, compiler.name)
         try:
-            found.describe()
+            compiler.describe()
         except CompilerCrashed as error:
-            unavailable[found.name] = str(error)
+            unavailable[compiler.name] = str(error)
         else:
-            compilers[found.name] = found
+            compilers[compiler.name] = compiler
     return Registry(compilers, unavailable)
 
 
@@ -136,8 +136,10 @@ def list_compiler_names(folders: Iterable[Path] = ()) -> list[str]:
     Raises:
         UsageError: a folder holds no valid ``compiler.toml``.
     """
-    ours = [name for name, entry in BUILT_IN.items() if _is_installed(entry)]
-    return sorted({*ours, *(external_compiler.load(folder.resolve()).name for folder in folders)})
+    built_in_names = [name for name, entry in BUILT_IN.items() if _is_installed(entry)]
+    return sorted(
+        {*built_in_names, *(external_compiler.load(folder.resolve()).name for folder in folders)}
+    )
 
 
 def get_pool_compiler(pool: str, folders: Sequence[Path] = ()) -> dict[str, Compiler]:
@@ -164,12 +166,12 @@ def load_single_compiler(name: str, folders: Sequence[Path] = ()) -> Compiler:
         UsageError: there is none, or a folder holds no valid ``compiler.toml``.
     """
     for folder in folders if name not in BUILT_IN or BUILT_IN[name].package else ():
-        found = external_compiler.load(folder.resolve())
-        if found.name == name:
-            return found
+        compiler = external_compiler.load(folder.resolve())
+        if compiler.name == name:
+            return compiler
     if name in BUILT_IN:
         return Registry(*_load_installed({name: BUILT_IN[name]})).get(name)
     if name in FOR_ACCELERATORS:
         return discover_accelerators().get(name)
-    known = ", ".join(list_compiler_names(folders)) or "none"
-    raise UsageError(f"no compiler is called '{name}'; there are: {known}")
+    available_names = ", ".join(list_compiler_names(folders)) or "none"
+    raise UsageError(f"no compiler is called '{name}'; there are: {available_names}")

@@ -76,9 +76,17 @@ def compile_built_in(job: CompileJob) -> GeneratedCode:
         estimates = []
         has_output = True
     else:
-        own, has_output = _estimate_and_compile(plugin, task, job)
-        others = (task.model_copy(update={"options": dict(each)}) for each in job.variants)
-        estimates = [own, *(_estimate_or_refusal(plugin, each, job.model) for each in others)]
+        base_estimate, has_output = _estimate_and_compile(plugin, task, job)
+        variant_tasks = (
+            task.model_copy(update={"options": dict(options)}) for options in job.variants
+        )
+        estimates = [
+            base_estimate,
+            *(
+                _estimate_or_refusal(plugin, variant_task, job.model)
+                for variant_task in variant_tasks
+            ),
+        ]
     files = read_output_files() if has_output else None
     return GeneratedCode(files, estimates, memory.needs if memory else None)
 

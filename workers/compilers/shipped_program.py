@@ -37,10 +37,10 @@ class ShippedProgram(CommandCompiler):
 
         Starting it would slow down even the jobs that do not use this compiler.
         """
-        described: CompilerDescription = importlib.import_module(
+        description: CompilerDescription = importlib.import_module(
             f"{self._module}.__main__"
         ).describe()
-        return described
+        return description
 
     @property
     def origin(self) -> str:

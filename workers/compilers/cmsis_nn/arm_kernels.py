@@ -67,7 +67,7 @@ class Kernels:
 
 
 def generate(
-    each: Sequence[layers.Layer],
+    model_layers: Sequence[layers.Layer],
     entry: str,
     context: KernelContext,
     tree: CmsisNnTree | UsersCmsisNn,
@@ -81,29 +81,32 @@ def generate(
         ToolchainError: the size functions do not compile or run here.
     """
     sites = [
-        CallSite(f"{entry}_l{number}", tree, context.target, header) for number in range(len(each))
+        CallSite(f"{entry}_l{number}", tree, context.target, header)
+        for number in range(len(model_layers))
     ]
     calls = dict[int, Call]()
     codes = dict[int, KernelCode]()
-    ours = dict[str, str]()
-    for number, (layer, site) in enumerate(zip(each, sites, strict=True)):
+    fallback_reasons = dict[str, str]()
+    for number, (layer, site) in enumerate(zip(model_layers, sites, strict=True)):
         try:
             calls[number] = _CALLS.get(type(layer), _raise_no_kernel)(layer, site)
         except NoKernel as lack:
             codes[number] = _fallback(layer, site, context, lack)
-            ours[site.function] = str(lack)
+            fallback_reasons[site.function] = str(lack)
     buffers = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
     if isinstance(tree, CmsisNnTree):
         all_sizes = compute_sizes(buffers, tree)
     else:
-        owners = (each[number] for number, call in calls.items() for _ in call.buffers)
+        owners = (model_layers[number] for number, call in calls.items() for _ in call.buffers)
         all_sizes = [tree.bound_scratch_bytes(layer) for layer in owners]
     # Each call takes its own sizes from the iterator, in order.
     sizes = iter(all_sizes)
     for number, call in calls.items():
         codes[number] = call.to_kernel_code(sites[number], list(islice(sizes, len(call.buffers))))
     reserved_buffers = list(zip(buffers, all_sizes, strict=True))
-    return Kernels([codes[number] for number in range(len(each))], ours, reserved_buffers)
+    return Kernels(
+        [codes[number] for number in range(len(model_layers))], fallback_reasons, reserved_buffers
+    )
 
 
 def _raise_no_kernel(layer: layers.Layer, site: CallSite) -> Call:
@@ -130,9 +133,9 @@ def _fallback(
 def fallback_notes(stand_ins: Iterable[tuple[str, str]]) -> tuple[str, ...]:
     """Return notes that say which layers use our kernels instead of CMSIS-NN's, and why."""
     grouped: dict[str, list[str]] = {}
-    for origin, why in stand_ins:
-        grouped.setdefault(why, []).append(origin)
+    for origin, reason in stand_ins:
+        grouped.setdefault(reason, []).append(origin)
     return tuple(
-        f"tinymlaas's own kernels compute {', '.join(dict.fromkeys(origins))} ({why})"
-        for why, origins in grouped.items()
+        f"tinymlaas's own kernels compute {', '.join(dict.fromkeys(origins))} ({shared_reason})"
+        for shared_reason, origins in grouped.items()
     )

@@ -64,9 +64,11 @@ def build(
     kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree, header)
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
     live = built.module.live_steps()
-    ours = kernels.ours
+    fallback_reasons = kernels.ours
     notes = arm_kernels.fallback_notes(
-        (s.origin, ours[c.function]) for _, s, c in live if c.function in ours
+        (s.origin, fallback_reasons[c.function])
+        for _, s, c in live
+        if c.function in fallback_reasons
     )
     if not any(code.external for _, _, code in live):
         raise UnsupportedModel(

@@ -88,8 +88,10 @@ def _group_by_exactness(names: tuple[str, ...]) -> tuple[tuple[bool, tuple[str, 
 def supports(task: CompileTask) -> Support:
     """Return the reasons, if any, why CMSIS-NN cannot compile the model of `task`."""
     tree = configured_tree()
-    known = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else _TFLITE
-    unknown = [u for u in task.summary.operators if u.name not in known.get(u.dtype, ())]
+    operators_by_type = INTEGER_OPERATORS if task.format is ModelFormat.ONNX else _TFLITE
+    unknown = [
+        u for u in task.summary.operators if u.name not in operators_by_type.get(u.dtype, ())
+    ]
     unknown.sort(key=lambda use: use.indices[0])
     reasons = [use.unsupported for use in unknown]
     if task.kernels == CMSIS_NN_SOURCE:

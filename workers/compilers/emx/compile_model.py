@@ -120,7 +120,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     start = arena.size
     for size in (_tensor_bytes(t["inferred"]) for t in tensors.values() if t["kind"] == "internal"):
         arena.alloc(size if size > _MAX_STACK_TENSOR_BYTES else 0)
-    arguments = ", ".join(f"(void *)(arena + {each.offset})" for each in (*inputs, *outputs))
+    arguments = ", ".join(f"(void *)(arena + {tensor.offset})" for tensor in (*inputs, *outputs))
     places = {"state": state, "start": start, "size": arena.size - start, "alignment": _ALIGNMENT}
     (out / "model.c").write_text(
         _SOURCE.format(name=name, arguments=arguments, **places), newline="\n"
@@ -148,7 +148,7 @@ def _tensor_bytes(inferred: dict[str, Any] | None) -> int:
     return int(prod(inferred["dims"]) * np.dtype(dtype).itemsize)
 
 
-def _strip_names_and_docs(given: onnx.ModelProto, task: CompileTask) -> onnx.ModelProto:
+def _strip_names_and_docs(model: onnx.ModelProto, task: CompileTask) -> onnx.ModelProto:
     """Return an ONNX model with numbered tensor names, inputs first, and no descriptions.
 
     emx copies names and descriptions into identifiers and comments.
@@ -158,7 +158,7 @@ def _strip_names_and_docs(given: onnx.ModelProto, task: CompileTask) -> onnx.Mod
     def numbered(name: str) -> str:
         return name and numbers.setdefault(name, f"t{len(numbers)}")
 
-    graph = given.graph
+    graph = model.graph
     for value in (*graph.input, *graph.output, *graph.initializer, *graph.value_info):
         value.name = numbered(value.name)
         value.doc_string = ""
@@ -167,5 +167,5 @@ def _strip_names_and_docs(given: onnx.ModelProto, task: CompileTask) -> onnx.Mod
         node.input[:], node.output[:] = map(numbered, node.input), map(numbered, node.output)
     graph.name = "model"
     graph.doc_string = ""
-    standard = [each for each in given.opset_import if each.domain in ("", "ai.onnx")]
-    return onnx.helper.make_model(graph, opset_imports=standard, ir_version=given.ir_version)
+    standard = [opset for opset in model.opset_import if opset.domain in ("", "ai.onnx")]
+    return onnx.helper.make_model(graph, opset_imports=standard, ir_version=model.ir_version)

@@ -45,7 +45,7 @@ class NpuModule:
     @property
     def constants(self) -> dict[Tensor, bytes]:
         """The NPU's command streams and weights, as bytes by tensor."""
-        tensors = (x for each in self.optimised.npu_operators for x in each.inputs[:2])
+        tensors = (x for operator in self.optimised.npu_operators for x in operator.inputs[:2])
         return {x: b"" if x.data is None else x.data.tobytes() for x in tensors}
 
     def write(self, folder: Path) -> None:
@@ -54,7 +54,7 @@ class NpuModule:
         names = {x: f"{self.name}_npu_c{x.number}" for x in self.constants}
         arrays = (Constant(names[n], np.frombuffer(c, np.uint8)) for n, c in self.constants.items())
         (folder / f"{self.name}_npu_constants.h").write_text(
-            "\n".join(define_c_array(each, alignment=placed.CACHE_LINE) for each in arrays),
+            "\n".join(define_c_array(array, alignment=placed.CACHE_LINE) for array in arrays),
             newline="\n",
         )
         text = Path(__file__).with_name("driver.c.j2").read_text()
@@ -64,8 +64,11 @@ class NpuModule:
             steps=self.built.module.entry,
             flag=self.shared,
             calls=[
-                (_function_name(self.name, each.origin.place), *(names[n] for n in each.inputs[:2]))
-                for each in self.optimised.npu_operators
+                (
+                    _function_name(self.name, operator.origin.place),
+                    *(names[n] for n in operator.inputs[:2]),
+                )
+                for operator in self.optimised.npu_operators
             ],
         )
         (folder / NPU_FILE).write_text(source + "\n", newline="\n")
@@ -98,16 +101,16 @@ def build(
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
     optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
     network = _lower_vela_graph(optimised, name, switches)
-    offsets = {n: at for n, at in optimised.offsets.items() if n in network.values}
+    offsets = {n: offset for n, offset in optimised.offsets.items() if n in network.values}
     program = add_stream_and_features(network, summary, placed=True)
     if not overlap:
         program, offsets = placed.move_outputs_off_inputs(program, offsets)
     # Samples and hops are read before the network starts, so they can borrow its memory.
     for number in program.inputs:
         if number not in network.values and not program.values[number].last:
-            taken = (*network.inputs, *program.inputs, *program.outputs)
-            offsets[number] = placed.first_free_offset(program, offsets, number, taken)
-    npu_arena_sizes = [each.inputs[2].shape[0] for each in optimised.npu_operators]
+            live_values = (*network.inputs, *program.inputs, *program.outputs)
+            offsets[number] = placed.first_free_offset(program, offsets, number, live_values)
+    npu_arena_sizes = [operator.inputs[2].shape[0] for operator in optimised.npu_operators]
     shared = placed.round_up_to_cache_lines(
         max(*npu_arena_sizes, placed.placed_end_offset(program, offsets))
     )
@@ -135,11 +138,15 @@ def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:
 
 def _available_ram(network: Program, summary: ModelSummary | None, target: CapabilityClass) -> int:
     """Return the RAM bytes left for Arm's Vela compiler after features, window and state."""
-    whole = add_stream_and_features(network, summary, placed=True)
-    borrowing = {number for number in whole.inputs if not whole.values[number].last}
-    added = whole.values.keys() - network.values.keys() - borrowing
-    added_bytes = sum(whole.values[n].nbytes for n in added if whole.values[n].data is None)
-    added_steps = replace(whole, steps=tuple(step for step in whole.steps if step.operator is None))
+    full_program = add_stream_and_features(network, summary, placed=True)
+    borrowing = {number for number in full_program.inputs if not full_program.values[number].last}
+    added = full_program.values.keys() - network.values.keys() - borrowing
+    added_bytes = sum(
+        full_program.values[n].nbytes for n in added if full_program.values[n].data is None
+    )
+    added_steps = replace(
+        full_program, steps=tuple(step for step in full_program.steps if step.operator is None)
+    )
     codes = generic_kernels(added_steps, "own", target, placed.SWITCHES)
     scratch = max((code.scratch_bytes for code in codes), default=0)
     rams = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
@@ -156,10 +163,12 @@ def _lower_vela_graph(optimised: vela.VelaOutput, name: str, switches: Switches)
     No optimisation pass runs, because Vela has already planned the tensors' lifetimes.
     """
     main = optimised.graph
-    streams = {each.origin.place: "on the NPU" for each in optimised.npu_operators}
+    streams = {operator.origin.place: "on the NPU" for operator in optimised.npu_operators}
     operators = tuple(
-        replace(each, inputs=each.inputs[_DRIVER_INPUTS:]) if each.origin.place in streams else each
-        for each in main.operators
+        replace(operator, inputs=operator.inputs[_DRIVER_INPUTS:])
+        if operator.origin.place in streams
+        else operator
+        for operator in main.operators
     )
     graph = Graph.of(main.inputs, operators, main.outputs)
     program = to_program(graph, switches, foreign=streams, placed=True)

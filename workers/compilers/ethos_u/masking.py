@@ -15,7 +15,7 @@ _MASK = "tinymlaas:"  # and the operator's index
 _SETUP = "CALL_ONCE"  # gives variables their first values; Vela sees neither it nor its subgraph
 
 
-def mask_operators(data: bytes, given: Graph, indices: Iterable[int]) -> bytes:
+def mask_operators(data: bytes, graph: Graph, indices: Iterable[int]) -> bytes:
     """Return the TFLite file with the operators at `indices` replaced by custom placeholders.
 
     A placeholder has only the operator's computed inputs and its outputs.
@@ -29,42 +29,48 @@ def mask_operators(data: bytes, given: Graph, indices: Iterable[int]) -> bytes:
         code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.CUSTOM
         code.customCode = f"{_MASK}{index}"
         mask.opcodeIndex = len(tree.operatorCodes)
-        mask.inputs = [x.number for x in _activation_inputs(given.operators[index])]
-        mask.outputs = [x.number for x in given.operators[index].outputs]
+        mask.inputs = [x.number for x in _activation_inputs(graph.operators[index])]
+        mask.outputs = [x.number for x in graph.operators[index].outputs]
         tree.operatorCodes.append(code)
         tree.subgraphs[0].operators[index] = mask
     main = tree.subgraphs[0]
     main.operators = [
-        main.operators[each.origin.place] for each in given.operators if each.name != _SETUP
+        main.operators[operator.origin.place]
+        for operator in graph.operators
+        if operator.name != _SETUP
     ]
     tree.subgraphs = [main]
     tree.signatureDefs = None
     return pack(tree)
 
 
-def unmask_operators(optimised: Graph, given: Graph) -> Graph:
+def unmask_operators(optimised: Graph, original: Graph) -> Graph:
     """Restore the original operators and their constants in the graph that Vela optimised."""
     # Without the numbers that they have in the user's file, which mean other tensors in Vela's.
-    kept = {x: replace(x, number=None, source=None) for x in given.tensors()} | {ABSENT: ABSENT}
+    unnumbered_tensors = {x: replace(x, number=None, source=None) for x in original.tensors()} | {
+        ABSENT: ABSENT
+    }
 
     def restored(mask: Operator) -> Operator:
         if not mask.name.startswith(f"CUSTOM.{_MASK}"):
             return mask
-        own = given.operators[int(mask.name.rpartition(":")[2])]
-        flowing = dict(zip(_activation_inputs(own), mask.inputs, strict=True))
+        original_operator = original.operators[int(mask.name.rpartition(":")[2])]
+        flowing = dict(zip(_activation_inputs(original_operator), mask.inputs, strict=True))
         return replace(
-            own, inputs=[flowing.get(x, kept[x]) for x in own.inputs], outputs=mask.outputs
+            original_operator,
+            inputs=[flowing.get(x, unnumbered_tensors[x]) for x in original_operator.inputs],
+            outputs=mask.outputs,
         )
 
-    operators = [each for each in given.operators if each.name == _SETUP]
+    operators = [operator for operator in original.operators if operator.name == _SETUP]
     operators += map(restored, optimised.operators)
     placed = [
-        replace(each, origin=replace(each.origin, place=place))
-        for place, each in enumerate(operators)
+        replace(operator, origin=replace(operator.origin, place=place))
+        for place, operator in enumerate(operators)
     ]
     dropped = {  # Vela drops the content of a constant output
         x: replace(before, number=x.number)
-        for x, before in zip(optimised.outputs, given.outputs, strict=True)
+        for x, before in zip(optimised.outputs, original.outputs, strict=True)
         if before.data is not None
     }
     return Graph.of(optimised.inputs, placed, optimised.outputs).with_tensors(dropped)

@@ -86,16 +86,20 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
     """
     folded = _computed_from_constants(graph) if folds else set()
     places = {
-        each.origin.place
-        for each in graph.operators
-        if not folded.isdisjoint((*each.inputs, *each.outputs))
-        or not _is_tested(each)
-        or _has_tiny_slope(each)
-        or _is_inexact_mul_on_npu(each)
-        or _must_stay_on_cpu(each, u85="u85" in accelerator)
+        operator.origin.place
+        for operator in graph.operators
+        if not folded.isdisjoint((*operator.inputs, *operator.outputs))
+        or not _is_tested(operator)
+        or _has_tiny_slope(operator)
+        or _is_inexact_mul_on_npu(operator)
+        or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
-    others = (each for each in graph.operators if each.origin.place not in places)
-    return sorted(places.union(each.origin.place for each in _cache_collisions(others)))
+    npu_operators = (
+        operator for operator in graph.operators if operator.origin.place not in places
+    )
+    return sorted(
+        places.union(operator.origin.place for operator in _cache_collisions(npu_operators))
+    )
 
 
 def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
@@ -106,7 +110,7 @@ def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
     layers, the first in `operators` stays on the NPU and the later ones are yielded.
     """
     on_npu: dict[tuple[bytes, int], list[_CacheEntry]] = {}
-    for layer in (each for each in operators if each.name in _CACHED):
+    for layer in (operator for operator in operators if operator.name in _CACHED):
         (source, weights, bias, *_) = (*layer.inputs, ABSENT)
         result = layer.outputs[0]
         if weights.data is None or not (source.affine and weights.affine and result.affine):
@@ -126,12 +130,12 @@ def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
 
 def _computed_from_constants(graph: Graph) -> set[Tensor]:
     """Return the tensors that our compiler may turn into constants, which the NPU cannot reach."""
-    found = set[Tensor]()
+    foldable_tensors = set[Tensor]()
     for operator in graph.operators:
         read = [x for x in operator.inputs if x is not ABSENT]
-        if read and all(x in found or x.data is not None for x in read):
-            found.update(operator.outputs)
-    return found
+        if read and all(x in foldable_tensors or x.data is not None for x in read):
+            foldable_tensors.update(operator.outputs)
+    return foldable_tensors
 
 
 def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
@@ -153,8 +157,10 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
         return inputs[0].shape != operator.outputs[0].shape
     if name == "BATCH_MATMUL":
         # With three batch axes, it is wrong where they are broadcast or the first is longer than 1.
-        one, other = (tensor.shape[:-2] for tensor in inputs)
-        return max(len(one), len(other)) > 2 and (one != other or one[0] > 1)
+        first_batch, other = (tensor.shape[:-2] for tensor in inputs)
+        return max(len(first_batch), len(other)) > 2 and (
+            first_batch != other or first_batch[0] > 1
+        )
     # How a U55 divides at the edge is not documented.
     return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator)
 
@@ -181,7 +187,7 @@ def _is_inexact_mul_on_npu(operator: Operator) -> bool:
     """
     if operator.name != "MUL":
         return False
-    first, second, result = (each.affine for each in (*operator.inputs, *operator.outputs))
+    first, second, result = (tensor.affine for tensor in (*operator.inputs, *operator.outputs))
     if not (first and second and result):
         return False
     single = np.float32(first.scale) * np.float32(second.scale) / np.float32(result.scale)
@@ -193,7 +199,7 @@ def _is_inexact_mul_on_npu(operator: Operator) -> bool:
         return vela != tflm
     steps = np.arange(-128, 128, dtype=np.int64)
     products = np.outer(steps - first.zero_point, steps - second.zero_point)
-    on_npu, on_core = (requantize(products, *each) + result.zero_point for each in (vela, tflm))
+    on_npu, on_core = (requantize(products, *factor) + result.zero_point for factor in (vela, tflm))
     return not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127))
 
 
@@ -214,9 +220,11 @@ def _is_tested(operator: Operator) -> bool:
 
 
 def _is_padded(pool: Operator) -> bool:
-    given = pool.inputs[0].shape
-    made = pool.outputs[0].shape
+    input_shape = pool.inputs[0].shape
+    output_shape = pool.outputs[0].shape
     return bool(
-        (made[1] - 1) * pool.option("stride_h") + pool.option("filter_height") > given[1]
-        or (made[2] - 1) * pool.option("stride_w") + pool.option("filter_width") > given[2]
+        (output_shape[1] - 1) * pool.option("stride_h") + pool.option("filter_height")
+        > input_shape[1]
+        or (output_shape[2] - 1) * pool.option("stride_w") + pool.option("filter_width")
+        > input_shape[2]
     )

@@ -43,7 +43,7 @@ def describe() -> CompilerDescription:
         version=metadata.version(_VELA),
         cores=cores_in_families(CoreFamily.CORTEX_M),
         accelerators=ETHOS_U,
-        operators=tuple(each for dtype in DType for each in _supported_operators(dtype)),
+        operators=tuple(support for dtype in DType for support in _supported_operators(dtype)),
         abilities=Abilities(
             features=True, streams=True, state=True, integers_only=True, converted_int8=True
         ),
@@ -80,15 +80,15 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: see `compile_model.build`.
     """
-    asked = parse(task.options)
-    if not asked.least_ram and any(use.name == "WHILE" for use in task.summary.operators):
+    switches = parse(task.options)
+    if not switches.least_ram and any(use.name == "WHILE" for use in task.summary.operators):
         model = unroll_tflite_loops(model)  # the NPU has no loops, so they would stay on the core
     module = build(
         model,
         task.name,
         task.target,
-        least_ram=asked.least_ram,
-        overlap=asked.overlap,
+        least_ram=switches.least_ram,
+        overlap=switches.overlap,
         summary=task.summary,
     )
     answer = module.built.to_record(task, NAME, metadata.version(_VELA))

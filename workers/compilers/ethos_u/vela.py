@@ -33,7 +33,7 @@ class VelaOutput:
     @property
     def npu_operators(self) -> list[Operator]:
         """The operators that run on the NPU."""
-        return [each for each in self.graph.operators if each.name == NPU_OPERATOR]
+        return [operator for operator in self.graph.operators if operator.name == NPU_OPERATOR]
 
 
 def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = False) -> VelaOutput:
@@ -60,11 +60,13 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
     )
     try:
         with suppress_output():  # a line for each tensor
-            made = regor.compile(f"Ethos{product.upper()}", data, "TFLITE", system, options=options)
+            compilation = regor.compile(
+                f"Ethos{product.upper()}", data, "TFLITE", system, options=options
+            )
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(f"Vela cannot compile it: {first_line(error)}") from None
-    file = bytes(made.model)
-    report = made.perf_report
+    file = bytes(compilation.model)
+    report = compilation.perf_report
     return VelaOutput(from_tflite.read(file), _offsets(file), report.totalCycles, report.macCount)
 
 
@@ -73,6 +75,8 @@ def _offsets(file: bytes) -> dict[int, int]:
 
     model = tflite.Model.GetRootAs(file, 0)
     entries = map(model.Metadata, range(model.MetadataLength()))
-    plan = next(model.Buffers(each.Buffer()) for each in entries if each.Name() == _PLAN)
+    plan = next(
+        model.Buffers(metadata.Buffer()) for metadata in entries if metadata.Name() == _PLAN
+    )
     offsets = plan.DataAsNumpy().view("<i4")[3:][: model.Subgraphs(0).TensorsLength()]
     return {number: int(offset) for number, offset in enumerate(offsets) if offset >= 0}

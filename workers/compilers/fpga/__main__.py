@@ -24,10 +24,10 @@ _MIN_MACS = {"16": 50_000, "32": 500_000}
 
 def describe() -> CompilerDescription:
     """Describe the FPGA compiler: its operators, its options, and any tools that are missing."""
-    lacking = [each for each in _PROGRAMS if shutil.which(each) is None]
-    remedy = f"not installed: apt-get install {' '.join(lacking)}"
+    missing_programs = [program for program in _PROGRAMS if shutil.which(program) is None]
+    remedy = f"not installed: apt-get install {' '.join(missing_programs)}"
     tools = [version(f"yowasp-nextpnr-{family}") for family in ("ecp5", "ice40")]
-    if not lacking:
+    if not missing_programs:
         tools.append(subprocess.run(["yosys", "-V"], capture_output=True, check=False).stdout.hex())
     names = OPERATORS.split()
     conditions = {"cores": ["host"], "operators": names, "dtypes": ["int8"]}
@@ -50,7 +50,7 @@ def describe() -> CompilerDescription:
                 {"options": {"multipliers": count}, "least_macs": macs, **conditions}
                 for count, macs in _MIN_MACS.items()
             ],
-            "unavailable": {"generated": remedy} if lacking else {},
+            "unavailable": {"generated": remedy} if missing_programs else {},
             "runs": True,
             "abilities": {
                 "wrapped": True,
@@ -69,10 +69,10 @@ def _compile(task: CompileTask, model: Path, out: Path) -> Compiled:
     return compile_model(task, model, out)
 
 
-def _run(task: RunTask, given: Path, out: Path) -> Ran:
+def _run(task: RunTask, task_folder: Path, out: Path) -> Ran:
     from tinymlaas.workers.compilers.fpga.simulation import simulate
 
-    return simulate(task, given, out)
+    return simulate(task, task_folder, out)
 
 
 if __name__ == "__main__":

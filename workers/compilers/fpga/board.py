@@ -96,9 +96,9 @@ class Board(Model):
         """Return the PLL for the fastest clock up to `most_hz`; None if that is the oscillator."""
         if self.has.family != "ecp5" or self.clock_hz is None:
             return None
-        most = min(most_hz, self.clock_hz)
+        max_hz = min(most_hz, self.clock_hz)
         dividers = range(1, max(self.oscillator_hz // _MIN_PHASE_DETECTOR_HZ, 1) + 1)
-        pairs = [(each, int(most * each // self.oscillator_hz)) for each in dividers]
+        pairs = [(divider, int(max_hz * divider // self.oscillator_hz)) for divider in dividers]
         reference, feedback = max(pairs, key=lambda pair: pair[1] / pair[0])
         hertz = self.oscillator_hz * feedback // reference
         if hertz in (0, self.oscillator_hz):
@@ -113,9 +113,9 @@ def read_fpga_board(target: CapabilityClass) -> Board:
         UnsupportedModel: its profile is wrong.
     """
     chip = target.chip or {}
-    if found := find_chip_table_errors(chip):
-        listed = format_error_list([((key,), text) for key, text in found])
-        raise UnsupportedModel(f"[chip] of the board's profile: {listed}")
+    if errors := find_chip_table_errors(chip):
+        error_text = format_error_list([((key,), text) for key, text in errors])
+        raise UnsupportedModel(f"[chip] of the board's profile: {error_text}")
     return _parse_chip_table(chip)
 
 
@@ -129,10 +129,10 @@ def find_chip_table_errors(chip: Mapping[str, object]) -> list[tuple[str, str]]:
     try:
         board = _parse_chip_table(chip)
     except ValidationError as error:
-        found: dict[str, str] = {}
+        errors_by_key: dict[str, str] = {}
         for fault in error.errors():  # a pin has one for each type that it may have
-            found.setdefault(str(fault["loc"][0]), _WORDS.get(fault["type"], fault["msg"]))
-        return [(key, text.replace("Input should", "must")) for key, text in found.items()]
+            errors_by_key.setdefault(str(fault["loc"][0]), _WORDS.get(fault["type"], fault["msg"]))
+        return [(key, text.replace("Input should", "must")) for key, text in errors_by_key.items()]
     if board.device not in DEVICES:
         return [("device", f"must be one of {', '.join(DEVICES)}")]
     if board.clock_hz and board.has.family != "ecp5":

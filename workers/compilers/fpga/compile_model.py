@@ -46,10 +46,10 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     network = lower(tflite_file.read(model.read_bytes()), lanes)
     tables = build_tables(network.layers, lanes)
     driver = Driver(task, network)
-    made = _build_design(driver, tables, board, task.options["until"])
+    design = _build_design(driver, tables, board, task.options["until"])
     source, _ = driver.render_files()
     _write_files(out, driver.render_files())
-    _write_files(out / FOLDER, made.files)
+    _write_files(out / FOLDER, design.files)
     in_driver = f"the driver computes {', '.join(driver.steps)}" if driver.steps else ""
     line = f"{1000 * driver.uart_seconds(board):.3g} ms at {board.baud:,} baud"
     timed = f"the time is the FPGA's alone, without the driver's and the UART's ({line})"
@@ -61,13 +61,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
         outputs=driver.outputs,
         arena=ArenaPlan(size=driver.arena.size, alignment=driver.arena.alignment),
         sources=(source,),
-        extras=tuple(f"{FOLDER}/{each}" for each in sorted(made.files)),
+        extras=tuple(f"{FOLDER}/{file_name}" for file_name in sorted(design.files)),
         weight_bytes=0,
         options=task.options,
-        notes=tuple(filter(None, (in_driver, timed, made.note))),
+        notes=tuple(filter(None, (in_driver, timed, design.note))),
         driver_symbols=(f"{task.name}_fpga_exchange",),
-        resources=made.resources,
-        own_memory=_block_ram_use(tables, board, made.resources),
+        resources=design.resources,
+        own_memory=_block_ram_use(tables, board, design.resources),
     )
 
 
@@ -79,9 +79,9 @@ def _min_block_rams(tables: Tables, board: Board) -> int:
 
 def _block_ram_use(tables: Tables, board: Board, resources: Sequence[Resource]) -> OwnMemory:
     """Return the FPGA design's block RAM use in bytes: as synthesised, or a lower bound."""
-    counted = (each.used for each in resources if each.name == BLOCK_RAMS)
+    block_counts = (resource.used for resource in resources if resource.name == BLOCK_RAMS)
     block_bytes = board.has.block_ram_bits // 8
-    needed = block_bytes * next(counted, _min_block_rams(tables, board))
+    needed = block_bytes * next(block_counts, _min_block_rams(tables, board))
     _, weight_bits, scale_bits = tables.memory_bits
     return OwnMemory(
         needed_bytes=needed,
@@ -91,8 +91,8 @@ def _block_ram_use(tables: Tables, board: Board, resources: Sequence[Resource]) 
     )
 
 
-def _build_design(driver: Driver, tables: Tables, board: Board, until: str) -> _Design:
-    """Generate the design, and run the tools as far as `until` says and the design fits.
+def _build_design(driver: Driver, tables: Tables, board: Board, last_step: str) -> _Design:
+    """Generate the design, and run the tools up to `last_step`, as long as the design fits.
 
     If the routed design is too slow for its clock, it is generated again for a slower one.
     """
@@ -104,14 +104,14 @@ def _build_design(driver: Driver, tables: Tables, board: Board, until: str) -> _
         pll = board.choose_pll(most_hz)
         clock_hz = board.design_clock_hz(pll)
         files, flow = render_design(driver, tables, board, pll)
-        if until == "verilog":
+        if last_step == "verilog":
             return _Design(files, note="it was not synthesised, so it may not fit")
         with tempfile.TemporaryDirectory() as scratch:
             folder = Path(scratch)
             _write_files(folder, files)
             print_progress("synthesising with yosys")
             resources = flow.synthesise(folder)
-            if until == "netlist" or not resources_fit(resources):
+            if last_step == "netlist" or not resources_fit(resources):
                 return _Design(
                     files, resources, "it was not routed, so it has no clock or bitstream"
                 )

@@ -68,9 +68,9 @@ class View:
 def strides(offsets: Array) -> tuple[int, ...] | None:
     """Return the stride along each axis of an array of offsets; None if one is not constant."""
     steps = [np.diff(offsets, axis=axis) for axis in range(offsets.ndim)]
-    if any(each.size and each.min() != each.max() for each in steps):
+    if any(differences.size and differences.min() != differences.max() for differences in steps):
         return None
-    return tuple(int(each.flat[0]) if each.size else 0 for each in steps)
+    return tuple(int(differences.flat[0]) if differences.size else 0 for differences in steps)
 
 
 class Kind(IntEnum):

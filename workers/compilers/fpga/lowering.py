@@ -85,7 +85,7 @@ class _Lowering:
         steps: tuple[Step, ...] = ()
         if tensor.dtype != "int8":
             readers = self._consumers_of(tensor)
-            if tensor.dtype != "float32" or [each.name for each in readers] != ["QUANTIZE"]:
+            if tensor.dtype != "float32" or [reader.name for reader in readers] != ["QUANTIZE"]:
                 raise Refusal(
                     "for the FPGA, an input must be int8, or float32 that is quantised at once"
                 )
@@ -110,7 +110,7 @@ class _Lowering:
             LOWERINGS[operator.name](self, operator)
 
     def _consumers_of(self, tensor: Tensor) -> list[Operator]:
-        return [each for each in self._graph.operators if tensor in each.inputs]
+        return [operator for operator in self._graph.operators if tensor in operator.inputs]
 
     def _view_of(self, tensor: Tensor) -> View:
         if tensor in self._steps:
@@ -154,8 +154,8 @@ class _Lowering:
             raise Refusal("it reads a tensor that is transposed in more than three dimensions")
         # Another reader may have aligned the buffer to words in a way that breaks these strides.
         if strides(buffer.offsets(image.index, self._lanes)) is None:
-            own = np.arange(buffer.size).reshape(1, -1, buffer.run)
-            image = View(self._copy_view(View(buffer, own)).buffer, image.index)
+            plain_index = np.arange(buffer.size).reshape(1, -1, buffer.run)
+            image = View(self._copy_view(View(buffer, plain_index)).buffer, image.index)
         image.buffer.read.append(image.index)
         return image
 
@@ -164,7 +164,7 @@ class _Lowering:
         buffer = image.buffer
         run = image.index.shape[2]
         can_change_run = (buffer.run == run or not buffer.settled) and not any(
-            strides(buffer.offsets(each, self._lanes, run)) is None for each in buffer.read
+            strides(buffer.offsets(index, self._lanes, run)) is None for index in buffer.read
         )
         if not (image.in_order and can_change_run):
             image = self._copy_view(image)
@@ -186,10 +186,10 @@ class _Lowering:
             for axis in (0, 1)
         )
         missing = [max(span - has, 0) for span, has in zip(spans, source.shape[1:3], strict=True)]
-        top, left = (0, 0) if options.padding == _VALID else (each // 2 for each in missing)
+        top, left = (0, 0) if options.padding == _VALID else (padding // 2 for padding in missing)
         view = self._view_of(source)
         view = View(view.buffer, view.index[0])
-        image, given = _unpad(
+        image, explicit_padding = _unpad(
             view if fill == source.zero else self._fill_padding(view, source.zero)
         )
         return Layer(
@@ -200,7 +200,7 @@ class _Lowering:
             (output.shape[1], output.shape[2], output.shape[3]),
             stride=stride,
             dilation=dilation,
-            before=(top + given[0], left + given[1]),
+            before=(top + explicit_padding[0], left + explicit_padding[1]),
             pad_value=fill,
             limits=scaling.clamp_range(options.fusedActivationFunction, output),
         )
@@ -224,8 +224,8 @@ class _Lowering:
         lanewise = depth == 1 and groups == channels > 1
         layer = self._window_layer(operator, (height, width), lanewise=lanewise, fill=source.zero)
         if groups > 1 and not lanewise:  # each filter has zeros for the other groups' channels
-            own = np.arange(channels)[:, None] // (channels // groups) == np.arange(groups)
-            weights = np.tile(weights, groups) * own.repeat(depth, axis=1)[:, None, None, :]
+            is_in_group = np.arange(channels)[:, None] // (channels // groups) == np.arange(groups)
+            weights = np.tile(weights, groups) * is_in_group.repeat(depth, axis=1)[:, None, None, :]
         self._append_layer(operator, _attach_weights(layer, operator, weights))
 
     def dense(self, operator: Operator) -> None:
@@ -240,9 +240,9 @@ class _Lowering:
         layer = Layer("", Kind.ACROSS, view, None, (1, rows, channels), limits=limits)
         if rows == 1:  # the weights are put in the order of the buffer
             index = view.index.ravel()
-            given = weights
+            original_weights = weights
             weights = np.zeros((channels, view.buffer.size), np.int8)
-            weights[:, index[index != PADDING]] = given[:, index != PADDING]
+            weights[:, index[index != PADDING]] = original_weights[:, index != PADDING]
             layer = replace(layer, flat=True)
         else:
             view = view if view.in_order else self._copy_view(view, source.zero)
@@ -259,8 +259,8 @@ class _Lowering:
             return
         source = operator.input()
         # Its own padding does not count, but that of an operator before it does.
-        whole = self._fill_padding(self._view_of(source), source.zero)
-        self.views[source] = View(whole.buffer, whole.index.reshape(source.shape))
+        padded_view = self._fill_padding(self._view_of(source), source.zero)
+        self.views[source] = View(padded_view.buffer, padded_view.index.reshape(source.shape))
         layer = replace(self._window_layer(operator, size, lanewise=True, fill=0), weights=ones)
         scales = [scaling.average_params(ones.size)]
         if operator.options.padding != _VALID:
@@ -351,7 +351,7 @@ class _Lowering:
             return
         view = self._view_of(source)
         same = [n for n in source.shape if n > 1] == [n for n in output.shape if n > 1]
-        readers = [each.name for each in self._consumers_of(output)]
+        readers = [reader.name for reader in self._consumers_of(output)]
         if not (view.in_order or same or readers == ["FULLY_CONNECTED"]):
             view = self._copy_view(view, source.zero)
         self.views[output] = View(view.buffer, view.index.reshape(output.shape))
@@ -410,15 +410,17 @@ def _attach_weights(layer: Layer, operator: Operator, weights: Array) -> Layer:
     source = operator.input()
     output = operator.output
     channels = len(weights)
-    given = operator.inputs[2] if len(operator.inputs) > 2 else None
-    bias = np.zeros(channels, np.int64) if given is None else given.constant_values
+    bias_tensor = operator.inputs[2] if len(operator.inputs) > 2 else None
+    bias = np.zeros(channels, np.int64) if bias_tensor is None else bias_tensor.constant_values
     reals = operator.input(1).scales
     if bias.size != channels or len(reals) not in (1, channels):
         raise Refusal("its bias or scales do not match its channels")
     bias = bias.ravel() - source.zero * weights.sum(axis=(1, 2, 3), dtype=np.int64)
     scales = [
-        scaling.make_scale(int(each), *scaling.to_fixed_point(source.scale * real / output.scale))
-        for each, real in zip(bias, np.broadcast_to(reals, channels), strict=True)
+        scaling.make_scale(
+            int(channel_bias), *scaling.to_fixed_point(source.scale * real / output.scale)
+        )
+        for channel_bias, real in zip(bias, np.broadcast_to(reals, channels), strict=True)
     ]
     return replace(layer, weights=weights, scales=scales, pick=ScaleMode.CHANNEL, zero=output.zero)
 

@@ -60,8 +60,8 @@ def clamp_range(activation: int, output: Tensor) -> tuple[int, int]:
         for real in _ACTIVATION_RANGES[activation]
     ]
     # Halves round away from zero. 512 is beyond any int8 range, and keeps infinity from `floor`.
-    rounded = (math.copysign(math.floor(min(abs(each), 512) + 0.5), each) for each in steps)
-    low, high = (int(min(max(output.zero + each, -128), 127)) for each in rounded)
+    rounded = (math.copysign(math.floor(min(abs(step), 512) + 0.5), step) for step in steps)
+    low, high = (int(min(max(output.zero + bound, -128), 127)) for bound in rounded)
     return low, high
 
 

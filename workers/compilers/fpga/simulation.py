@@ -18,19 +18,22 @@ from tinymlaas.workers.compilers.plugin_program import print_progress
 _RUNTIME = ("verilated.cpp", "verilated_threads.cpp")  # Verilator 4 has only the first
 
 
-def simulate(task: RunTask, given: Path, out: Path) -> Ran:
-    """Run an FPGA module in Verilator on the samples in `given`, and write ``outputs.bin``."""
-    module = given / task.module
+def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
+    """Run an FPGA module in Verilator on the samples in `task_folder`; write ``outputs.bin``."""
+    module = task_folder / task.module
     design = module / "src" / FOLDER
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         print_progress("building the simulation with Verilator")
         bench = _compile_test_bench(task.name, module, folder)
-        samples = (given / task.samples_file).read_bytes()
+        samples = (task_folder / task.samples_file).read_bytes()
         start = 0
-        whole = sum(each.spec.nbytes for each in task.inputs)
-        for number, size in enumerate(each.spec.nbytes for each in task.inputs):
-            parts = (samples[at : at + size] for at in range(start, len(samples), whole))
+        sample_bytes = sum(tensor.spec.nbytes for tensor in task.inputs)
+        for number, size in enumerate(tensor.spec.nbytes for tensor in task.inputs):
+            parts = (
+                samples[offset : offset + size]
+                for offset in range(start, len(samples), sample_bytes)
+            )
             (folder / f"input_{number}.bin").write_bytes(b"".join(parts))
             start += size
         print_progress(f"simulating {task.samples:,} samples")
@@ -50,11 +53,14 @@ def _compile_test_bench(name: str, module: Path, folder: Path) -> Path:
     design = module / "src" / FOLDER
     verilate = ["verilator", "--cc", "--prefix", "Vdesign", "--Mdir", str(folder)]
     verilate += ["--x-initial", "unique", "-Wno-fatal", "--top-module", f"{name}_engine"]
-    run_tool([*verilate, *(f"{name}_{each}" for each in VERILOG[:-1])], design)
+    run_tool([*verilate, *(f"{name}_{file_name}" for file_name in VERILOG[:-1])], design)
     headers = Path(run_tool(["verilator", "--getenv", "VERILATOR_ROOT"], design).strip(), "include")
     (folder / "runtime.o").write_bytes(_compile_runtime(headers))
     model = [*sorted(folder.glob("Vdesign*.cpp")), design / f"{name}_simulated.cpp"]
-    includes = [f"-I{each}" for each in (headers, headers / "vltstd", folder, module / "include")]
+    includes = [
+        f"-I{include_folder}"
+        for include_folder in (headers, headers / "vltstd", folder, module / "include")
+    ]
     _compile_as_one_unit(model, ["-O1", *includes], folder)
     driver = [design / f"{name}_bench.c", *sorted((module / "src").glob("*.c"))]
     run_tool(["gcc", "-c", "-O1", "-ffp-contract=off", *includes, *map(str, driver)], folder)
@@ -65,7 +71,7 @@ def _compile_test_bench(name: str, module: Path, folder: Path) -> Path:
 @functools.cache
 def _compile_runtime(headers: Path) -> bytes:
     """Return the object file of Verilator's runtime, which is the same for every design."""
-    sources = [headers / each for each in _RUNTIME if (headers / each).exists()]
+    sources = [headers / file_name for file_name in _RUNTIME if (headers / file_name).exists()]
     # The runtime is large and does little, so it is not optimised.
     flags = ["-O0", f"-I{headers}", f"-I{headers / 'vltstd'}"]
     with tempfile.TemporaryDirectory() as scratch:
@@ -74,6 +80,6 @@ def _compile_runtime(headers: Path) -> bytes:
 
 def _compile_as_one_unit(sources: Sequence[Path], flags: Sequence[str], folder: Path) -> Path:
     """Compile C++ `sources` together, so that their headers are read once; return the object."""
-    (folder / "joined.cc").write_text("".join(f'#include "{each}"\n' for each in sources))
+    (folder / "joined.cc").write_text("".join(f'#include "{source}"\n' for source in sources))
     run_tool(["g++", "-c", "-w", *flags, "joined.cc"], folder)
     return folder / "joined.o"

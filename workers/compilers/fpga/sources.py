@@ -59,7 +59,10 @@ class Driver:
 
     def render_files(self) -> dict[str, str]:
         """Return the FPGA driver's C source, then the header of its link to the FPGA, by name."""
-        return {f"{self.name}_{each}": _render(each, vars(self)) for each in ("driver.c", "link.h")}
+        return {
+            f"{self.name}_{template}": _render(template, vars(self))
+            for template in ("driver.c", "link.h")
+        }
 
     def uart_seconds(self, board: Board) -> float:
         """Return how long the inputs and outputs take on the UART."""
@@ -90,7 +93,7 @@ def render_design(
     """Render the FPGA design's files, and return them with the tool flow for its bitstream."""
     name = driver.name
     clock_hz = board.design_clock_hz(pll)
-    verilog = [f"{name}_{each}" for each in VERILOG]
+    verilog = [f"{name}_{template}" for template in VERILOG]
     flow = BitstreamFlow(name, board, verilog, clock_hz)
     lane_bits = tables.lanes.bit_length() - 1
     # Several times what it takes, also where the other end of a stream stalls.
@@ -120,15 +123,15 @@ def render_design(
         "C": _index_bit_width(max(count for row in tables.rows for count in row.counts)),
         "N": _index_bit_width(len(tables.rows)),
     }
-    named = (*VERILOG, "bench.c", "serial.c", "simulated.cpp")
-    files = {f"{name}_{each}": _render(each, facts) for each in named}
-    files |= {each: _render(each, facts) for each in ("Makefile", "README.md")}
+    prefixed_templates = (*VERILOG, "bench.c", "serial.c", "simulated.cpp")
+    files = {f"{name}_{template}": _render(template, facts) for template in prefixed_templates}
+    files |= {template: _render(template, facts) for template in ("Makefile", "README.md")}
     files[flow.pins] = _render("pins", facts)
     files[f"{name}_weights.hex"] = "".join(f"{w[::-1].tobytes().hex()}\n" for w in tables.weights)
     # From the highest bit down: bias (32 bits), multiplier (31), left shift (5), right shift (5).
     files[f"{name}_scales.hex"] = "".join(
-        f"{(each.bias % 2**32) << 41 | each.multiplier << 10 | each.left << 5 | each.right:019x}\n"
-        for each in tables.scales
+        f"{(row.bias % 2**32) << 41 | row.multiplier << 10 | row.left << 5 | row.right:019x}\n"
+        for row in tables.scales
     )
     return files, flow
 

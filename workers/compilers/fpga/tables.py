@@ -83,13 +83,18 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
     weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
     scales += [RequantParams(0, 0, 0, 0)] * (2 - len(scales))  # an address has at least one bit
     largest_sum = max(
-        128 * int(np.abs(each.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
-        for each in layers
+        128 * int(np.abs(any_layer.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
+        for any_layer in layers
     )
     sum_bits = min(max(largest_sum.bit_length() + 1, 17), 32)
-    padded = [each for each in layers if _is_padded(each)]
+    padded = [candidate for candidate in layers if _is_padded(candidate)]
     reach = max(
-        (size for each in padded for size in (*_input_span(each), *_input_size(each))), default=1
+        (
+            size
+            for padded_layer in padded
+            for size in (*_input_span(padded_layer), *_input_size(padded_layer))
+        ),
+        default=1,
     )
     return Tables(
         lanes,
@@ -111,7 +116,7 @@ def _allocate_buffers(layers: Sequence[Layer], lanes: int) -> tuple[dict[Buffer,
             if buffer:
                 lifetimes[buffer] = lifetimes.get(buffer, (time,))[0], time
     starts: dict[Buffer, int] = {}
-    for buffer in sorted(lifetimes, key=lambda each: -each.words(lanes)):
+    for buffer in sorted(lifetimes, key=lambda candidate: -candidate.words(lanes)):
         first, last = lifetimes[buffer]
         start = 0
         for other in sorted(starts, key=starts.__getitem__):

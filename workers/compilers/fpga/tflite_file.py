@@ -61,10 +61,10 @@ class Operator:
 
     def input(self, number: int = 0) -> Tensor:
         """Return the operator's input tensor `number`; raises Refusal if it is missing."""
-        found = self.inputs[number] if number < len(self.inputs) else None
-        if found is None:
+        tensor = self.inputs[number] if number < len(self.inputs) else None
+        if tensor is None:
             raise Refusal(f"the operator's input {number} is missing")
-        return found
+        return tensor
 
 
 @dataclass(frozen=True)
@@ -80,20 +80,20 @@ def read(data: bytes) -> Graph:
     """Parse the first subgraph of a TFLite file for the FPGA compiler."""
     model = schema.ModelT.InitFromPackedBuf(data, 0)
     graph = model.subgraphs[0]
-    tensors = [_parse_tensor(each, model.buffers[each.buffer].data) for each in graph.tensors]
+    tensors = [_parse_tensor(tensor, model.buffers[tensor.buffer].data) for tensor in graph.tensors]
     names = [
-        _OPERATORS[max(each.builtinCode, each.deprecatedBuiltinCode)]
-        for each in model.operatorCodes or ()
+        _OPERATORS[max(code.builtinCode, code.deprecatedBuiltinCode)]
+        for code in model.operatorCodes or ()
     ]
     operators = (
         Operator(
             index,
-            names[each.opcodeIndex],
-            tuple(tensors[number] if number >= 0 else None for number in each.inputs),
-            tensors[each.outputs[0]],
-            each.builtinOptions,
+            names[operator.opcodeIndex],
+            tuple(tensors[number] if number >= 0 else None for number in operator.inputs),
+            tensors[operator.outputs[0]],
+            operator.builtinOptions,
         )
-        for index, each in enumerate(graph.operators or ())
+        for index, operator in enumerate(graph.operators or ())
     )
     inputs, outputs = (tuple(tensors[n] for n in side) for side in (graph.inputs, graph.outputs))
     return Graph(inputs, outputs, tuple(operators))
@@ -106,5 +106,5 @@ def _parse_tensor(tensor: Any, content: Any) -> Tensor:
     if content is not None and len(content) and dtype in _PLAIN and tensor.sparsity is None:
         data = np.frombuffer(bytes(content), dtype).reshape(shape)
     scales, zeros = (getattr(tensor.quantization, name, None) for name in ("scale", "zeroPoint"))
-    scales, zeros = (() if each is None else each for each in (scales, zeros))
+    scales, zeros = (() if numbers is None else numbers for numbers in (scales, zeros))
     return Tensor(shape, dtype, np.array(scales, np.float64), np.array(zeros, np.int64), data)

@@ -132,7 +132,7 @@ class BitstreamFlow:
                 raise UnsupportedModel(str(error)) from None
             return used, 0
         clocks = json.loads((folder / _REPORT).read_bytes())["fmax"].values()
-        fastest = 1e6 * min(each["achieved"] for each in clocks)
+        fastest = 1e6 * min(clock["achieved"] for clock in clocks)
         return self._resources_from_cells(dict(_USED.findall(output))), fastest
 
     def pack(self, folder: Path) -> bytes:
@@ -145,7 +145,7 @@ class BitstreamFlow:
         return tuple(
             Resource(
                 name=name,
-                used=sum(int(cells.get(cell, 0)) * each for cell, each in _COUNTED[name].items()),
+                used=sum(int(cells.get(cell, 0)) * units for cell, units in _COUNTED[name].items()),
                 available=available,
             )
             for name, available in zip(
@@ -156,4 +156,4 @@ class BitstreamFlow:
 
 def resources_fit(resources: Sequence[Resource]) -> bool:
     """Return whether the FPGA has enough LUTs, block RAMs and multipliers for a design."""
-    return all(each.used <= (each.available or 0) for each in resources)
+    return all(resource.used <= (resource.available or 0) for resource in resources)

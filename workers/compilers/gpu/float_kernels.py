@@ -46,22 +46,27 @@ def _round_half_away(k: Kernel, value: Expr) -> Expr:
     return k.let(twice + 1 + (twice >> 31) >> 1)
 
 
-def convolution(k: Kernel, layer: layers.ConvolutionF32, x: Tensor, *others: Tensor) -> None:
+def convolution(k: Kernel, layer: layers.ConvolutionF32, x: Tensor, *other_tensors: Tensor) -> None:
     """Generate the GPU kernel for a float convolution or dense layer.
 
-    `others` are the input's scales and a residual, where the layer has them, and then the output.
+    `other_tensors` are the input's scales and a residual, where the layer has them, and then the
+    output.
     """
     item = k.set_thread_count(prod(layer.output_shape))
     place = k.unravel_index(item, layer.output_shape)
     value = emit_convolution_loops(k, layer, x, place).astype("float32")
     if layer.scales is not None:
-        own = k.constant(layer.scales)[place[3]]
-        given = others[0][place[0]]
-        value = value * own * given if layer.in_turn else value * (own * given)
+        weight_scale = k.constant(layer.scales)[place[3]]
+        input_scale = other_tensors[0][place[0]]
+        value = (
+            value * weight_scale * input_scale
+            if layer.in_turn
+            else value * (weight_scale * input_scale)
+        )
     value += k.constant(layer.bias)[place[3]]
     if layer.residual:
-        value += others[-2][item]
-    others[-1][item] = _clamp(k, value, layer.bounds)
+        value += other_tensors[-2][item]
+    other_tensors[-1][item] = _clamp(k, value, layer.bounds)
 
 
 def pool(k: Kernel, layer: layers.PoolF32Layer, x: Tensor, y: Tensor) -> None:

@@ -27,11 +27,11 @@ def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
     a = k.let(a)
     b = k.let(b)
     lowest = (a & _LOW_16_BITS).astype("uint32") * (b & _LOW_16_BITS).astype("uint32")
-    one = k.let(
+    cross_product = k.let(
         (a >> 16) * (b & _LOW_16_BITS) + (lowest >> tirx.const(16, "uint32")).astype("int32")
     )
-    two = k.let((a & _LOW_16_BITS) * (b >> 16) + (one & _LOW_16_BITS))
-    high = (a >> 16) * (b >> 16) + (one >> 16) + (two >> 16)
+    two = k.let((a & _LOW_16_BITS) * (b >> 16) + (cross_product & _LOW_16_BITS))
+    high = (a >> 16) * (b >> 16) + (cross_product >> 16) + (two >> 16)
     return k.let(high * 2 + ((two & _LOW_16_BITS) + 0x4000 >> 15))
 
 
@@ -55,8 +55,8 @@ def _requantise_accumulator(
 ) -> Expr:
     quant = layer.quant
     bias, multiplier, shift = (
-        k.constant(each.astype(np.int32))[channel if each.size > 1 else 0]
-        for each in (layer.bias, quant.multipliers, quant.shifts)
+        k.constant(array.astype(np.int32))[channel if array.size > 1 else 0]
+        for array in (layer.bias, quant.multipliers, quant.shifts)
     )
     value = _rescale(k, total + bias, multiplier, shift) + quant.output_zero_point
     return clamp(value, quant.activation_min, quant.activation_max)
@@ -94,7 +94,11 @@ def pool(k: Kernel, layer: layers.PoolLayer, x: Tensor, y: Tensor) -> None:
 
 
 def elementwise(
-    k: Kernel, layer: layers.AddLayer | layers.ElementwiseLayer, one: Tensor, two: Tensor, y: Tensor
+    k: Kernel,
+    layer: layers.AddLayer | layers.ElementwiseLayer,
+    first: Tensor,
+    two: Tensor,
+    y: Tensor,
 ) -> None:
     """Generate the GPU kernel for an element-wise operation on two quantised tensors."""
     if isinstance(layer, layers.AddLayer):
@@ -105,7 +109,7 @@ def elementwise(
         item = k.set_thread_count(prod(layer.shape))
         kind = layer.kind
         places = [offset(k.unravel_index(item, layer.shape), strides) for strides in layer.strides]
-    a, b = (k.let(x[places[n]] - layer.input_zero_points[n]) for n, x in enumerate((one, two)))
+    a, b = (k.let(x[places[n]] - layer.input_zero_points[n]) for n, x in enumerate((first, two)))
     factors = [(int(m), int(s)) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
     if kind in ("minimum", "maximum"):
         y[item] = tirx.min(a, b) if kind == "minimum" else tirx.max(a, b)

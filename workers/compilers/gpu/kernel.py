@@ -90,7 +90,9 @@ class Kernel:
         self.name = name
         self.iterations = 0
         self._constants = constants
-        self._buffers = [_make_buffer(_WORDS, "int32", each) for each in ("memory", "constants")]
+        self._buffers = [
+            _make_buffer(_WORDS, "int32", buffer_name) for buffer_name in ("memory", "constants")
+        ]
         self._thread = tirx.Var("item", "int32")
         self._threads = 0
         self._scopes: list[list[Any]] = [[]]
@@ -128,10 +130,12 @@ class Kernel:
     def declare(self, first: Expr) -> Variable:
         """Declare a mutable local variable in the GPU kernel, initialised to `first`."""
         first = to_expression(first)
-        made = Variable(self, _make_buffer(1, first.ty.dtype, f"a{next(self._numbers)}", "local"))
-        self._scopes[-1].append(tirx.AllocBuffer(made.buffer))
-        made.value = first
-        return made
+        variable = Variable(
+            self, _make_buffer(1, first.ty.dtype, f"a{next(self._numbers)}", "local")
+        )
+        self._scopes[-1].append(tirx.AllocBuffer(variable.buffer))
+        variable.value = first
+        return variable
 
     def store(self, buffer: Any, index: Expr, value: Expr) -> None:
         """Add a statement to the GPU kernel that stores `value` at `index` of `buffer`."""
@@ -139,12 +143,12 @@ class Kernel:
 
     def unravel_index(self, index: Expr, shape: Sequence[int]) -> list[Expr]:
         """Return the coordinates of a row-major `index`; the first size does not matter."""
-        found = []
+        coordinates = []
         index = self.let(index)
         for size in reversed(shape[1:]):
-            found.append(self.let(tirx.truncmod(index, size)))
+            coordinates.append(self.let(tirx.truncmod(index, size)))
             index = self.let(tirx.truncdiv(index, size))
-        return [index, *reversed(found)][: len(shape)]
+        return [index, *reversed(coordinates)][: len(shape)]
 
     @contextmanager
     def loop(self, extent: int) -> Iterator[Expr]:
@@ -207,12 +211,14 @@ def to_expression(value: Expr) -> Expr:
 
 def offset(coordinates: Sequence[Expr], strides: Sequence[int]) -> Expr:
     """Return the flat index of the tensor element at `coordinates`, given the `strides`."""
-    return sum(each * int(stride) for each, stride in zip(coordinates, strides, strict=True))
+    return sum(
+        coordinate * int(stride) for coordinate, stride in zip(coordinates, strides, strict=True)
+    )
 
 
-def select(condition: Expr, chosen: Expr, other: Expr) -> Expr:
+def select(condition: Expr, if_true: Expr, other: Expr) -> Expr:
     """Return the TVM expression ``condition ? chosen : other``; both may be evaluated."""
-    return tirx.Select(condition, to_expression(chosen), to_expression(other))
+    return tirx.Select(condition, to_expression(if_true), to_expression(other))
 
 
 def clamp(value: Expr, low: int, high: int) -> Expr:

@@ -154,8 +154,10 @@ class LaunchPlan:
 
 
 def _check_program_supported(program: Program) -> None:
-    known = {*_WRITERS, layers.MoveLayer, layers.ReshapeLayer}
-    reasons = [f"{s.origin}: no GPU kernel" for s in program.steps if type(s.layer) not in known]
+    supported_types = {*_WRITERS, layers.MoveLayer, layers.ReshapeLayer}
+    reasons = [
+        f"{s.origin}: no GPU kernel" for s in program.steps if type(s.layer) not in supported_types
+    ]
     used = {n for step in program.steps for n in (*step.inputs, *step.outputs)}
     for value in (program.values[n] for n in sorted({*used, *program.inputs})):
         if value.persistent:
@@ -168,9 +170,11 @@ def _check_program_supported(program: Program) -> None:
         raise UnsupportedModel(*dict.fromkeys(reasons))
 
 
-def _check_buffer_size(what: str, size: int) -> None:
+def _check_buffer_size(contents: str, size: int) -> None:
     if size > _MAX_BYTES:
-        raise UnsupportedModel(f"its {what} take {size:,} B on a GPU; the limit is {_MAX_BYTES:,}")
+        raise UnsupportedModel(
+            f"its {contents} take {size:,} B on a GPU; the limit is {_MAX_BYTES:,}"
+        )
 
 
 def _check_no_live_overlap(program: Program, places: dict[int, int], words: int) -> None:
@@ -193,7 +197,10 @@ def _plan_memory(program: Program, start: int) -> tuple[dict[int, int], int]:
         for number in numbers:
             if program.values[number].data is None:
                 lifetimes[number] = lifetimes.get(number, (moment,))[0], moment
-    found = plan([Buffer(prod(program.values[n].shape), *life) for n, life in lifetimes.items()])
+    memory_plan = plan(
+        [Buffer(prod(program.values[n].shape), *life) for n, life in lifetimes.items()]
+    )
     return {
-        n: start + at for n, at in zip(lifetimes, found.offsets, strict=True)
-    }, start + found.size
+        n: start + word_offset
+        for n, word_offset in zip(lifetimes, memory_plan.offsets, strict=True)
+    }, start + memory_plan.size

@@ -71,11 +71,13 @@ def describe() -> CompilerDescription:
 
 def supports(task: CompileTask) -> Support:
     """Return the reasons, if any, why the model of `task` cannot be compiled for a GPU."""
-    known = {
+    supported_pairs = {
         (s.dtype, n) for s in _list_operators() if s.format is task.format for n in s.operators
     }
     uses = task.summary.operators
-    return Support(reasons=tuple(u.unsupported for u in uses if (u.dtype, u.name) not in known))
+    return Support(
+        reasons=tuple(u.unsupported for u in uses if (u.dtype, u.name) not in supported_pairs)
+    )
 
 
 def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
@@ -102,7 +104,10 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     core = wrapper_file_name(task.name) if needs_wrapper(task) else None
     prefix = f"{task.name}_net" if core else task.name
     written = generate_files(task.name, launches, inputs, prefix=prefix, core=core)
-    ends = [ArenaTensor(spec=s, offset=4 * at) for s, at in zip(specs, launches.ends, strict=False)]
+    ends = [
+        ArenaTensor(spec=s, offset=4 * word_offset)
+        for s, word_offset in zip(specs, launches.ends, strict=False)
+    ]
     compiled = Compiled(
         compiler=NAME,
         version=metadata.version(_TVM),

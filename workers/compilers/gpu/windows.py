@@ -81,9 +81,9 @@ def emit_pool(
 
 def emit_sum(k: Kernel, layer: ReduceLayer | ReduceF32Layer, x: Tensor) -> tuple[Expr, Expr, int]:
     """Generate a GPU reduction; return a thread's output index, its sum, and the term count."""
-    kept, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
-    item = k.set_thread_count(prod(kept))
-    place = k.unravel_index(item, kept)
+    output_shape, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
+    item = k.set_thread_count(prod(output_shape))
+    place = k.unravel_index(item, output_shape)
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     with k.nested_loops(counts) as inner:
         total.value += x[offset([*place, *inner], [s for _, s in (*layer.kept, *layer.reduced)])]

@@ -99,21 +99,23 @@ def _compile_to_phase(work: Path, source: str, phase: str, flags: Sequence[str])
     command = [str(tool), source, f"--compile-to={phase}", "-o", phase, *flags]
     # Its $ORIGIN needs /proc/self/exe, which it lacks in a pod: docs/adr/0017.
     variables = os.environ | {"LD_LIBRARY_PATH": str(tool.parent)}
-    ran = subprocess.run(command, cwd=work, env=variables, capture_output=True, check=False)
-    log = ran.stderr.decode(errors="replace")
-    pass_on_outside_signal(ran.returncode)
-    if ran.returncode:
+    process = subprocess.run(command, cwd=work, env=variables, capture_output=True, check=False)
+    log = process.stderr.decode(errors="replace")
+    pass_on_outside_signal(process.returncode)
+    if process.returncode:
         sys.stderr.write(log)
         errors = [line.partition("error: ")[2] for line in log.splitlines() if "error: " in line]
-        if ran.returncode > 0 and errors:
+        if process.returncode > 0 and errors:
             raise UnsupportedModel(f"IREE cannot compile it: {errors[0]}")
-        sys.exit(f"iree-compile ended with status {ran.returncode}")
+        sys.exit(f"iree-compile ended with status {process.returncode}")
     return (work / phase).read_text()
 
 
-def _export_kernel_symbols(objcopy: str, made: Path, kept: Path, program: HostProgram) -> None:
+def _export_kernel_symbols(
+    objcopy: str, source: Path, destination: Path, program: HostProgram
+) -> None:
     """Copy IREE's object file with objcopy, renaming its kernels and making them global."""
     command = [objcopy, "--strip-debug", *(f"--remove-section={n}" for n in _UNUSED_SECTIONS)]
     command += [f"--redefine-sym={a}={b}" for a, b in (program.kernels | program.supplied).items()]
     command += [f"--globalize-symbol={symbol}" for symbol in program.kernels.values()]
-    subprocess.run([*command, str(made), str(kept)], check=True)
+    subprocess.run([*command, str(source), str(destination)], check=True)

@@ -92,12 +92,12 @@ class HostProgram:
         self._lines: list[str] = []
         self._reads_weights = False
         (main,) = (op for op in _find_ops(hal, "util.func") if "iree.abi.stub" in op.attributes)
-        first, *others = main.regions[0].blocks
-        if others:
+        first, *later_blocks = main.regions[0].blocks
+        if later_blocks:
             raise UnsupportedModel("IREE's host program branches, which needs its runtime")
         # A value of MLIR → its offset in the arena, or None for the weights.
         self._places: dict[Any, int | None] = dict(
-            zip(first.arguments, (each.offset for each in inputs), strict=True)
+            zip(first.arguments, (tensor.offset for tensor in inputs), strict=True)
         )
         steps: dict[str, Callable[[Any], None]] = {
             "hal_inline.buffer.allocate": self._handle_allocate,
@@ -110,7 +110,7 @@ class HostProgram:
             "util.global.load": self._handle_global_load,
             "util.return": self._record_output_offsets,
         }
-        for op in (each.operation for each in first.operations):
+        for op in (view.operation for view in first.operations):
             if op.name in steps:
                 steps[op.name](op)
             elif op.name not in _WITHOUT_EFFECT:
@@ -122,7 +122,10 @@ class HostProgram:
         for name, symbol in self.supplied.items():
             parts.append(_MIN_MAX_SOURCE.format(symbol=symbol, beyond=_MIN_MAX_COMPARISONS[name]))
         if self._reads_weights:
-            rows = (",".join(map(str, weights[at : at + 24])) for at in range(0, len(weights), 24))
+            rows = (
+                ",".join(map(str, weights[start : start + 24]))
+                for start in range(0, len(weights), 24)
+            )
             array = f"static _Alignas({ALIGNMENT}) const uint8_t {_WEIGHTS}[]"
             parts.append(f"\n{array} = {{\n" + ",\n".join(rows) + "\n};")
         body = "".join(f"    {line}\n" for line in (*self._lines, "return 0;"))
@@ -180,8 +183,8 @@ class HostProgram:
         )
         name = function[0].owner.attributes["entry_point"].value[-1]
         symbol = self.kernels.setdefault(name, f"{self._entry}_{len(self.kernels)}")
-        groups = ", ".join(str(_constant_value(each[0])) for each in (x, y, z))
-        numbers = ", ".join(f"{_bit_pattern(each)}u" for each in constants)
+        groups = ", ".join(str(_constant_value(group_count[0])) for group_count in (x, y, z))
+        numbers = ", ".join(f"{_bit_pattern(constant)}u" for constant in constants)
         pushed = f"(const uint32_t[]){{{numbers}}}" if constants else "NULL"
         bound = ", ".join(map(self._c_address, buffers, offsets))
         self._lines.append(
@@ -194,17 +197,17 @@ def packed_weights(stream: Any) -> bytes:
 
     Without the runtime's allocator the later phases lose them, and report no error.
     """
-    found = []
+    composites = []
     for initializer in _find_ops(stream, "util.initializer"):
         for op in (op.operation for block in initializer.regions[0].blocks for op in block):
             if op.name == "stream.cmd.execute":
                 raise UnsupportedModel("IREE would compute constants on the device")
             if op.name == "util.buffer.constant":
-                found.append(op.attributes["value"])
-    if len(found) > 1:
+                composites.append(op.attributes["value"])
+    if len(composites) > 1:
         raise UnsupportedModel("IREE keeps its weights in several buffers")
     # Python sees the parts of a `#util.composite` only in its text, one on each line.
-    lines = str(found[0]).splitlines()[1:-1] if found else []
+    lines = str(composites[0]).splitlines()[1:-1] if composites else []
     parts = (ir.DenseElementsAttr(ir.Attribute.parse(line.strip(" ,"))) for line in lines)
     return b"".join(np.ascontiguousarray(part).tobytes() for part in parts)
 

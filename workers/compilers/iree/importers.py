@@ -19,7 +19,7 @@ def from_onnx(model: Path, mlir: Path) -> None:
     proto = onnx.load_model_from_string(model.read_bytes())
     proto.graph.name = "main"  # it becomes part of symbols
     try:
-        if any(each.version < _MIN_OPSET for each in proto.opset_import if not each.domain):
+        if any(opset.version < _MIN_OPSET for opset in proto.opset_import if not opset.domain):
             proto = onnx.version_converter.convert_version(proto, _MIN_OPSET)
         info = onnx_importer.ModelInfo(onnx.shape_inference.infer_shapes(proto, data_prop=True))
         with Context() as context:

@@ -58,13 +58,13 @@ _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
 # slower, but smaller where there are many layers. Only specialised ones have an objective.
 _GENERIC = ConditionalVariant(
     options={"objective": "latency", "specialise": "off"},
-    cores=tuple(each.name for each in RECORDS),
+    cores=tuple(record.name for record in RECORDS),
     operators=(*OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
     dtypes=_INTEGERS,
 )
 _WINOGRAD = ConditionalVariant(
     options={"objective": "latency", "convolution": "winograd"},
-    cores=tuple(each.name for each in RECORDS if True in each.dsp and not each.mve),
+    cores=tuple(record.name for record in RECORDS if True in record.dsp and not record.mve),
     extensions=("dsp",),
     operators=("CONV_2D", "Conv", "QLinearConv"),
     dtypes=(DType.INT8, DType.UINT8),
@@ -74,7 +74,7 @@ _WINOGRAD = ConditionalVariant(
 # decompositions our kernels refuse the model, and the spare kernels of TVM take their place.
 _UNDECOMPOSED = ConditionalVariant(
     options={"decompose": "off"},
-    cores=tuple(each.name for each in RECORDS),
+    cores=tuple(record.name for record in RECORDS),
     operators=tuple(sorted(USUALLY_DECOMPOSED & supported_operators.ONNX)),
     dtypes=(DType.FLOAT32, DType.INT8, DType.UINT8),
 )
@@ -132,11 +132,11 @@ def describe() -> CompilerDescription:
 @cache
 def _supported_operators() -> tuple[OperatorSupport, ...]:
     return tuple(
-        each
+        support
         for fmt in ModelFormat
         for dtype in DType
-        for each in _support_for(fmt, dtype)
-        if each.operators
+        for support in _support_for(fmt, dtype)
+        if support.operators
     )
 
 
@@ -148,20 +148,24 @@ def operators_without_tvm(fmt: ModelFormat, dtype: DType) -> set[str]:
 def _support_for(fmt: ModelFormat, dtype: DType) -> Iterator[OperatorSupport]:
     """Yield the operators that match TFLite Micro bit for bit, then the other supported ones."""
     exact = exact_tflite_operators(dtype) if fmt is ModelFormat.TFLITE else set()
-    others = (operators_without_tvm(fmt, dtype) | supported_operators.names_for(fmt, dtype)) - exact
+    inexact_operators = (
+        operators_without_tvm(fmt, dtype) | supported_operators.names_for(fmt, dtype)
+    ) - exact
     yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(exact)), exact=True)
-    yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(others)))
+    yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(inexact_operators)))
 
 
 def supports(task: CompileTask) -> Support:
     """Return the reasons, if any, why the native compiler cannot compile the model of `task`."""
-    known = {
-        (each.dtype, name)
-        for each in _supported_operators()
-        if each.format is task.format
-        for name in each.operators
+    supported_pairs = {
+        (support.dtype, name)
+        for support in _supported_operators()
+        if support.format is task.format
+        for name in support.operators
     }
-    unknown = [use for use in task.summary.operators if (use.dtype, use.name) not in known]
+    unknown = [
+        use for use in task.summary.operators if (use.dtype, use.name) not in supported_pairs
+    ]
     unknown.sort(key=lambda use: use.indices[0])
     reasons = [*supported_operators.check_tensor_types(task), *(use.unsupported for use in unknown)]
     if task.options.get("library") == "esp-nn" and not record_of(task.target.core).idf_target:

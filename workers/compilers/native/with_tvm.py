@@ -77,8 +77,8 @@ def generate(
         except UnsupportedModel as error:
             if error.__cause__ is None:  # our code has refused it before TVM ran, and says why
                 raise
-            own = _list_own_reasons(parts, fmt, str(error))
-            raise UnsupportedModel(*own, *error.reasons) from error
+            native_reasons = _list_own_reasons(parts, fmt, str(error))
+            raise UnsupportedModel(*native_reasons, *error.reasons) from error
     return to_c(
         add_stream_and_features(program, summary), f"{name}_run", target, switches, tapped=tapped
     )
@@ -91,8 +91,8 @@ def lower_with_placeholders(data: bytes, fmt: ModelFormat, switches: Switches) -
 
 def lower_if_fully_native(data: bytes, fmt: ModelFormat, switches: Switches) -> Program | None:
     """Return the program of a model that needs nothing of TVM; None for other models."""
-    own = lower_with_placeholders(data, fmt, switches)
-    return own if own and not any(map(_is_tvm_layer, own.steps)) else None
+    program = lower_with_placeholders(data, fmt, switches)
+    return program if program and not any(map(_is_tvm_layer, program.steps)) else None
 
 
 def _list_own_reasons(parts: Parts, fmt: ModelFormat, failure: str) -> list[str]:
@@ -106,12 +106,14 @@ def _list_own_reasons(parts: Parts, fmt: ModelFormat, failure: str) -> list[str]
         for step in steps
         if isinstance(step.layer, DelegatedLayer)
     ]
-    named = [(name, layer) for name, layer in refused if name in failure] or refused
+    blamed_layers = [(name, layer) for name, layer in refused if name in failure] or refused
     # Notes show only the first reason, and an operator that TVM lacks is the likely cause.
-    named.sort(key=lambda each: each[0] in names_for(fmt, DType.FLOAT32))
+    blamed_layers.sort(
+        key=lambda name_and_layer: name_and_layer[0] in names_for(fmt, DType.FLOAT32)
+    )
     return [
         f"operator {layer.index} ({name}): {layer.reason}"
-        for name, layer in named
+        for name, layer in blamed_layers
         if layer.reason not in failure
     ]
 
@@ -168,8 +170,8 @@ def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) ->
             reads.update(zip(step.layer.reads, step.inputs, strict=True))
             writes.update(zip(step.layer.writes, step.outputs, strict=True))
         # By number: behind an operator that changes nothing, one value has a second name.
-        made = set(writes.values())
-        inputs = {key: number for key, number in reads.items() if number not in made}
+        written_values = set(writes.values())
+        inputs = {key: number for key, number in reads.items() if number not in written_values}
         outputs = {key: number for key, number in writes.items() if number in read_later}
         part = parts.compile_part(parts.subgraph(list(inputs), list(outputs)), supplier)
         steps += _renumber_steps(part, [*inputs.values(), *outputs.values()], values, run[0].origin)
@@ -184,14 +186,14 @@ def _renumber_steps(
     Its inputs and outputs become the tensors `boundary`, and its other tensors are added to
     `values`.
     """
-    own = (*part.inputs, *part.outputs)
+    part_boundary = (*part.inputs, *part.outputs)
     sizes = [
         [(v[n].dtype, v[n].nbytes) for n in ns]
-        for v, ns in ((part.values, own), (values, boundary))
+        for v, ns in ((part.values, part_boundary), (values, boundary))
     ]
     if sizes[0] != sizes[1]:
         raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
-    numbers = dict(zip(own, boundary, strict=True))
+    numbers = dict(zip(part_boundary, boundary, strict=True))
     first = max(values) + 1
     for number, value in part.values.items():
         values.setdefault(numbers.setdefault(number, first + number), value)

@@ -39,9 +39,9 @@ _TYPES = ("float32", "int32", "int64", "bool")  # all but float32 are for shapes
 def describe() -> CompilerDescription:
     """Describe the compiler without importing nncase, which starts .NET."""
     try:
-        kpu, lacking = version("nncase-kpu"), describe_missing_dotnet()
+        kpu, missing_tool_note = version("nncase-kpu"), describe_missing_dotnet()
     except PackageNotFoundError:
-        kpu, lacking = "", f"not installed: pip install nncase-kpu=={version('nncase')}"
+        kpu, missing_tool_note = "", f"not installed: pip install nncase-kpu=={version('nncase')}"
     return CompilerDescription.model_validate(
         {
             "name": "nncase",
@@ -56,7 +56,7 @@ def describe() -> CompilerDescription:
                 for dtype in _TYPES
             ],
             "options": {"ranges": ["min-max", "kld"], "quant-type": ["uint8", "int16"]},
-            "unavailable": {"generated": lacking} if lacking else {},
+            "unavailable": {"generated": missing_tool_note} if missing_tool_note else {},
             "runs": True,
             "abilities": {"calibration_samples": MAX_CALIBRATION_SAMPLES},
         },
@@ -70,10 +70,10 @@ def _compile(task: CompileTask, model: Path, out: Path) -> Compiled:
     return compile_model(task, model, out)
 
 
-def _run(task: RunTask, given: Path, out: Path) -> Ran:
+def _run(task: RunTask, task_folder: Path, out: Path) -> Ran:
     from tinymlaas.workers.compilers.nncase.simulation import simulate
 
-    return simulate(task, given, out)
+    return simulate(task, task_folder, out)
 
 
 if __name__ == "__main__":

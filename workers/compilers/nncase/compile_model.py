@@ -98,8 +98,8 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     outputs = arena.place(task.summary.outputs)
     copies = {
         side: "\n".join(
-            f"  if (!{function}({i}, arena + {each.offset}, {each.spec.nbytes})) return -1;"
-            for i, each in enumerate(tensors)
+            f"  if (!{function}({i}, arena + {tensor.offset}, {tensor.spec.nbytes})) return -1;"
+            for i, tensor in enumerate(tensors)
         )
         for side, function, tensors in (
             ("inputs", "write_input", inputs),

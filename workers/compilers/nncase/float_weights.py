@@ -17,8 +17,12 @@ def dequantise_weights(model: bytes) -> bytes:
         constant = tensor.type == schema.TensorType.INT8 and stored is not None and len(stored)
         if not constant or steps is None or steps.scale is None:
             continue
-        along = [-1 if axis == steps.quantizedDimension else 1 for axis in range(len(tensor.shape))]
-        scale, zero = (np.reshape(each, along) for each in (steps.scale, steps.zeroPoint))
+        broadcast_shape = [
+            -1 if axis == steps.quantizedDimension else 1 for axis in range(len(tensor.shape))
+        ]
+        scale, zero = (
+            np.reshape(numbers, broadcast_shape) for numbers in (steps.scale, steps.zeroPoint)
+        )
         values = (np.frombuffer(bytes(stored), np.int8).reshape(tensor.shape) - zero) * scale
         buffer = schema.BufferT()  # another tensor may share the old one
         buffer.data = np.frombuffer(values.astype("<f4").tobytes(), np.uint8)

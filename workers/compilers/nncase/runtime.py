@@ -75,10 +75,10 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
         if not status:
             return
         lines = _DOTNET_EXCEPTION.findall(printed) or printed.splitlines()[-1:]
-        why = lines[0] if lines else f"it ended with status {status}"
+        reason = lines[0] if lines else f"it ended with status {status}"
         if not started.exists() or -status == signal.SIGKILL:
-            sys.exit(why)
-        raise UnsupportedModel(f"nncase cannot {action} the model: {why}")
+            sys.exit(reason)
+        raise UnsupportedModel(f"nncase cannot {action} the model: {reason}")
 
 
 def _prepare_environment() -> None:

@@ -11,13 +11,13 @@ from tinymlaas.workers.compilers.nncase.runtime import call_nncase
 from tinymlaas.workers.compilers.plugin_program import read_samples
 
 
-def simulate(task: RunTask, given: Path, out: Path) -> Ran:
-    """Run the samples in `given`, and write ``outputs.bin``.
+def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
+    """Run the samples in `task_folder`, and write ``outputs.bin``.
 
     Raises:
         UnsupportedModel: the simulator cannot run the kmodel.
     """
-    kmodel = (given / task.module / "src" / kmodel_name(task.name)).read_bytes()
+    kmodel = (task_folder / task.module / "src" / kmodel_name(task.name)).read_bytes()
 
     def write_outputs() -> None:
         import nncase
@@ -25,7 +25,9 @@ def simulate(task: RunTask, given: Path, out: Path) -> Ran:
         simulator = nncase.Simulator()
         simulator.load_model(kmodel)
         with (out / "outputs.bin").open("wb") as file:
-            for sample in read_samples(given / task.samples_file, [t.spec for t in task.inputs]):
+            for sample in read_samples(
+                task_folder / task.samples_file, [t.spec for t in task.inputs]
+            ):
                 for number, tensor in enumerate(sample):
                     simulator.set_input_tensor(number, nncase.RuntimeTensor.from_numpy(tensor))
                 simulator.run()

@@ -52,7 +52,8 @@ def compute_sizes(buffers: Sequence[Buffer], tree: CmsisNnTree) -> list[int]:
     if not buffers:
         return []
     blocks = "".join(
-        f'{{{"".join(each.structs)}printf("%ld\\n", (long)({each.size}));}}\n' for each in buffers
+        f'{{{"".join(buffer.structs)}printf("%ld\\n", (long)({buffer.size}));}}\n'
+        for buffer in buffers
     )
     head = '#include <stdio.h>\n#include "arm_nnfunctions.h"\n'
     with tempfile.TemporaryDirectory(prefix="tinymlaas-sizes-") as folder:
@@ -75,6 +76,6 @@ def _run(command: list[str]) -> str:
         raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {error}") from None
     if done.returncode:
         lines = done.stderr.strip().splitlines() or ["it printed nothing"]
-        why = next((line for line in lines if "error" in line or "undefined" in line), lines[0])
-        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {why}")
+        reason = next((line for line in lines if "error" in line or "undefined" in line), lines[0])
+        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {reason}")
     return done.stdout

@@ -58,8 +58,8 @@ class CmsisNnTree:
     @cached_property
     def release(self) -> str:
         """The CMSIS-NN release: ``6.0.0``, ``7.0.0+later`` after that tag, or ``unknown``."""
-        if stated := search.read_pack_version(self.root, "ARM.CMSIS-NN.pdsc"):
-            return stated
+        if pack_version := search.read_pack_version(self.root, "ARM.CMSIS-NN.pdsc"):
+            return pack_version
         reached = [name for name, then in _RELEASES.items() if self._header_revisions >= then]
         if not reached:
             return search.UNKNOWN
@@ -81,8 +81,8 @@ class CmsisNnTree:
     @cached_property
     def _header_revisions(self) -> tuple[tuple[int, ...], ...]:
         paths = (self.root / _MAIN_HEADER, self.root / "Include" / "arm_nnsupportfunctions.h")
-        found = [_REVISION.search(p.read_text(errors="replace")) for p in paths if p.is_file()]
-        return tuple(tuple(map(int, each.groups())) for each in found if each)
+        matches = [_REVISION.search(p.read_text(errors="replace")) for p in paths if p.is_file()]
+        return tuple(tuple(map(int, match.groups())) for match in matches if match)
 
     @cached_property
     def digest(self) -> str:
@@ -130,11 +130,11 @@ class CmsisNnTree:
     @cached_property
     def _symbol_files(self) -> dict[str, str]:
         """A map from each CMSIS-NN function or table to the source file that defines it."""
-        found: dict[str, str] = {}
+        files_by_symbol: dict[str, str] = {}
         for path, text in self._source_texts.items():
             for name in (*_FUNCTION.findall(text), *_TABLE.findall(text)):
-                found.setdefault(name, path)
-        return found
+                files_by_symbol.setdefault(name, path)
+        return files_by_symbol
 
     def required_sources(self, functions: Iterable[str]) -> tuple[str, ...]:
         """Return the CMSIS-NN source files that `functions` need, directly or indirectly.
@@ -146,15 +146,17 @@ class CmsisNnTree:
         missing = [name for name in functions if name not in self._symbol_files]
         if missing:
             raise UsageError(f"the CMSIS-NN tree {self.root} does not define {', '.join(missing)}")
-        wanted = [self._symbol_files[name] for name in functions]
+        pending_paths = [self._symbol_files[name] for name in functions]
         done: set[str] = set()
-        while wanted:
-            path = wanted.pop()
+        while pending_paths:
+            path = pending_paths.pop()
             if path in done:
                 continue
             done.add(path)
             words = set(_WORD.findall(self._source_texts[path]))
-            wanted += [self._symbol_files[word] for word in words & self._symbol_files.keys()]
+            pending_paths += [
+                self._symbol_files[word] for word in words & self._symbol_files.keys()
+            ]
         return tuple(sorted(done))
 
     def copy(self, functions: Iterable[str], out: Path) -> tuple[str, ...]:
@@ -163,8 +165,8 @@ class CmsisNnTree:
         All headers and the licence are copied too.
         """
         sources = self.required_sources(functions)
-        others = (*self.root.glob("Include/**/*.h"), *search.licences(self.root))
-        for path in (*(self.root / name for name in sources), *others):
+        headers_and_licences = (*self.root.glob("Include/**/*.h"), *search.licences(self.root))
+        for path in (*(self.root / name for name in sources), *headers_and_licences):
             target = out / FOLDER / path.relative_to(self.root)
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(path.read_bytes())
@@ -173,7 +175,9 @@ class CmsisNnTree:
 
 def find_in(folder: Path, places: Iterable[str]) -> CmsisNnTree | None:
     """Find CMSIS-NN's sources in `folder`, or at one of the `places` below it; else None."""
-    root = search.find(folder, places, _MAIN_HEADER, lambda each: CmsisNnTree(each).release)
+    root = search.find(
+        folder, places, _MAIN_HEADER, lambda candidate: CmsisNnTree(candidate).release
+    )
     return CmsisNnTree(root) if root else None
 
 
@@ -183,13 +187,13 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
     Raises:
         ToolchainError: it names a folder without one.
     """
-    named = environment.get(ROOT_VARIABLE)
-    if not named:
+    setting = environment.get(ROOT_VARIABLE)
+    if not setting:
         return None
-    tree = find_in(search.resolve_folder(named), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
+    tree = find_in(search.resolve_folder(setting), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
     if tree is None:
         raise ToolchainError(
-            f"{ROOT_VARIABLE}={named} is not a CMSIS-NN tree ({_MAIN_HEADER} is missing), "
+            f"{ROOT_VARIABLE}={setting} is not a CMSIS-NN tree ({_MAIN_HEADER} is missing), "
             "and none is where a Zephyr workspace ('west update cmsis-nn') "
             "or a CMSIS pack folder has it"
         )
@@ -198,5 +202,5 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
 
 def tree_use(tree: CmsisNnTree | None) -> search.TreeUse:
     """Describe the CMSIS-NN sources in use, or how to supply them, for users and the sandbox."""
-    found = (tree.root, tree.release) if tree else (None, "")
-    return search.TreeUse("CMSIS-NN sources", ROOT_VARIABLE, HOW, *found)
+    root_and_release = (tree.root, tree.release) if tree else (None, "")
+    return search.TreeUse("CMSIS-NN sources", ROOT_VARIABLE, HOW, *root_and_release)

@@ -13,20 +13,20 @@ _COMMIT = re.compile(r"[0-9a-f]{40,64}")
 
 def git_folders(root: Path) -> tuple[Path, ...]:
     """Return the git folder of the checkout `root`, and the one that worktrees share."""
-    own = root / ".git"
-    if own.is_file():  # a submodule or a worktree
-        own = root / _read_or_empty(own).removeprefix("gitdir:").strip()
-    if not (own / "HEAD").is_file():
+    git_folder = root / ".git"
+    if git_folder.is_file():  # a submodule or a worktree
+        git_folder = root / _read_or_empty(git_folder).removeprefix("gitdir:").strip()
+    if not (git_folder / "HEAD").is_file():
         return ()
-    return own.resolve(), (own / _read_or_empty(own / "commondir")).resolve()
+    return git_folder.resolve(), (git_folder / _read_or_empty(git_folder / "commondir")).resolve()
 
 
 def read_head_commit(root: Path) -> str | None:
     """Return the hash of a git checkout's HEAD; None unless `root` is the top of a checkout."""
-    if not (found := git_folders(root)):
+    if not (folders := git_folders(root)):
         return None
-    own, shared = found
-    head = _read_or_empty(own / "HEAD")
+    git_folder, shared = folders
+    head = _read_or_empty(git_folder / "HEAD")
     if head.startswith("ref:"):
         name = head.removeprefix("ref:").strip()
         packed = (line.split() for line in _read_or_empty(shared / "packed-refs").splitlines())

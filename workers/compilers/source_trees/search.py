@@ -49,7 +49,7 @@ def find(
     """
     for place in ("", *places):
         matches = sorted(folder.glob(place)) if place else [folder]
-        if trees := [each for each in matches if _has_file(each, proof)]:
+        if trees := [match for match in matches if _has_file(match, proof)]:
             return max(trees, key=lambda tree: _release_sort_key(release(tree))).resolve()
     return None
 
@@ -74,8 +74,8 @@ def read_pack_version(root: Path, description: str) -> str | None:
     """
     if not (root / description).is_file():
         return None
-    found = _RELEASE.search(_COMMENT.sub("", (root / description).read_text(errors="replace")))
-    return found[1] if found and found[1] != "0.0.0" else None
+    match = _RELEASE.search(_COMMENT.sub("", (root / description).read_text(errors="replace")))
+    return match[1] if match and match[1] != "0.0.0" else None
 
 
 def version_of(release: str, digest: str) -> str:

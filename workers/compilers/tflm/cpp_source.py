@@ -215,8 +215,10 @@ def generate_source(module: Module) -> str:
     return _SOURCE.format(
         helpers=_finite_helpers_code(module),
         interpreter="StateInterpreter" if checks.states else "MicroInterpreter",
-        input_checks="".join(_input_check_code(module.inputs[at]) for at in checks.inputs),
-        state_checks="".join(_state_check_code(module.name, each) for each in checks.states),
+        input_checks="".join(
+            _input_check_code(module.inputs[position]) for position in checks.inputs
+        ),
+        state_checks="".join(_state_check_code(module.name, state) for state in checks.states),
         name=module.name,
         model_bytes=len(module.model),
         model=_format_byte_array(module.model),
@@ -268,9 +270,9 @@ def _finite_helpers_code(module: Module) -> str:
     if not (checks.inputs or checks.states):
         return ""
     fills = "".join(
-        f"  std::memset(arena + {each.offset}, {byte}, {each.spec.nbytes});\n"
-        for each in module.outputs
-        if (byte := _NO_ANSWER_BYTES.get(each.spec.dtype)) is not None
+        f"  std::memset(arena + {output.offset}, {byte}, {output.spec.nbytes});\n"
+        for output in module.outputs
+        if (byte := _NO_ANSWER_BYTES.get(output.spec.dtype)) is not None
     )
     return _FINITE_HELPERS.format(fills=fills) + (_STATE_INTERPRETER if checks.states else "")
 

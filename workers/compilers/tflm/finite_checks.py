@@ -24,7 +24,7 @@ _ELEMENT_WISE = _COPIES | {"ABS", "ADD", "DIV", "MAXIMUM", "MINIMUM", "MUL", "SE
 
 def find_finite_checks(data: bytes) -> FiniteChecks:
     """Return what to test in the main graph of a TFLite model that has variables."""
-    graph, *others = read_tflite(data).graphs
+    graph, *subgraphs = read_tflite(data).graphs
     infinite = _find_infinite_constants(data, graph)
     inputs = tuple(
         place
@@ -32,7 +32,9 @@ def find_finite_checks(data: bytes) -> FiniteChecks:
         if graph.tensors[number].type == "FLOAT32"
         and not _may_be_non_finite(graph, number, infinite)
     )
-    if any(_find_infinite_constants(data, each) for each in others):  # a state may start there
+    if any(
+        _find_infinite_constants(data, subgraph) for subgraph in subgraphs
+    ):  # a state may start there
         return FiniteChecks(inputs)
     allowed = _follow(graph, infinite, _ELEMENT_WISE)
     states = tuple(
@@ -45,26 +47,30 @@ def find_finite_checks(data: bytes) -> FiniteChecks:
 
 def _find_recurrent_states(graph: TfliteGraph) -> list[tuple[int, int | None]]:
     """Return the tensor of each state that is computed from itself, and any resource's handle."""
-    found: list[tuple[int, int | None]] = []
+    states: list[tuple[int, int | None]] = []
     for operator in graph.operators:
         if operator.name == "UNIDIRECTIONAL_SEQUENCE_LSTM":
-            found += [(n, None) for n in operator.inputs if n >= 0 and graph.tensors[n].variable]
+            states += [(n, None) for n in operator.inputs if n >= 0 and graph.tensors[n].variable]
         elif operator.name == "ASSIGN_VARIABLE":
             handle, value = operator.inputs
             readers = _find_readers(graph, _follow(graph, [handle]) - {handle})
-            computed = [n for each in readers if each.name not in _COPIES for n in each.outputs]
+            computed = [
+                n for reader in readers if reader.name not in _COPIES for n in reader.outputs
+            ]
             if value in _follow(graph, computed):
-                found.append((value, handle))
-    return found
+                states.append((value, handle))
+    return states
 
 
 def _may_be_non_finite(graph: TfliteGraph, number: int, infinite: set[int]) -> bool:
     """Return whether the model looks for missing values in an input, or takes it as a mask."""
     readers = _find_readers(graph, _follow(graph, [number], _ELEMENT_WISE))
-    compared = (set(each.inputs) for each in readers if each.name in ("EQUAL", "NOT_EQUAL"))
+    compared = (set(reader.inputs) for reader in readers if reader.name in ("EQUAL", "NOT_EQUAL"))
     if any(len(operands) == 1 or operands & infinite for operands in compared):
         return True
-    return {each.name for each in readers} - _ELEMENT_WISE == {"SOFTMAX"} and len(graph.inputs) > 1
+    return {reader.name for reader in readers} - _ELEMENT_WISE == {"SOFTMAX"} and len(
+        graph.inputs
+    ) > 1
 
 
 def _find_infinite_constants(data: bytes, graph: TfliteGraph) -> set[int]:
@@ -79,7 +85,7 @@ def _find_infinite_constants(data: bytes, graph: TfliteGraph) -> set[int]:
 
 
 def _find_readers(graph: TfliteGraph, numbers: set[int]) -> list[TfliteOperator]:
-    return [each for each in graph.operators if not numbers.isdisjoint(each.inputs)]
+    return [operator for operator in graph.operators if not numbers.isdisjoint(operator.inputs)]
 
 
 def _follow(
@@ -87,7 +93,9 @@ def _follow(
 ) -> set[int]:
     """Return these tensors, and what any operators, or only those named, compute from them."""
     reached = set(numbers)
-    for each in graph.operators:
-        if (through is None or each.name in through) and not reached.isdisjoint(each.inputs):
-            reached.update(each.outputs)
+    for operator in graph.operators:
+        if (through is None or operator.name in through) and not reached.isdisjoint(
+            operator.inputs
+        ):
+            reached.update(operator.outputs)
     return reached

@@ -156,8 +156,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         from tinymlaas.workers.compilers.tflm.arm_faults import decline_wrong_layers
 
         decline_wrong_layers(model)
-        more = extra_arena_bytes(model, task.target, arm)
-        module = replace(module, tensor_arena=module.tensor_arena + more)
+        extra_bytes = extra_arena_bytes(model, task.target, arm)
+        module = replace(module, tensor_arena=module.tensor_arena + extra_bytes)
     (out / "model.cc").write_text(generate_source(module))
     (out / "CMakeLists.txt").write_text(generate_cmake(task.name))
     return _copy_sources_and_describe(task, module, out, tree, arm)
@@ -189,8 +189,8 @@ def _resolver_methods(data: bytes) -> list[str]:
     """
     used = [
         (operator.name, graph, index)
-        for graph, each in enumerate(read_tflite(data).graphs)
-        for index, operator in enumerate(each.operators)
+        for graph, subgraph in enumerate(read_tflite(data).graphs)
+        for index, operator in enumerate(subgraph.operators)
     ]
     unknown = [
         f"operator {index} of subgraph {graph} ({name}) is not supported"

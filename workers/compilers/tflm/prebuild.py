@@ -38,24 +38,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}.prebuild", description=__doc__)
     parser.add_argument("--board", action="append", default=[], help="default: all; repeatable")
     parser.add_argument("--operator", action="append", type=str.upper, help="default: all")
-    asked = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     try:
-        wanted = distinct_targets(asked.board)
-        builds = _kernel_libraries(asked.operator or list(METHODS))
+        targets = distinct_targets(options.board)
+        builds = _kernel_libraries(options.operator or list(METHODS))
         with ThreadPoolExecutor(min(len(os.sched_getaffinity(0)), _MAX_JOBS)) as pool:
-            for target, (kernels, library, sources) in product(wanted, builds):
-                todo = (library.plan_compile(each, target) for each in sources)
+            for target, (kernels, library, sources) in product(targets, builds):
+                todo = (library.plan_compile(source, target) for source in sources)
                 errors = list(filter(None, pool.map(_compile, todo)))
-                made = len(sources) - len(errors)
+                compiled_count = len(sources) - len(errors)
                 # A kernel that gcc rejects for one core concerns only the models that need it.
                 if len(errors) > len(sources) // 10:
                     raise CompilerCrashed(
                         f"{len(errors)} files failed to compile; the first: {errors[0]}"
                     )
-                for each in errors:
-                    print(f"warning: {each}", file=sys.stderr)
+                for message in errors:
+                    print(f"warning: {message}", file=sys.stderr)
                 flags = " ".join(cflags.machine_flags(target))
-                print(f"{flags}, {kernels}: compiled {made} of {len(sources)} files", flush=True)
+                print(
+                    f"{flags}, {kernels}: compiled {compiled_count} of {len(sources)} files",
+                    flush=True,
+                )
     except TinymlaasError as error:
         print(f"error: {error}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1
@@ -67,13 +70,18 @@ def distinct_targets(boards: Sequence[str]) -> list[CapabilityClass]:
 
     Without `boards`, those are all for which Debian has a C++ library: Cortex-M and the host.
     """
-    named = [catalog.get(name).capability_class() for name in boards] or [
-        each.capability_class()
-        for each in catalog.all_boards()
-        if each.core in (Core.HOST, *cores_in_families(CoreFamily.CORTEX_M))
+    board_targets = [catalog.get(name).capability_class() for name in boards] or [
+        board.capability_class()
+        for board in catalog.all_boards()
+        if board.core in (Core.HOST, *cores_in_families(CoreFamily.CORTEX_M))
     ]
-    both = (each for target in named for each in (target, float_abi.with_other_abi(target)) if each)
-    return list({cflags.machine_flags(each): each for each in both}.values())
+    both = (
+        abi_target
+        for target in board_targets
+        for abi_target in (target, float_abi.with_other_abi(target))
+        if abi_target
+    )
+    return list({cflags.machine_flags(abi_target): abi_target for abi_target in both}.values())
 
 
 def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary, tuple[str, ...]]]:
@@ -83,7 +91,7 @@ def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary
         raise UsageError(source_tree.HOW)
     if unknown := sorted(set(operators) - set(METHODS)):
         raise UsageError(f"--operator: TFLM has no {unknown[0]}; write names such as CONV_2D")
-    found = []
+    libraries = []
     lack = describe().unavailable.get(TFLM_ARM)
     if lack:
         print(f"warning: tflm/{TFLM_ARM} is left out: {lack}", file=sys.stderr)
@@ -93,23 +101,29 @@ def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary
             sources, includes = tree.copy_sources(out, {METHODS[name] for name in operators}, used)
             files = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
         library = KernelLibrary(files, includes, ARM_CFLAGS if used else CFLAGS)
-        found.append((TFLM_ARM if used else TFLM_REFERENCE, library, sources))
-    return found
+        libraries.append((TFLM_ARM if used else TFLM_REFERENCE, library, sources))
+    return libraries
 
 
-def _compile(wanted: Compilation) -> str | None:
+def _compile(compilation: Compilation) -> str | None:
     """Compile one TFLM source into the prebuilt cache, if absent; return gcc's error, if any."""
-    key = wanted.cache_key
+    key = compilation.cache_key
     if object_cache.load(object_cache.PREBUILT, key):
         return None
     with tempfile.TemporaryDirectory() as folder:
-        here = Path(folder)
-        job_files.write(here, wanted.files)
+        scratch = Path(folder)
+        job_files.write(scratch, compilation.files)
         try:
-            compile_source(toolchain_for(wanted.core), wanted.flags, wanted.source, "made.o", here)
+            compile_source(
+                toolchain_for(compilation.core),
+                compilation.flags,
+                compilation.source,
+                "made.o",
+                scratch,
+            )
         except CompilerCrashed as error:
             return str(error)
-        object_cache.install_prebuilt(key, (here / "made.o").read_bytes())
+        object_cache.install_prebuilt(key, (scratch / "made.o").read_bytes())
     return None
 
 

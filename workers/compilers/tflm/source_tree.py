@@ -88,8 +88,8 @@ class TflmTree:
     def release(self) -> str:
         """A pack's version, or the commit of a checkout: TFLM itself makes no releases."""
         commit = git_head.read_head_commit(self.root)
-        found = search.read_pack_version(self.root, _PACK) or (commit and f"git.{commit[:12]}")
-        return found or search.UNKNOWN
+        version = search.read_pack_version(self.root, _PACK) or (commit and f"git.{commit[:12]}")
+        return version or search.UNKNOWN
 
     @property
     def version(self) -> str:
@@ -102,14 +102,18 @@ class TflmTree:
 
         A git checkout also has empty ones, for Bazel. A CMSIS pack has them in separate packs.
         """
-        found = {}
+        module_paths = {}
         for name, inner in _THIRD_PARTY.items():
             for base in _THIRD_PARTY_ROOTS:
-                found[self.root / base / name / inner] = f"{base}/{name}/{inner}".rstrip("/")
+                module_paths[self.root / base / name / inner] = f"{base}/{name}/{inner}".rstrip("/")
             if (self.root / _PACK).is_file():
                 pack = self.root.parent.parent / name / self.root.name / "src" / inner
-                found[pack] = f"third_party/{name}/{inner}".rstrip("/")
-        return {path: at for path, at in found.items() if next(path.rglob("*.h"), None)}
+                module_paths[pack] = f"third_party/{name}/{inner}".rstrip("/")
+        return {
+            path: module_path
+            for path, module_path in module_paths.items()
+            if next(path.rglob("*.h"), None)
+        }
 
     def find_cmsis_nn(self, environment: Mapping[str, str] = os.environ) -> CmsisNnTree | None:
         """Return the CMSIS-NN to build with: the tree's own, its SDK's, or the one that is named.
@@ -118,9 +122,9 @@ class TflmTree:
         """
         if not (self.root / _ARM_KERNELS).is_dir():
             return None
-        own = arm_tree.find_in(self.root, arm_tree.IN_TFLM)
+        bundled_tree = arm_tree.find_in(self.root, arm_tree.IN_TFLM)
         return (
-            own
+            bundled_tree
             or arm_tree.find_in(self.named, arm_tree.IN_SDKS)
             or arm_tree.configured_tree(environment)
         )
@@ -146,22 +150,24 @@ class TflmTree:
             if place := self._path_in_module(path):
                 (out / place).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(path, out / place)
-        folders = dict.fromkeys(f"{FOLDER}/{at}" for at in self.third_party.values())
+        folders = dict.fromkeys(
+            f"{FOLDER}/{module_path}" for module_path in self.third_party.values()
+        )
         includes = (FOLDER, *(name for name in folders if (out / name).is_dir()))
         sources = tuple(f"{FOLDER}/{path.relative_to(self.root)}" for path in needed)
         if arm is None:
             return sources, includes
         called = arm.functions_in("\n".join(map(_read, needed)))
-        more = arm_tree.FOLDER, f"{arm_tree.FOLDER}/Include"
-        return (*sources, *arm.copy(called, out)), (*includes, *more)
+        arm_includes = arm_tree.FOLDER, f"{arm_tree.FOLDER}/Include"
+        return (*sources, *arm.copy(called, out)), (*includes, *arm_includes)
 
     def _path_in_module(self, path: Path) -> str | None:
         """Return where a file of the tree, or of a pack beside it, lies in a module."""
         if path.is_relative_to(self.root):
             return f"{FOLDER}/{path.relative_to(self.root)}"
-        for folder, at in self.third_party.items():
+        for folder, module_path in self.third_party.items():
             if path.is_relative_to(folder):
-                return f"{FOLDER}/{at}/{path.relative_to(folder)}"
+                return f"{FOLDER}/{module_path}/{path.relative_to(folder)}"
         return None
 
     def _files_defining(self, methods: Iterable[str], files: Iterable[Path]) -> list[Path]:
@@ -185,36 +191,36 @@ class TflmTree:
             *(root / name for name in _MODULE_HEADERS if name not in _OPERATOR_LIST_HEADERS),
             *kernels,
         ]
-        seen: set[Path] = set()
+        visited_paths: set[Path] = set()
         while todo:
             path = todo.pop()
             path = replacements.get(path, path)
-            if path in seen or not path.is_file() or _is_test(path):
+            if path in visited_paths or not path.is_file() or _is_test(path):
                 continue
-            seen.add(path)
+            visited_paths.add(path)
             if path.relative_to(root).as_posix() in _OPERATOR_LIST_HEADERS:
                 continue
             todo += [root / name for name in _INCLUDED.findall(_read(path))]
             if path.suffix == ".h":
                 stems = (path.stem, f"{path.stem}_common")
                 todo += [path.with_name(stem + end) for stem in stems for end in _SUFFIXES]
-        return sorted(path for path in seen if path.suffix in _SUFFIXES)
+        return sorted(path for path in visited_paths if path.suffix in _SUFFIXES)
 
     def _include_closure(self, starts: Iterable[Path]) -> set[Path]:
         """Return `starts` and all files of the tree that they include."""
         folders = [self.root, *self.third_party]
         todo = list(starts)
-        seen: set[Path] = set()
+        visited_paths: set[Path] = set()
         while todo:
             path = todo.pop()
-            if path in seen:
+            if path in visited_paths:
                 continue
-            seen.add(path)
+            visited_paths.add(path)
             for name in _INCLUDED.findall(_read(path)):
                 places = (folder / name for folder in (path.parent, *folders))
-                if found := next((place for place in places if place.is_file()), None):
-                    todo.append(Path(os.path.normpath(found)))
-        return seen
+                if included_path := next((place for place in places if place.is_file()), None):
+                    todo.append(Path(os.path.normpath(included_path)))
+        return visited_paths
 
 
 def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTree | None:
@@ -223,21 +229,23 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
     Raises:
         ToolchainError: it names a folder without a complete one.
     """
-    named = environment.get(VARIABLE)
-    if not named:
+    setting = environment.get(VARIABLE)
+    if not setting:
         return None
-    folder = search.resolve_folder(named)
-    root = search.find(folder, _PLACES, _MAIN_HEADER, lambda each: TflmTree(each, folder).release)
+    folder = search.resolve_folder(setting)
+    root = search.find(
+        folder, _PLACES, _MAIN_HEADER, lambda candidate: TflmTree(candidate, folder).release
+    )
     if root is None:
         raise ToolchainError(
-            f"{VARIABLE}={named} is not a TFLM source tree ({_MAIN_HEADER} is missing), and none "
+            f"{VARIABLE}={setting} is not a TFLM source tree ({_MAIN_HEADER} is missing), and none "
             "is where a Zephyr workspace ('west config manifest.project-filter -- +tflite-micro', "
             "then 'west update') or a CMSIS pack folder has it"
         )
     tree = TflmTree(root, folder)
     if not tree.third_party:
         raise ToolchainError(
-            f"{VARIABLE}={named} has no third-party headers (flatbuffers, gemmlowp, ruy): "
+            f"{VARIABLE}={setting} has no third-party headers (flatbuffers, gemmlowp, ruy): "
             "make the tree with create_tflm_tree.py, or run its third_party_downloads"
         )
     return tree
@@ -248,41 +256,45 @@ def tree_use(tree: TflmTree | None) -> search.TreeUse:
     title = "TFLM sources"
     if tree is None:
         return search.TreeUse(title, VARIABLE, HOW)
-    beside = (*tree.third_party, *git_head.git_folders(tree.root))
-    more = tuple(path for path in beside if not path.is_relative_to(tree.root))
-    return search.TreeUse(title, VARIABLE, HOW, tree.root, tree.release, more)
+    related_folders = (*tree.third_party, *git_head.git_folders(tree.root))
+    outside_folders = tuple(path for path in related_folders if not path.is_relative_to(tree.root))
+    return search.TreeUse(title, VARIABLE, HOW, tree.root, tree.release, outside_folders)
 
 
 @cache
 def digest(tree: TflmTree) -> str:
     """Return the SHA-256 of all files that can become part of a module."""
     root = tree.root
-    own = (root / "tensorflow/lite", root / "tensorflow/compiler", root / "signal")
-    headers = {path for folder in (*own, *tree.third_party) for path in _find_headers(folder, root)}
+    tflm_folders = (root / "tensorflow/lite", root / "tensorflow/compiler", root / "signal")
+    headers = {
+        path
+        for folder in (*tflm_folders, *tree.third_party)
+        for path in _find_headers(folder, root)
+    }
     files = sorted({*headers, *_find_sources(root, (*_SOURCES, _ARM_KERNELS))})
     top = root if all(path.is_relative_to(root) for path in files) else root.parent.parent
     return files_digest(top, files)
 
 
 def _find_headers(folder: Path, root: Path) -> Iterable[Path]:
-    for here, folders, names in os.walk(folder):
-        if Path(here) == root / _DOWNLOADS:  # they may include whole toolchains
+    for parent, folders, names in os.walk(folder):
+        if Path(parent) == root / _DOWNLOADS:  # they may include whole toolchains
             folders.clear()
-        paths = (Path(here, name) for name in names if name.endswith(_HEADERS))
+        paths = (Path(parent, name) for name in names if name.endswith(_HEADERS))
         yield from (path for path in paths if path.is_file())
 
 
 def _registrations(resolver: str, method: str) -> list[str]:
     """Return the functions that the `resolver`'s `method` registers an operator with."""
-    _, found, after = resolver.partition(f"TfLiteStatus {method}(")
-    return _REGISTER.findall(after.partition("TfLiteStatus Add")[0]) if found else []
+    _, separator, after = resolver.partition(f"TfLiteStatus {method}(")
+    return _REGISTER.findall(after.partition("TfLiteStatus Add")[0]) if separator else []
 
 
 def _find_sources(root: Path, folders: Iterable[str]) -> list[Path]:
-    found = [
-        path for each in folders for end in _SUFFIXES for path in (root / each).glob(f"*{end}")
+    paths = [
+        path for folder in folders for end in _SUFFIXES for path in (root / folder).glob(f"*{end}")
     ]
-    return sorted(path for path in found if not _is_test(path) and path.is_file())
+    return sorted(path for path in paths if not _is_test(path) and path.is_file())
 
 
 def _is_test(path: Path) -> bool:

@@ -97,15 +97,17 @@ class FunctionWriter:
             outputs,
             scratch,
             alignment=max(nbytes((), buffer.ty.dtype) for buffer in self._func.params),
-            preserved=tuple(at for at, name in enumerate(read) if name not in shared),
+            preserved=tuple(position for position, name in enumerate(read) if name not in shared),
         )
         return Kernel(self._func, tuple(name in used for name in names), layer)
 
     def _can_alias(self, lines: Sequence[Line], source: str, result: str) -> bool:
-        one = self._buffers[source]
+        source_buffer = self._buffers[source]
         other = self._buffers[result]
-        alike = _length(one) == _length(other) and str(one.ty.dtype) == str(other.ty.dtype)
-        return alike and may_share_memory(lines, source, result, _length(one))
+        alike = _length(source_buffer) == _length(other) and str(source_buffer.ty.dtype) == str(
+            other.ty.dtype
+        )
+        return alike and may_share_memory(lines, source, result, _length(source_buffer))
 
     def _declare_parameter(self, var: Var) -> str:
         if type(var.ty).__name__ != "BufferType":
@@ -130,7 +132,9 @@ class FunctionWriter:
     def _emit(self, depth: int, text: str, target: str = "", index: str = "") -> None:
         root = self._roots.get(target, target)
         store = Access(root, index) if index else None
-        loads = frozenset(Access(self._roots.get(name, name), at) for name, at in self._expr.loads)
+        loads = frozenset(
+            Access(self._roots.get(name, name), load_index) for name, load_index in self._expr.loads
+        )
         self._expr.loads.clear()
         self._lines.append(
             Line(f"{'  ' * depth}{text}\n", root or None, store, loads, self._repetitions)

@@ -38,7 +38,9 @@ def emit_object(
     entry = module.entry
     target = tvm.target.Target(dict(machine))
     prefix = entry.removesuffix("run")
-    funcs = {tvm.ir.GlobalVar(prefix + name): _use_pointers(each) for name, each in kernels.items()}
+    funcs = {
+        tvm.ir.GlobalVar(prefix + name): _use_pointers(kernel) for name, kernel in kernels.items()
+    }
     assembly = "\n".join(_llvm_assembly(module, prefix))
     arena = tirx.Var("arena", tvm.ir.PointerType(tvm.ir.PrimType("uint8")))
     inner = tirx.Evaluate(tirx.call_extern("int32", f"{entry}_inner", arena))
@@ -47,16 +49,16 @@ def emit_object(
         tirx.const(0, "int32"), "pragma_import_llvm", tvm.ir.StringImm(assembly), call
     )
     funcs[tvm.ir.GlobalVar(entry)] = tirx.PrimFunc([arena], body, tvm.ir.PrimType("int32"))
-    named = {
+    global_functions = {
         var: func.with_attr("global_symbol", var.name_hint).with_attr("target", target)
         for var, func in funcs.items()
     }
     # LLVM has intrinsics for functions that C calls by name, such as fabsf.
-    lowered = tirx.transform.LowerIntrin()(tvm.IRModule(named))
-    made = tvm.get_global_func("target.build.llvm")(lowered, target)
+    lowered = tirx.transform.LowerIntrin()(tvm.IRModule(global_functions))
+    llvm_module = tvm.get_global_func("target.build.llvm")(lowered, target)
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "model.o")
-        made.write_to_file(str(path), "o")
+        llvm_module.write_to_file(str(path), "o")
         return path.read_bytes()
 
 
@@ -92,15 +94,20 @@ def _llvm_assembly(module: Module, prefix: str) -> Iterator[str]:
             calls.append(f"{_COPY}({places[1]}, {places[0]}, i16 {size}, i1 0)")
             continue
         inputs, outputs = parameter_names(len(step.inputs), len(step.outputs))
-        named = dict(zip((*inputs, *outputs), places, strict=True))
+        pointers_by_name = dict(zip((*inputs, *outputs), places, strict=True))
         start = layout.scratch.get(index, 0)
-        offsets |= {start + at for _, _, at in step.layer.arguments}
-        arguments = [named.get(name, f"ptr %a{start + at}") for _, name, at in step.layer.arguments]
+        offsets |= {start + offset for _, _, offset in step.layer.arguments}
+        arguments = [
+            pointers_by_name.get(name, f"ptr %a{start + offset}")
+            for _, name, offset in step.layer.arguments
+        ]
         declared[prefix + step.layer.function] = ", ".join(["ptr"] * len(arguments))
         calls.append(f"{prefix}{step.layer.function}({', '.join(arguments)})")
     yield from (f"declare void @{name}({types})" for name, types in declared.items())
     yield f"define i32 @{module.entry}_inner(ptr %arena) {{"
-    yield from (f"  %a{at} = getelementptr i8, ptr %arena, i16 {at}" for at in sorted(offsets))
+    yield from (
+        f"  %a{offset} = getelementptr i8, ptr %arena, i16 {offset}" for offset in sorted(offsets)
+    )
     yield from (f"  call void @{call}" for call in calls)
     yield "  ret i32 0\n}"
 

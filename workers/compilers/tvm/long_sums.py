@@ -35,8 +35,8 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
             shape = [getattr(n, "value", 0) for n in getattr(x.ty.shape, "values", ())]
             if str(x.ty.dtype) != "float32" or not shape:
                 return call
-            given = range(len(shape)) if call.attrs.axis is None else call.attrs.axis
-            axes = sorted(int(axis) % len(shape) for axis in given)
+            reduced_axes = range(len(shape)) if call.attrs.axis is None else call.attrs.axis
+            axes = sorted(int(axis) % len(shape) for axis in reduced_axes)
             count = prod(shape[axis] for axis in axes)
             if count <= SHORT_REDUCTION:
                 return call
@@ -60,16 +60,16 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
 
 def _choose_block_sizes(lengths: Mapping[int, int]) -> dict[int, int]:
     """Choose the block size along each axis for one stage of a multi-stage summation."""
-    wanted = min(_BLOCK, -(-prod(lengths.values()) // 4))
-    found = {}
+    ideal_size = min(_BLOCK, -(-prod(lengths.values()) // 4))
+    block_sizes = {}
     for axis, length in reversed(list(lengths.items())):
-        if wanted > 1 and length > 1:
+        if ideal_size > 1 and length > 1:
             # A size that divides the axis needs no test for its end in the inner loop.
-            sizes = [n for n in range(max(wanted // 2, 2), 2 * wanted) if length % n == 0]
-            size = min(sizes or [min(wanted, length)], key=lambda n: abs(n - wanted))
-            found[axis] = size
-            wanted = wanted // size
-    return found
+            sizes = [n for n in range(max(ideal_size // 2, 2), 2 * ideal_size) if length % n == 0]
+            size = min(sizes or [min(ideal_size, length)], key=lambda n: abs(n - ideal_size))
+            block_sizes[axis] = size
+            ideal_size = ideal_size // size
+    return block_sizes
 
 
 def _block_sums(x: Any, blocks: list[tuple[int, int]]) -> Any:
@@ -78,8 +78,8 @@ def _block_sums(x: Any, blocks: list[tuple[int, int]]) -> Any:
     lengths = [int(n) for n in x.shape]
     within = {axis: te.reduce_axis((0, size), f"k{axis}") for axis, size in sorted(sizes.items())}
 
-    def block(*at: Any) -> Any:
-        place = [i * sizes[a] + within[a] if a in sizes else i for a, i in enumerate(at)]
+    def block(*block_indices: Any) -> Any:
+        place = [i * sizes[a] + within[a] if a in sizes else i for a, i in enumerate(block_indices)]
         term = x(*place)
         for axis, size in sizes.items():
             if lengths[axis] % size:

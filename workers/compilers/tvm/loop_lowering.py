@@ -32,7 +32,7 @@ def lower(mod: tvm.IRModule) -> dict[str, Any]:
 
 def flatten(stmt: Any) -> list[Any]:
     """Return the statements of nested sequences."""
-    return [s for each in stmt.seq for s in flatten(each)] if hasattr(stmt, "seq") else [stmt]
+    return [s for child in stmt.seq for s in flatten(child)] if hasattr(stmt, "seq") else [stmt]
 
 
 def _hoist_large_buffers(func: Any) -> Any:

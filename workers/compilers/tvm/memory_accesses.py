@@ -38,13 +38,13 @@ def drop_dead_stores(lines: Sequence[Line], results: Collection[str]) -> list[Li
 
     Fused functions compute all results of a group, even those that the model does not use.
     """
-    kept = list(lines)
+    live_lines = list(lines)
     while True:
-        needed = set(results).union(*(line.reads for line in kept))
-        fewer = [line for line in kept if line.target is None or line.target in needed]
-        if len(fewer) == len(kept):
-            return kept
-        kept = fewer
+        needed = set(results).union(*(line.reads for line in live_lines))
+        fewer = [line for line in live_lines if line.target is None or line.target in needed]
+        if len(fewer) == len(live_lines):
+            return live_lines
+        live_lines = fewer
 
 
 def may_share_memory(lines: Sequence[Line], source: str, result: str, elements: int) -> bool:

@@ -79,14 +79,19 @@ class OnnxParts:
 def _find_failing_operators(rewriter: Rewriter, attempt: _Attempt) -> list[str]:
     """Return the operators that TVM fails on individually, or all if only together they fail."""
     failing = list[str]()
-    seen = set[str]()
+    tried_kinds = set[str]()
     for node in rewriter.nodes:
         name = operator_name(node)
         types = {n: rewriter.types.get(n) for n in node.input if n and rewriter.constant(n) is None}
         kind = f"{name} {node.attribute} {[*types.values()]}"
-        if name in failing or kind in seen or len(seen) >= _MAX_ATTEMPTS or None in types.values():
+        if (
+            name in failing
+            or kind in tried_kinds
+            or len(tried_kinds) >= _MAX_ATTEMPTS
+            or None in types.values()
+        ):
             continue
-        seen.add(kind)
+        tried_kinds.add(kind)
         try:
             attempt(types, [*filter(None, node.output)])
         except Exception:
@@ -111,12 +116,12 @@ class TfliteParts:
         tree = unpack(self.data)
         graph = tree.subgraphs[0]
         needed = set(outputs)
-        kept = list[Any]()
+        needed_operators = list[Any]()
         for operator in reversed(graph.operators):
             if needed.intersection(operator.outputs):
-                kept.insert(0, operator)
+                needed_operators.insert(0, operator)
                 needed |= set(operator.inputs) - set(inputs)
-        graph.operators = kept
+        graph.operators = needed_operators
         graph.inputs = list(inputs)
         graph.outputs = list(outputs)
         tree.signatureDefs = None
@@ -128,23 +133,29 @@ class TfliteParts:
 
         if _dynamic_range_operators(data):
             layers = [step.layer for step in self.lower_with_placeholders({}).steps]
-            why = {each.index: each.reason for each in layers if isinstance(each, DelegatedLayer)}
-            found = _dynamic_range_operators(self.data)
-            found = [operator for operator in found if operator.origin.place in why] or found
+            reasons_by_place = {
+                layer.index: layer.reason for layer in layers if isinstance(layer, DelegatedLayer)
+            }
+            dynamic_operators = _dynamic_range_operators(self.data)
+            dynamic_operators = [
+                operator
+                for operator in dynamic_operators
+                if operator.origin.place in reasons_by_place
+            ] or dynamic_operators
             raise UnsupportedModel(
                 *(
-                    f"{each.name} #{each.origin.place}: dynamic-range quantised: "
-                    f"{why.get(each.origin.place, _ONLY_C)}"
-                    for each in found
+                    f"{operator.name} #{operator.origin.place}: dynamic-range quantised: "
+                    f"{reasons_by_place.get(operator.origin.place, _ONLY_C)}"
+                    for operator in dynamic_operators
                 )
             )
         try:
             return supplier.compile_to_program(import_tflite(data))
         except Exception as error:
             names = {
-                each.name
+                graph_operator.name
                 for graph in from_tflite.read(data).iter_with_subgraphs()
-                for each in graph.operators
+                for graph_operator in graph.operators
             }
             raise _to_unsupported_error(error, sorted(names)) from error
 

@@ -55,15 +55,17 @@ def split(node: Node, rewriter: Rewriter) -> None:
     x = node.input[0]
     axis = attributes(node).get("axis", 0)
     shapes = {name: rewriter.infer_shape(node, name) for name in node.output}
-    kept = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
-    if len(kept) == len(shapes):
+    part_lengths = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
+    if len(part_lengths) == len(shapes):
         return
-    for name in sorted(shapes.keys() - kept.keys()):
+    for name in sorted(shapes.keys() - part_lengths.keys()):
         rewriter.const(np.zeros(shapes[name], rewriter.dtype(x)), name)
-    if len(kept) == 1:
-        rewriter.add_op("Identity", x, outputs=kept)
+    if len(part_lengths) == 1:
+        rewriter.add_op("Identity", x, outputs=part_lengths)
     else:
-        rewriter.add_op("Split", x, add_ints(rewriter, *kept.values()), outputs=kept, axis=axis)
+        rewriter.add_op(
+            "Split", x, add_ints(rewriter, *part_lengths.values()), outputs=part_lengths, axis=axis
+        )
 
 
 def sign(node: Node, rewriter: Rewriter) -> None:
@@ -80,7 +82,7 @@ def thresholded_relu(node: Node, rewriter: Rewriter) -> None:
     """Replace ThresholdedRelu by Where, since TVM's version gives NaN for NaN and −∞."""
     (x,) = node.input
     alpha = attributes(node).get("alpha", 1.0)
-    least, zero = (rewriter.const(np.array(each, rewriter.dtype(x))) for each in (alpha, 0))
+    least, zero = (rewriter.const(np.array(number, rewriter.dtype(x))) for number in (alpha, 0))
     rewriter.add_op("Where", rewriter.add_op("Greater", x, least), x, zero, outputs=node.output)
 
 
@@ -135,9 +137,9 @@ def _is_known_in_range(
     rewriter: Rewriter, name: str, low: ArrayLike, high: ArrayLike, depth: int
 ) -> bool:
     """Return whether an index tensor only ever selects among constants in `low`..`high`."""
-    if (known := rewriter.constant(name)) is not None:
-        return bool(((known >= low) & (known <= high)).all())
-    maker = next((each for each in reversed(rewriter.nodes) if name in each.output), None)
+    if (indices := rewriter.constant(name)) is not None:
+        return bool(((indices >= low) & (indices <= high)).all())
+    maker = next((node for node in reversed(rewriter.nodes) if name in node.output), None)
     if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
         return False
     sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])

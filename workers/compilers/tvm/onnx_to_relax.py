@@ -42,7 +42,7 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
             mean = super()._convert_operator(op_name, inputs, attrs, opset)
             return relax.op.astype(mean, "int32")
         bounds = list(inputs)[1:] if op_name == "Clip" else []  # attributes, before opset 11
-        if bounds and all(each is None or isinstance(each, GenericConst) for each in bounds):
+        if bounds and all(bound is None or isinstance(bound, GenericConst) for bound in bounds):
             return self._convert_constant_clip(*inputs)
         expr = super()._convert_operator(op_name, inputs, attrs, opset)
         return self._fuse_mean_of_differences(expr) if op_name == "ReduceMean" else expr
@@ -65,10 +65,12 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
             return mean
 
         def mean_of_differences(a: Any, b: Any) -> Any:
-            each = topi.subtract(a, b)
+            differences = topi.subtract(a, b)
             axes = [int(axis) for axis in mean.attrs.axis]
-            total = topi.sum(each * each if squared else each, axes, mean.attrs.keepdims)
-            return topi.divide(total, float(prod(int(each.shape[axis]) for axis in axes)))
+            total = topi.sum(
+                differences * differences if squared else differences, axes, mean.attrs.keepdims
+            )
+            return topi.divide(total, float(prod(int(differences.shape[axis]) for axis in axes)))
 
         return self.bb.emit_te(mean_of_differences, *pair)
 

@@ -37,11 +37,11 @@ from tinymlaas.workers.compilers.tvm.tflite_operator_fixes import batch_matmul, 
 
 def import_tflite(data: bytes) -> tvm.IRModule:
     """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises."""
-    ours = read(data)
+    graph = read(data)
     tensors = read_tflite(data).graphs[0].tensors
-    mark_saturating_operators(ours)
+    mark_saturating_operators(graph)
     model = tflite.Model.GetRootAs(_with_unique_tensor_names(data, tensors))
-    return from_tflite(model, op_converter=partial(_Converter, ours))
+    return from_tflite(model, op_converter=partial(_Converter, graph))
 
 
 def _with_unique_tensor_names(data: bytes, tensors: Sequence[TfliteTensor]) -> bytes:
@@ -63,15 +63,17 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
 
     _SUPPORTED_QUANTIZED_OPS = OperatorConverter._SUPPORTED_QUANTIZED_OPS | TFLITE_MOVES
 
-    def __init__(self, ours: Graph, *args: Any) -> None:
+    def __init__(self, graph: Graph, *args: Any) -> None:
         super().__init__(*args)
-        numbering = TensorNumbering(ours)
+        numbering = TensorNumbering(graph)
         self._contexts = {
-            tuple(x.number for x in each.outputs): Context(ours, each, numbering)
-            for each in ours.operators
+            tuple(x.number for x in operator.outputs): Context(graph, operator, numbering)
+            for operator in graph.operators
         }
         table = vars(self)["convert_map"]
-        self.convert_map = {name: partial(self._convert_cast, each) for name, each in table.items()}
+        self.convert_map = {
+            name: partial(self._convert_cast, convert) for name, convert in table.items()
+        }
 
     def _convert_cast(self, convert: Callable[..., Any], op: Any) -> Any:
         """Convert `op` and cast its result to the element type that TFLite declares."""
@@ -88,8 +90,12 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             expr = relax.op.clip(expr, *bounds)
         expr = self.bb.normalize(expr)
         dtype = context.output().type_name.lower()
-        made = getattr(expr.ty, "dtype", None)
-        return expr if made is None or str(made) == dtype else relax.op.astype(expr, dtype)
+        actual_dtype = getattr(expr.ty, "dtype", None)
+        return (
+            expr
+            if actual_dtype is None or str(actual_dtype) == dtype
+            else relax.op.astype(expr, dtype)
+        )
 
     def _check_same_quantisation(self, name: str, op: Any) -> None:
         """Refuse data movement between tensors of different quantisation."""
@@ -170,20 +176,23 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         # TVM's converter looks its input up in this table, so the entry is swapped for that call.
         table = self.exp_tab.exprs
         name = get_tensor_name(self.subgraph, number)
-        whole = self.get_expr(number)
+        original_input = self.get_expr(number)
         if context.input().shape[-1:] != (depth := context.input(1).shape[-1:]):
-            table[name] = self.bb.normalize(relax.op.reshape(whole, (-1, *depth)))
+            table[name] = self.bb.normalize(relax.op.reshape(original_input, (-1, *depth)))
         expr = self.convert_fully_connected(op)
-        table[name] = whole
+        table[name] = original_input
         return relax.op.reshape(expr, context.output().shape)
 
 
 def _convert_gather(context: Context, table: Any, indices: Any) -> Any:
     """Convert TFLite's GATHER to Relax, clamping the out-of-range indices that TFLite rejects."""
     shape = context.input().shape
-    known = context.input(1).data
+    constant_indices = context.input(1).data
     axis = context.options.axis % len(shape)
-    if known is not None and ((known < 0) | (known >= shape[axis])).any():
+    if (
+        constant_indices is not None
+        and ((constant_indices < 0) | (constant_indices >= shape[axis])).any()
+    ):
         raise UnsupportedModel("GATHER: a constant index lies outside its tensor")
     rows = relax.op.take(table, indices, axis=axis, mode="clip")
     return relax.op.reshape(rows, context.output().shape)
@@ -220,5 +229,9 @@ def _quantised_average_pool(context: Context, steps: Any) -> Any:
     up = relax.op.floor(mean + half)
     down = relax.op.ceil(mean - half)
     rounded = relax.op.where(relax.op.less(mean, relax.const(0.0, "float32")), down, up)
-    whole = relax.op.astype(rounded, str(context.output().dtype.name))
-    return whole if context.bounds() == UNBOUNDED else relax.op.clip(whole, *context.int_bounds())
+    integers = relax.op.astype(rounded, str(context.output().dtype.name))
+    return (
+        integers
+        if context.bounds() == UNBOUNDED
+        else relax.op.clip(integers, *context.int_bounds())
+    )

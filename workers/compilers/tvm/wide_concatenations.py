@@ -31,7 +31,10 @@ def split_wide_concatenations(mod: tvm.IRModule) -> tvm.IRModule:
 
         def tree(self, parts: Sequence[Any], axis: Any) -> Any:
             while len(parts) > _MAX_INPUTS:
-                groups = [parts[at : at + _MAX_INPUTS] for at in range(0, len(parts), _MAX_INPUTS)]
+                groups = [
+                    parts[start : start + _MAX_INPUTS]
+                    for start in range(0, len(parts), _MAX_INPUTS)
+                ]
                 parts = [self.builder_.emit(relax.op.concat(group, axis)) for group in groups]
             return relax.op.concat(parts, axis)
 

@@ -43,10 +43,10 @@ def describe() -> CompilerDescription:
     )
 
 
-def _run(task: RunTask, given: Path, out: Path) -> Ran:
+def _run(task: RunTask, task_folder: Path, out: Path) -> Ran:
     from tinymlaas.workers.compilers.xmos.simulation import simulate
 
-    return simulate(task, given, out)
+    return simulate(task, task_folder, out)
 
 
 if __name__ == "__main__":

@@ -105,12 +105,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     outputs = arena.place(task.summary.outputs)
     copies = {
         "inputs": "\n".join(
-            f"  memcpy({name}_xcore_input_ptr({i}), arena + {each.offset}, {each.spec.nbytes});"
-            for i, each in enumerate(inputs)
+            f"  memcpy({name}_xcore_input_ptr({i}), arena + {tensor.offset}, {tensor.spec.nbytes});"
+            for i, tensor in enumerate(inputs)
         ),
         "outputs": "\n".join(
-            f"  memcpy(arena + {each.offset}, {name}_xcore_output_ptr({i}), {each.spec.nbytes});"
-            for i, each in enumerate(outputs)
+            f"  memcpy(arena + {tensor.offset}, {name}_xcore_output_ptr({i}), "
+            f"{tensor.spec.nbytes});"
+            for i, tensor in enumerate(outputs)
         ),
     }
     names = {"name": name, "model": optimised, "package": PACKAGE, "version": version(PACKAGE)}
@@ -153,15 +154,15 @@ def _run_xcore_opt(model: Path, optimised: Path, prefix: str, threads: str) -> N
     with tempfile.TemporaryDirectory() as scratch:
         shutil.copyfile(model, Path(scratch, "model.tflite"))
         Path(scratch, "xcore-opt").symlink_to(shutil.which("xcore-opt") or sys.exit(_NO_PROGRAM))
-        ran = subprocess.run(
+        process = subprocess.run(
             command, cwd=scratch, env={}, capture_output=True, errors="replace", check=False
         )
-        print(ran.stdout, ran.stderr, file=sys.stderr)
-        pass_on_outside_signal(ran.returncode)
-        if ran.returncode:
-            lines = _ERROR.findall(ran.stderr) or ran.stderr.strip().splitlines()[:1]
-            why = lines[0] if lines else f"it ended with status {ran.returncode}"
-            raise UnsupportedModel(f"xcore-opt cannot compile the model: {why}")
+        print(process.stdout, process.stderr, file=sys.stderr)
+        pass_on_outside_signal(process.returncode)
+        if process.returncode:
+            lines = _ERROR.findall(process.stderr) or process.stderr.strip().splitlines()[:1]
+            reason = lines[0] if lines else f"it ended with status {process.returncode}"
+            raise UnsupportedModel(f"xcore-opt cannot compile the model: {reason}")
         shutil.copyfile(Path(scratch, optimised.name), optimised)
         for source in (f"{optimised.name}.cpp", f"{optimised.name}.h"):
             optimised.with_name(source).write_text(_DATE.sub("", Path(scratch, source).read_text()))

@@ -14,17 +14,17 @@ from tinymlaas.workers.compilers.xmos.compile_model import (
 )
 
 
-def simulate(task: RunTask, given: Path, out: Path) -> Ran:
-    """Run the samples in `given` through XMOS's C model of the vector unit."""
+def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
+    """Run the samples in `task_folder` through XMOS's C model of the vector unit."""
     from xmos_ai_tools.xinterpreters import TFLMHostInterpreter
 
-    sources = given / task.module / "src"
+    sources = task_folder / task.module / "src"
     model = sources / optimised_model_name(task.name)
     interpreter = TFLMHostInterpreter()
     interpreter.set_model(model_path=str(model))
-    outputs = [each["index"] for each in interpreter.get_output_details()]
+    outputs = [details["index"] for details in interpreter.get_output_details()]
     with (out / "outputs.bin").open("wb") as file:
-        for sample in read_samples(given / task.samples_file, [t.spec for t in task.inputs]):
+        for sample in read_samples(task_folder / task.samples_file, [t.spec for t in task.inputs]):
             for number, tensor in enumerate(sample):
                 interpreter.set_tensor(number, tensor)
             interpreter.invoke()

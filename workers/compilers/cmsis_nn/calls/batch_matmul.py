@@ -30,7 +30,9 @@ OPERATOR = "BATCH_MATMUL"
 def lower_matmul(context: Context) -> None:
     """Lower BATCH_MATMUL. Operands are transposed first, so that both have the depth last."""
     layer = integer_matmul_layer(context)
-    operands = [_operand(context, at, turned=turned) for at, turned in enumerate(layer.turned)]
+    operands = [
+        _operand(context, position, turned=turned) for position, turned in enumerate(layer.turned)
+    ]
     context.add(replace(layer, turned=(False, False)), operands)
 
 
@@ -43,14 +45,16 @@ def _operand(context: Context, position: int, *, turned: bool) -> Tensor:
     order = (*range(rank - 2), rank - 1, rank - 2)
     shape = permute_axes(tensor.shape, order)
     data = None if tensor.data is None else tensor.data.transpose(order).copy()
-    made = context.new_tensor(f"{tensor.name} transposed", shape, context.dtype, data)
+    transposed_tensor = context.new_tensor(f"{tensor.name} transposed", shape, context.dtype, data)
     if data is not None:
-        return made
+        return transposed_tensor
     region = Region(0, shape, permute_axes(contiguous(tensor.shape), order), contiguous(shape))
-    context.add(MoveLayer(prod(shape), context.dtype.itemsize, (region,)), [tensor], [made])
+    context.add(
+        MoveLayer(prod(shape), context.dtype.itemsize, (region,)), [tensor], [transposed_tensor]
+    )
     step = context.steps.pop()
     context.steps.append(replace(step, origin=f"TRANSPOSE for {step.origin}"))
-    return made
+    return transposed_tensor
 
 
 def matmul(layer: MatMulLayer, site: CallSite) -> Call:
@@ -59,7 +63,7 @@ def matmul(layer: MatMulLayer, site: CallSite) -> Call:
     shapes = (layer.rows, layer.depth), (layer.columns, layer.depth), (layer.rows, layer.columns)
     wide = layer.dtype is DType.INT16
     pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
-    one, other, out = (
+    first, other, out = (
         pointer_at(pointer, tuple(step * prod(shape) for step in steps))
         for pointer, steps, shape in zip(pointers, strides, shapes, strict=True)
     )
@@ -71,6 +75,6 @@ def matmul(layer: MatMulLayer, site: CallSite) -> Call:
         *dims_structs(left=(1, 1, *shapes[0]), right=(1, 1, *shapes[1]), output=(1, 1, *shapes[2])),
     ]
     kernel = site.require(f"arm_batch_matmul_s{8 * layer.dtype.itemsize}")
-    statement = f"{kernel}(&ctx, &params, &quant, &left, {one}, &right, {other}, &output, {out});"
+    statement = f"{kernel}(&ctx, &params, &quant, &left, {first}, &right, {other}, &output, {out});"
     sums = 4 * layer.columns if site.vectors and not wide else 0
     return Call(in_loops(counts, statement), structs, {"ctx": str(sums)}, inputs=2)

@@ -23,9 +23,9 @@ MAIN_HEADER = "arm_nnfunctions.h"
 class NoKernel(Exception):
     """CMSIS-NN has no kernel that computes this layer correctly; the message says why."""
 
-    def __init__(self, why: str = "CMSIS-NN has no such kernel") -> None:
+    def __init__(self, reason: str = "CMSIS-NN has no such kernel") -> None:
         """Record why CMSIS-NN cannot compute the layer, for a note to the user."""
-        super().__init__(why)
+        super().__init__(reason)
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ class Call:
                 end = max(end, start + size)
             contexts.append(f"const cmsis_nn_context {name} = {braces(place, size)};")
         body = body_of([*contexts, *self.structs, *self.statements], self.inputs, self.outputs)
-        text = "".join([body.statements, *(each.text for each in self.snippets)])
+        text = "".join([body.statements, *(snippet.text for snippet in self.snippets)])
         return KernelCode(
             site.function,
             body,

@@ -64,12 +64,12 @@ def _conv_call(
     site: CallSite,
     kernel: str,
     kind: str,
-    *more: int,
+    *extra_fields: int,
     biases: str = "",
 ) -> Call:
     """Generate a CMSIS-NN int16 convolution call, plain or depthwise according to `kind`.
 
-    `more` are extra fields of its parameter struct. `biases` initialises a bias struct, if the
+    `extra_fields` go into its parameter struct. `biases` initialises a bias struct, if the
     kernel takes one.
     """
     scaling = layer.scaling
@@ -86,7 +86,7 @@ def _conv_call(
             _call_statement(kernel, prefix, "&biases" if biases else f"{prefix}_b"),
         ],
         [
-            params_struct(kind, scaling, 0, 0, *more, *steps),
+            params_struct(kind, scaling, 0, 0, *extra_fields, *steps),
             *dims_structs(
                 input=layer.input_shape,
                 filter=layer.weights.shape,

@@ -35,20 +35,27 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
     counts, strides = merge(layer.shape, *layer.strides, contiguous(layer.shape))
     # One call handles the `run` elements of the last axis, and C loops handle the other axes.
     # `steps` has that axis's stride in both inputs and in the output; 0 means broadcast.
-    run, steps = (counts[-1], [each[-1] for each in strides]) if counts else (1, [1, 1, 1])
+    run, steps = (
+        (counts[-1], [tensor_strides[-1] for tensor_strides in strides])
+        if counts
+        else (1, [1, 1, 1])
+    )
     pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
-    one, other, out = (pointer_at(p, each[:-1]) for p, each in zip(pointers, strides, strict=True))
+    operand, other, out = (
+        pointer_at(p, tensor_strides[:-1])
+        for p, tensor_strides in zip(pointers, strides, strict=True)
+    )
     structs = []
     if layer.kind in ("minimum", "maximum") and not wide and max(steps[:2]) == 1:
         first, second, result = ((1, 1, 1, run if step else 1) for step in steps)
         structs = dims_structs(first=first, second=second, output=result)
         kernel = site.require(f"arm_{layer.kind}_s8")
-        arguments = f"0, {one}, &first, {other}, &second, {out}, &output"
+        arguments = f"0, {operand}, &first, {other}, &second, {out}, &output"
     elif layer.kind in ("add", "mul"):
         kernel = site.require(f"arm_elementwise_{layer.kind}_s{16 if wide else 8}")
         if steps != [1, 1, 1]:
             raise NoKernel(f"{kernel} does not broadcast along the last axis")
-        arguments = f"{one}, {other}, {_quantisation_arguments(layer, out)}, {run}"
+        arguments = f"{operand}, {other}, {_quantisation_arguments(layer, out)}, {run}"
     else:
         raise NoKernel
     return Call(in_loops(counts[:-1], f"{kernel}({arguments});"), structs, inputs=2, in_place=True)
@@ -69,8 +76,8 @@ def relu_from_table(layer: layers.LutLayer, site: CallSite) -> Call:
 
     These two kernels know no scale or zero point. Any other table raises NoKernel.
     """
-    for kernel, most in (("arm_relu_q7", 127), ("arm_relu6_s8", 6)):
-        if np.array_equal(layer.table, np.clip(EVERY_INT8, 0, most)):
+    for kernel, upper_bound in (("arm_relu_q7", 127), ("arm_relu6_s8", 6)):
+        if np.array_equal(layer.table, np.clip(EVERY_INT8, 0, upper_bound)):
             return _relu_call(site.require(kernel), "out", layer.size, layer.size)
     raise NoKernel
 

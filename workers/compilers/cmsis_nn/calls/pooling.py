@@ -34,7 +34,9 @@ def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
     kernel = site.require(f"arm_{'avgpool' if layer.kind == 'average' else 'max_pool'}_s{bits}")
     (batch, *image) = layer.input_shape
     result = layer.output_shape[1:]
-    one = replace(layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *result))
+    single_image_layer = replace(
+        layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *result)
+    )
     loops = (batch,) if batch > 1 else ()
     if loops:
         source = pointer_at(source, (prod(image),))
@@ -42,7 +44,8 @@ def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
     statement = f"{kernel}(&ctx, &params, &input, {source}, &filter, &output, {target});"
     size = site.buffer_size(kernel, "output.w, output.c") if layer.kind == "average" else "0"
     return replace(
-        Call.of(pool_s8(one, site.function), size), statements=in_loops(loops, statement)
+        Call.of(pool_s8(single_image_layer, site.function), size),
+        statements=in_loops(loops, statement),
     )
 
 

@@ -154,11 +154,13 @@ def _lstm_params(layer: layers.LstmLayer, prefix: str) -> list[str]:
     for name in ("forget", "input", "cell", "output"):
         number = _GATES.index(name)
         gate = layer.gates[number]
-        own, recurrent = (_requant(layer, f) for f in (gate.input_factor, gate.recurrent_factor))
+        input_factor, recurrent = (
+            _requant(layer, f) for f in (gate.input_factor, gate.recurrent_factor)
+        )
         # The arrays that `lstm` defines: input weights, recurrent weights, and the bias of each.
         w, r, b, s = (f"{prefix}_{array}{number}" for array in "wrbs")
         activation = "ARM_TANH" if name == "cell" else "ARM_SIGMOID"
-        lines.append(f"  {braces(*own, w, b, *recurrent, r, s, 0, activation)},")
+        lines.append(f"  {braces(*input_factor, w, b, *recurrent, r, s, 0, activation)},")
     return [*lines, "};"]
 
 
@@ -187,8 +189,10 @@ def _saturates_like_tflm(layer: layers.LstmLayer) -> bool:
     """
     for gate in layer.gates:
         multiplier, shift = _requant(layer, gate.recurrent_factor)
-        most = _max_dot(gate.recurrent_weights, 8 * layer.dtype.itemsize) + abs(gate.recurrent_bias)
-        if float(most.max()) * multiplier * 2.0 ** (shift - 31) > 32766:
+        max_sums = _max_dot(gate.recurrent_weights, 8 * layer.dtype.itemsize) + abs(
+            gate.recurrent_bias
+        )
+        if float(max_sums.max()) * multiplier * 2.0 ** (shift - 31) > 32766:
             return False
     return layer.clip > 0
 

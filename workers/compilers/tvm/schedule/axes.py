@@ -42,8 +42,8 @@ def split_and_merge_axes(nest: LoopNest) -> LoopNest:
 def access_offsets(nest: LoopNest) -> list[AffineForm | None]:
     """Return the element offset of each load and of the store; None where it is not affine."""
     simplify = make_analyzer((*nest.spatial, *nest.reduce)).simplify
-    found = [(x.source, x.indices) for e in (nest.update, nest.result) for x in find_loads(e)]
-    return [element_offset(*access, simplify) for access in (*found, (nest.out, nest.indices))]
+    loads = [(x.source, x.indices) for e in (nest.update, nest.result) for x in find_loads(e)]
+    return [element_offset(*access, simplify) for access in (*loads, (nest.out, nest.indices))]
 
 
 def _nest_expressions(nest: LoopNest) -> list[Expr]:
@@ -93,13 +93,15 @@ def _merge(nest: LoopNest, kind: str, position: int) -> LoopNest | None:
     outer, inner = axes[position : position + 2]
     if not _can_merge_axes(nest, outer, inner):
         return None
-    whole = Axis.like(f"{outer.var.name}{inner.var.name}", outer.extent * inner.extent, inner.var)
+    fused_axis = Axis.like(
+        f"{outer.var.name}{inner.var.name}", outer.extent * inner.extent, inner.var
+    )
     extent = const(inner.extent, inner.var)
     parts = {
-        outer.var: tirx.floordiv(whole.var, extent),
-        inner.var: tirx.floormod(whole.var, extent),
+        outer.var: tirx.floordiv(fused_axis.var, extent),
+        inner.var: tirx.floormod(fused_axis.var, extent),
     }
-    changes: dict[str, Any] = {kind: (*axes[:position], whole, *axes[position + 2 :])}
+    changes: dict[str, Any] = {kind: (*axes[:position], fused_axis, *axes[position + 2 :])}
     joined = replace(nest, **changes)
     return joined.rewrite(parts)
 

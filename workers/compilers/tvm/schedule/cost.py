@@ -21,26 +21,26 @@ _OUTER_LOOP_INSTRUCTIONS = 6
 _CLOSE_LOOP_INSTRUCTIONS = 2
 
 
-def estimate_tiling_cost(known: NestProfile, tiling: Tiling, machine: CpuModel) -> float:
+def estimate_tiling_cost(profile: NestProfile, tiling: Tiling, machine: CpuModel) -> float:
     """Return the estimated cost of `tiling`: the executed instructions, plus a price for its code.
 
     Infinite if the tile's accumulators and operands do not fit the registers.
     """
-    pieces = [split_axis(axis, size, tiling, known.guards) for axis, size in tiling.tile]
+    pieces = [split_axis(axis, size, tiling, profile.guards) for axis, size in tiling.tile]
     tiled = {axis for axis, _ in tiling.tile}
-    around = prod(axis.extent for axis in known.nest.spatial if axis not in tiled)
+    around = prod(axis.extent for axis in profile.nest.spatial if axis not in tiled)
     executed = code = 0.0
     bodies: dict[tuple[int, ...], _TileCost] = {}
     for choice in product(*pieces):
         sizes = tuple(segment.size for segment in choice)
         if sizes not in bodies:
-            bodies[sizes] = _TileCost(known, tiling, machine, sizes)
+            bodies[sizes] = _TileCost(profile, tiling, machine, sizes)
         body = bodies[sizes]
         if not body.fits:
             return float("inf")
         runs = around * prod(segment.count for segment in choice)
         tile = zip(tiling.tile, choice, strict=True)
-        share = prod(known.unpadded_fraction(axis, segment) for (axis, _), segment in tile)
+        share = prod(profile.unpadded_fraction(axis, segment) for (axis, _), segment in tile)
         executed += runs * (body.once + share * body.repeated)
         code += body.code
     return executed + machine.code_price * code
@@ -54,20 +54,20 @@ class _TileCost:
     """
 
     def __init__(
-        self, known: NestProfile, tiling: Tiling, machine: CpuModel, sizes: Sequence[int]
+        self, profile: NestProfile, tiling: Tiling, machine: CpuModel, sizes: Sequence[int]
     ) -> None:
-        looped = tiling.looped_reduction_axes(known.nest)
+        looped = tiling.looped_reduction_axes(profile.nest)
         results = prod(sizes)
-        spans = _axis_spans_per_iteration(known, tiling, sizes, looped)
-        loads = [_count_distinct_loads(access, spans) for access in known.operands]
-        pointers = sum(_count_pointers(access, spans, machine) for access in known.operands)
+        spans = _axis_spans_per_iteration(profile, tiling, sizes, looped)
+        loads = [_count_distinct_loads(access, spans) for access in profile.operands]
+        pointers = sum(_count_pointers(access, spans, machine) for access in profile.operands)
         updates = results * prod(axis.extent for axis in tiling.unrolled) * tiling.step
-        body = sum(loads) + updates * known.operation
+        body = sum(loads) + updates * profile.operation
         loop_overhead = _CLOSE_LOOP_INSTRUCTIONS + pointers if looped else 0
         inner_iterations = prod(axis.extent for axis in looped) // tiling.step
         outer_iterations = sum(prod(a.extent for a in looped[:n]) for n in range(1, len(looped)))
-        write_back = results * known.result_work
-        write_back += sum(_count_distinct_loads(access, spans) for access in known.result_loads)
+        write_back = results * profile.result_work
+        write_back += sum(_count_distinct_loads(access, spans) for access in profile.result_loads)
         self.code = (
             body + loop_overhead + results + write_back + _OUTER_LOOP_INSTRUCTIONS * len(looped)
         )
@@ -83,7 +83,7 @@ class _TileCost:
         operand_registers = (sum(loads) - max(loads, default=0)) // tiling.step + (
             1 if loads else 0
         )
-        if known.on_fpu:
+        if profile.on_fpu:
             self.fits = results + operand_registers <= machine.float_registers
         else:
             self.fits = (
@@ -92,14 +92,14 @@ class _TileCost:
 
 
 def _axis_spans_per_iteration(
-    known: NestProfile, tiling: Tiling, sizes: Sequence[int], looped: Sequence[Axis]
+    profile: NestProfile, tiling: Tiling, sizes: Sequence[int], looped: Sequence[Axis]
 ) -> tuple[int, ...]:
     """Return how many values of each loop axis one iteration of the innermost loop covers."""
     covered = {axis: size for (axis, _), size in zip(tiling.tile, sizes, strict=True)}
     covered |= {axis: axis.extent for axis in tiling.unrolled}
     if looped:
         covered[looped[-1]] = tiling.step
-    return tuple(covered.get(axis, 1) for axis in known.axes)
+    return tuple(covered.get(axis, 1) for axis in profile.axes)
 
 
 def _count_distinct_loads(access: Access, spans: tuple[int, ...]) -> int:

@@ -125,13 +125,15 @@ def can_fuse_epilogue(epilogue: Stage, reduction: Stage) -> bool:
         return False
     if prod(a.extent for a in epilogue.axes) > prod(a.extent for a in reduction.axes):
         return False
-    own = [load for load in find_loads(epilogue.value) if load.source.same_as(reduction.out)]
-    if not own or any(not tvm_ffi.structural_equal(o.indices, own[0].indices) for o in own):
+    sum_loads = [load for load in find_loads(epilogue.value) if load.source.same_as(reduction.out)]
+    if not sum_loads or any(
+        not tvm_ffi.structural_equal(o.indices, sum_loads[0].indices) for o in sum_loads
+    ):
         return False
-    if any(find_loads(index) for index in own[0].indices):
+    if any(find_loads(index) for index in sum_loads[0].indices):
         return False
     bounds = make_analyzer(epilogue.axes).const_int_bound
-    for dim, index in zip(reduction.out.ty.shape, own[0].indices, strict=True):
+    for dim, index in zip(reduction.out.ty.shape, sum_loads[0].indices, strict=True):
         bound = bounds(index)
         if bound.min_value < 0 or bound.max_value >= int(dim.value):
             return False
@@ -140,14 +142,14 @@ def can_fuse_epilogue(epilogue: Stage, reduction: Stage) -> bool:
 
 def _has_plain_store_indices(reduction: Stage) -> bool:
     """Return whether each index of the store is an axis of its own or the constant 0."""
-    seen: set[Any] = set()
+    index_variables: set[Any] = set()
     for index in reduction.indices:
         if isinstance(index, tirx.IntImm) and int(index.value) == 0:
             continue
-        if not isinstance(index, tirx.Var) or index in seen:
+        if not isinstance(index, tirx.Var) or index in index_variables:
             return False
-        seen.add(index)
-    return seen == {axis.var for axis in reduction.axes}
+        index_variables.add(index)
+    return index_variables == {axis.var for axis in reduction.axes}
 
 
 def _with_epilogue(nest: LoopNest, epilogue: Stage) -> LoopNest:
@@ -177,7 +179,7 @@ def _replace_loads(expr: Expr, buffer: Any, by: Expr) -> Expr:
 def make_guards(conditions: list[Expr], extents: dict[Any, int]) -> tuple[Guard, ...]:
     """Split loop `conditions` into distinct guards, dropping those that are always true."""
     guards: list[Guard] = []
-    for condition in (atom for whole in conditions for atom in conjuncts(whole)):
+    for condition in (atom for conjunction in conditions for atom in conjuncts(conjunction)):
         form = to_affine_inequality(condition)
         always = form is not None and form.min_value(extents) >= 0
         if always or (isinstance(condition, tirx.IntImm) and int(condition.value)):

@@ -89,7 +89,7 @@ def profile_nest(nest: LoopNest, guards: GuardMap, machine: CpuModel) -> NestPro
 
 def _collect_loads(expr: Expr, axes: Sequence[Axis], machine: CpuModel) -> tuple[Access, ...]:
     simplify = make_analyzer(axes).simplify
-    found: list[Access] = []
+    accesses: list[Access] = []
     for load in find_loads(expr):
         dtype = str(load.source.ty.dtype)
         # The bytes of an element, from the bits in its type's name. ``bool`` has no digits.
@@ -97,15 +97,15 @@ def _collect_loads(expr: Expr, axes: Sequence[Axis], machine: CpuModel) -> tuple
         form = element_offset(load.source, load.indices, simplify)
         on_fpu = dtype.startswith("float") and machine.float_registers > 0
         coefs = tuple(form.coefs.get(axis.var, 0) for axis in axes) if form else None
-        found.append(Access(coefs, size, on_fpu))
-    return tuple(found)
+        accesses.append(Access(coefs, size, on_fpu))
+    return tuple(accesses)
 
 
 def _count_instructions(expr: Expr, unit: int, soft: bool) -> int:
     """Estimate an expression's instructions, without loads; a multiply-add costs one `unit`."""
     flat = without_indices(expr)
     kinds = (tirx.Mul, (tirx.Add, tirx.Sub), (Call, tirx.Div), (tirx.Max, tirx.Min, tirx.Select))
-    products, sums, calls, choices = (len(find_nodes(flat, each)) for each in kinds)
+    products, sums, calls, choices = (len(find_nodes(flat, kind)) for kind in kinds)
     return max(products, sums) * unit + (
         calls * _CALL_INSTRUCTIONS + choices * _SELECT_INSTRUCTIONS
     ) * (unit if soft else 1)
@@ -114,15 +114,15 @@ def _count_instructions(expr: Expr, unit: int, soft: bool) -> int:
 def _compute_unpadded_fraction(profile: NestProfile, axis: Axis, segment: Segment) -> float:
     """Estimate the share of updates that pass the guards, from the segment's first few points."""
     forms = [guard.affine_form for guard in profile.guards.by_axis[axis]]
-    others = [a for a in profile.nest.reduce if any(a.var in form.coefs for form in forms)]
+    reduction_axes = [a for a in profile.nest.reduce if any(a.var in form.coefs for form in forms)]
     points = [
         segment.start + tile * segment.stride + i
         for tile in range(segment.count)
         for i in range(segment.size)
     ]
     passed = total = 0
-    scales = [[form.coefs.get(a.var, 0) for a in (axis, *others)] for form in forms]
-    for values in product(points[:_SAMPLED_POINTS], *(range(a.extent) for a in others)):
+    scales = [[form.coefs.get(a.var, 0) for a in (axis, *reduction_axes)] for form in forms]
+    for values in product(points[:_SAMPLED_POINTS], *(range(a.extent) for a in reduction_axes)):
         total += 1
         passed += all(
             form.const + sum(map(mul, scale, values)) >= 0

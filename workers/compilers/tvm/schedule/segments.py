@@ -57,7 +57,7 @@ def split_loop(extent: int, size: int, free: range, *, fixed_borders: bool) -> l
     if left == right == 1:
         return [Segment(0, 2, extent - 1, 1, free=False), *segments]
     borders = [(0, left), (free.stop, right)]
-    return [Segment(at, n, 1, 1, free=False) for at, n in borders if n] + segments
+    return [Segment(start, n, 1, 1, free=False) for start, n in borders if n] + segments
 
 
 def _unguarded_segments(start: int, length: int, size: int) -> list[Segment]:

@@ -108,8 +108,12 @@ def _is_reduction_block(block: Any) -> bool:
     same = tvm_ffi.structural_equal
     if not init.buffer.same_as(body.buffer) or not same(init.indices, body.indices):
         return False
-    own = [load for load in find_loads(body.value) if load.source.same_as(body.buffer)]
-    return bool(own) and all(same(load.indices, body.indices) for load in own)
+    accumulator_loads = [
+        load for load in find_loads(body.value) if load.source.same_as(body.buffer)
+    ]
+    return bool(accumulator_loads) and all(
+        same(load.indices, body.indices) for load in accumulator_loads
+    )
 
 
 def _is_int_constant(expr: Any, value: int) -> bool:

@@ -40,9 +40,9 @@ def substitute(node: Any, mapping: Mapping[Any, Expr]) -> Any:
 
 def find_nodes(node: Any, kinds: Any) -> list[Any]:
     """Return all parts of `node` that are of these `kinds`, those inside indices included."""
-    found: list[Any] = []
-    tvm_ffi.structural_walk(node, (kinds, found.append))
-    return found
+    nodes: list[Any] = []
+    tvm_ffi.structural_walk(node, (kinds, nodes.append))
+    return nodes
 
 
 def find_loads(node: Any) -> list[Any]:
@@ -98,8 +98,8 @@ class AffineForm:
         coefs = dict(self.coefs)
         for var, coef in other.coefs.items():
             coefs[var] = coefs.get(var, 0) + factor * coef
-        kept = {var: coef for var, coef in coefs.items() if coef}
-        return AffineForm(kept, self.const + factor * other.const)
+        nonzero_coefs = {var: coef for var, coef in coefs.items() if coef}
+        return AffineForm(nonzero_coefs, self.const + factor * other.const)
 
     def min_value(self, extents: Mapping[Any, int]) -> int:
         """Return this affine form's minimum when each variable v ranges over 0 ≤ v < extents[v]."""

@@ -41,23 +41,25 @@ def _tile_loops(
     tiling: Tiling,
     guards: GuardMap,
     place: dict[Any, Expr],
-    chosen: tuple[Segment, ...],
+    outer_segments: tuple[Segment, ...],
 ) -> Statements:
     """Return the loops over the tiles of the next tiled axis, and all within them."""
-    if len(chosen) == len(tiling.tile):
-        return _TileEmitter(nest, tiling, place, chosen).statements()
-    axis, size = tiling.tile[len(chosen)]
+    if len(outer_segments) == len(tiling.tile):
+        return _TileEmitter(nest, tiling, place, outer_segments).statements()
+    axis, size = tiling.tile[len(outer_segments)]
     result: Statements = []
     for segment in split_axis(axis, size, tiling, guards):
         start = const(segment.start, axis.var)
         count = const(segment.count, axis.var)
         if segment.count == 1:
-            here = {**place, axis.var: start}
-            result += _tile_loops(nest, tiling, guards, here, (*chosen, segment))
+            tile_place = {**place, axis.var: start}
+            result += _tile_loops(nest, tiling, guards, tile_place, (*outer_segments, segment))
             continue
         tile = Axis.like(f"{axis.var.name}_t", segment.count, axis.var)
         base = tile.var * const(segment.stride, axis.var) + start
-        inner = _tile_loops(nest, tiling, guards, {**place, axis.var: base}, (*chosen, segment))
+        inner = _tile_loops(
+            nest, tiling, guards, {**place, axis.var: base}, (*outer_segments, segment)
+        )
         result.append(_for_loop(tile.var, const(0, axis.var), count, _make_sequence(inner)))
     return result
 
@@ -134,17 +136,21 @@ class _TileEmitter:
     def _emit_loop(self, axis: Axis, step: int, guards: list[Guard], body: Statements) -> Any:
         """Return the loop over `axis`. Guards become its bounds if possible, else tests."""
         bounding = [guard for guard in guards if can_become_loop_bounds(guard, axis, self.nest)]
-        others = [guard for guard in guards if guard not in bounding]
-        body = _wrap_in_if([substitute(guard.condition, self.place) for guard in others], body)
+        tested_guards = [guard for guard in guards if guard not in bounding]
+        body = _wrap_in_if(
+            [substitute(guard.condition, self.place) for guard in tested_guards], body
+        )
         low, high = self._loop_bounds_from_guards(axis, bounding)
         # Each loop has its own variable, since TVM's analyser knows only one range for a variable.
         fresh = Axis.like(axis.var.name, axis.extent, axis.var)
-        whole = fresh.var
+        axis_value = fresh.var
         count = high - low
         if step > 1:
-            whole = fresh.var * const(step, axis.var)
+            axis_value = fresh.var * const(step, axis.var)
             count = const(axis.extent // step, axis.var)
-        return _for_loop(fresh.var, low, count, substitute(_make_sequence(body), {axis.var: whole}))
+        return _for_loop(
+            fresh.var, low, count, substitute(_make_sequence(body), {axis.var: axis_value})
+        )
 
     def _guard_varies(self, guard: Guard) -> bool:
         """Return whether a padding test differs among the innermost loop's unrolled updates."""
@@ -166,15 +172,17 @@ class _TileEmitter:
         unrolled = self.tiling.unrolled
         result: list[tuple[list[Expr], Any]] = []
         for values in product(*(range(axis.extent) for axis in unrolled)):
-            at = {a.var: const(v, a.var) for a, v in zip(unrolled, values, strict=True)}
+            unrolled_values = {
+                a.var: const(v, a.var) for a, v in zip(unrolled, values, strict=True)
+            }
             if inner is not None and step:
-                at[inner] = _add_constant(inner, step)
+                unrolled_values[inner] = _add_constant(inner, step)
             for cell, point in zip(cells, points, strict=True):
-                here = {**point, **at}
-                conditions = [_evaluate_guard(guard, here) for guard in tested]
+                update_point = {**point, **unrolled_values}
+                conditions = [_evaluate_guard(guard, update_point) for guard in tested]
                 if any(condition is False for condition in conditions):
                     continue
-                value = substitute(nest.update, {**here, nest.acc: tirx.BufferLoad(*cell)})
+                value = substitute(nest.update, {**update_point, nest.acc: tirx.BufferLoad(*cell)})
                 result.append(([c for c in conditions if c is not True], _store(cell, value)))
         return result
 
@@ -198,16 +206,16 @@ class _TileEmitter:
 
 def _innermost_axis(guard: Guard, looped: tuple[Axis, ...]) -> Axis | None:
     """Return the innermost of the `looped` axes that `guard` depends on."""
-    mine = [axis for axis in looped if axis.var in guard.variables]
-    return mine[-1] if mine else None
+    guard_axes = [axis for axis in looped if axis.var in guard.variables]
+    return guard_axes[-1] if guard_axes else None
 
 
-def _evaluate_guard(guard: Guard, at: dict[Any, Expr]) -> Expr | bool:
+def _evaluate_guard(guard: Guard, point: dict[Any, Expr]) -> Expr | bool:
     """Evaluate a padding `guard` at a point: a bool if it is constant, else a TIR condition."""
     form = guard.form
-    if form is not None and all(isinstance(at.get(v), tirx.IntImm) for v in form.coefs):
-        return form.const + sum(c * int(at[v].value) for v, c in form.coefs.items()) >= 0
-    return substitute(guard.condition, at)
+    if form is not None and all(isinstance(point.get(v), tirx.IntImm) for v in form.coefs):
+        return form.const + sum(c * int(point[v].value) for v, c in form.coefs.items()) >= 0
+    return substitute(guard.condition, point)
 
 
 def _group_under_conditions(pairs: list[tuple[list[Expr], Any]]) -> Statements:
