@@ -57,7 +57,9 @@ class BoardWorker(BaseWorker):
     def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
         began = time.monotonic()
         context = replace(
-            self._context, stage=lambda what: watch.on_stage(what, None), wanted=watch.wanted
+            self._context,
+            stage=lambda stage_name: watch.on_stage(stage_name, None),
+            wanted=watch.wanted,
         )
         end = self._board.run_timing_task(task, self._who.worker, context)
         return end.model_copy(update={"seconds": time.monotonic() - began}), b""

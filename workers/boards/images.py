@@ -46,7 +46,7 @@ def trusted_pool_keys(settings: Settings) -> Trust:
         UsageError: there is no keyring, or it names no pool.
         VerificationError: it is not sound, or older than one seen before.
     """
-    lacking = UsageError(
+    no_keyring_error = UsageError(
         "a board runs only modules that the farm has signed: "
         f"set {KEYRING_VARIABLE} to the farm's keyring"
     )
@@ -54,12 +54,12 @@ def trusted_pool_keys(settings: Settings) -> Trust:
         trust = default_trust(settings)
     except UsageError:
         if settings.keyring is None:
-            raise lacking from None
+            raise no_keyring_error from None
         raise
     narrowed = (replace(key, builders=key.builders - {LOCAL_BUILDER}) for key in trust.trusted)
     pools = tuple(key for key in narrowed if key.builders)
     if not pools:
-        raise lacking
+        raise no_keyring_error
     return replace(trust, trusted=pools)
 
 
@@ -70,7 +70,7 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
     """
     trust = trusted_pool_keys(settings)
     envelopes = []
-    for signer in sorted({each.key.fingerprint for each in trust.trusted}):
+    for signer in sorted({trusted_key.key.fingerprint for trusted_key in trust.trusted}):
         with contextlib.suppress(ObjectNotFound):
             envelopes.append(store.get(keys.module_envelope(module, signer)).rstrip(b"\n") + b"\n")
     if not envelopes:

@@ -154,13 +154,13 @@ class OwnedBoard:
         """Time a task's modules on the board; if the board is faulty, ask for a retry."""
         work = task.work
         if not isinstance(work, MeasureTask):
-            why = "its worker owns a board and builds nothing"
-            return make_end(task, worker, status=TaskStatus.FAILED, reasons=(why,))
+            reason = "its worker owns a board and builds nothing"
+            return make_end(task, worker, status=TaskStatus.FAILED, reasons=(reason,))
         if not self.offer.is_usable_by(work.board, work.tenant):
-            why = f"the board's owner has not given access to the tenant {work.tenant}"
+            reason = f"the board's owner has not given access to the tenant {work.tenant}"
             if work.board != self._profile.name:
-                why = f"the worker has a {self._profile.name}, not a {work.board}"
-            return make_end(task, worker, status=TaskStatus.STALE, reasons=(why,))
+                reason = f"the worker has a {self._profile.name}, not a {work.board}"
+            return make_end(task, worker, status=TaskStatus.STALE, reasons=(reason,))
         try:
             results = self._measure(work, place)
         except _TaskStopped:
@@ -192,7 +192,7 @@ class OwnedBoard:
         for module in work.modules:
             self._raise_if_cancelled(place)
             try:
-                each = place.images(module)
+                runnable = place.images(module)
             except (ObjectNotFound, ObjectDamaged):
                 results.skipped[module] = "the module or its image is missing from the store"
             except StoreError:
@@ -200,8 +200,8 @@ class OwnedBoard:
             except TinymlaasError as error:
                 results.skipped[module] = _format_error_reason(error)
             else:
-                if self._profile.capability_class().describes(each.archive.manifest.target):
-                    yield module, each
+                if self._profile.capability_class().describes(runnable.archive.manifest.target):
+                    yield module, runnable
                 else:
                     results.skipped[module] = (
                         "the module was built for another profile than the board's"
@@ -235,9 +235,9 @@ class OwnedBoard:
         """
         if not measured:
             return None
-        for known in (self._profile.clock_hz, self._clock_hz):
-            if known and abs(measured / known - 1) <= _CLOCK_PERCENT / 100:
-                return known
+        for nominal_hz in (self._profile.clock_hz, self._clock_hz):
+            if nominal_hz and abs(measured / nominal_hz - 1) <= _CLOCK_PERCENT / 100:
+                return nominal_hz
         return _round_two_digits(measured)
 
     def _time_all_modules(
@@ -252,27 +252,32 @@ class OwnedBoard:
         if conditions is None:
             results.skipped |= dict.fromkeys(runnable, _NO_COUNTER)
             return
-        conditions, known = self._load_stored_times(conditions, runnable, place)
+        conditions, stored_times = self._load_stored_times(conditions, runnable, place)
         self._clock_hz = conditions.clock_hz
-        results.stored = tuple(known)
-        counted: dict[str, int] = {}
-        for number, (module, each) in enumerate(runnable.items(), 1):
-            if module in known:
-                results.timed[module] = known[module]
+        results.stored = tuple(stored_times)
+        cycles_by_module: dict[str, int] = {}
+        for number, (module, runnable_module) in enumerate(runnable.items(), 1):
+            if module in stored_times:
+                results.timed[module] = stored_times[module]
                 place.count("known")
                 continue
             self._raise_if_cancelled(place)
             place.stage(f"timing candidate {number} of {len(runnable)}")
             try:
-                counted[module] = self._verify_and_count_cycles(board, each, place)
+                cycles_by_module[module] = self._verify_and_count_cycles(
+                    board, runnable_module, place
+                )
             except WrongBoard as error:
                 results.skipped[module] = _format_error_reason(error)
             except (ModuleFailed, VerificationError) as error:
                 board.self_test()  # if this fails too, the module is not to blame
                 results.broken[module] = _format_error_reason(error)
-        for module, cycles in counted.items():  # only now, when all have proved to be steady
-            taken = BoardTime(**dict(conditions), cycles=cycles)
-            results.timed[module] = store_board_time(place.store, place.pool, module, taken)
+        for (
+            module,
+            cycles,
+        ) in cycles_by_module.items():  # only now, when all have proved to be steady
+            board_time = BoardTime(**dict(conditions), cycles=cycles)
+            results.timed[module] = store_board_time(place.store, place.pool, module, board_time)
             place.count("timed")
 
     def _load_stored_times(
@@ -289,21 +294,21 @@ class OwnedBoard:
             clocks += [_round_two_digits(conditions.clock_hz * (1 + step / 100)) for step in steps]
         for clock in dict.fromkeys(clocks):
             alike = conditions.model_copy(update={"clock_hz": clock})
-            if known := read_board_times(place.store, place.pool, modules, alike):
-                return alike, known
+            if stored_times := read_board_times(place.store, place.pool, modules, alike):
+                return alike, stored_times
         return conditions, {}
 
     def _verify_and_count_cycles(self, board: Board, module: Runnable, place: TimingContext) -> int:
         """Run the golden inputs, check the outputs, and return the cycles of the first input."""
         progress = _Checkpoints(lambda: self._raise_if_cancelled(place))
-        ran = verify_image(
+        board_run = verify_image(
             board, module.archive, module.image, device=self._profile, progress=progress
         )
-        if ran.measurement and ran.measurement.unsteady:
-            raise _UnstableTiming(ran.measurement.remarks[0])
-        if ran.cycles is None:
+        if board_run.measurement and board_run.measurement.unsteady:
+            raise _UnstableTiming(board_run.measurement.remarks[0])
+        if board_run.cycles is None:
             raise WrongBoard(_NO_COUNTER)
-        return ran.cycles
+        return board_run.cycles
 
     def _raise_if_cancelled(self, place: TimingContext) -> None:
         if self._closed or not place.wanted():
