@@ -45,8 +45,8 @@ def write_archive(manifest: ModuleManifest, members: Mapping[str, bytes]) -> byt
     """
     if MANIFEST_PATH in members:
         raise Failure(f"cannot pack the archive: {MANIFEST_PATH} is not an allowed member")
-    listed = manifest.model_copy(update={"files": file_digests(members)})
-    return stored_zip.write({**members, MANIFEST_PATH: encode_manifest(listed)})
+    full_manifest = manifest.model_copy(update={"files": file_digests(members)})
+    return stored_zip.write({**members, MANIFEST_PATH: encode_manifest(full_manifest)})
 
 
 def read_archive(data: bytes) -> Archive:
@@ -75,18 +75,19 @@ def file_digests(members: Mapping[str, bytes]) -> tuple[FileDigest, ...]:
 
 def find_mismatches(manifest: ModuleManifest, members: Mapping[str, bytes]) -> tuple[str, ...]:
     """List the archive files that are missing, unlisted or changed compared with the manifest."""
-    listed = {file.path: file for file in manifest.files}
-    missing = sorted(listed.keys() - members.keys())
-    surplus = sorted(members.keys() - listed.keys())
+    listed_files = {file.path: file for file in manifest.files}
+    missing = sorted(listed_files.keys() - members.keys())
+    surplus = sorted(members.keys() - listed_files.keys())
     changed = [
         path
-        for path in sorted(listed.keys() & members.keys())
-        if (listed[path].bytes, listed[path].sha256) != (len(members[path]), sha256(members[path]))
+        for path in sorted(listed_files.keys() & members.keys())
+        if (listed_files[path].bytes, listed_files[path].sha256)
+        != (len(members[path]), sha256(members[path]))
     ]
     reasons = [f"the archive lacks {printable(path)}, which its manifest lists" for path in missing]
     reasons += [f"member {printable(path)} is not listed in the manifest" for path in surplus]
     reasons += [f"member {printable(path)} differs from the manifest's digest" for path in changed]
-    if len(listed) != len(manifest.files):
+    if len(listed_files) != len(manifest.files):
         reasons.append("the manifest lists a member twice")
     if len(reasons) > _MAX_REASONS:
         reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more errors"]

@@ -20,9 +20,13 @@ def report_module(
 
     Figures that depend on the job or the board are left out.
     """
-    found = manifest.verification
-    on_host = found is not None and found.level is Level.HOST  # not measured on the module itself
-    unproven = found is None or on_host or found.machine == OTHER_CORE or own_arithmetic
+    verification = manifest.verification
+    on_host = (
+        verification is not None and verification.level is Level.HOST
+    )  # not measured on the module itself
+    unproven = (
+        verification is None or on_host or verification.machine == OTHER_CORE or own_arithmetic
+    )
     report = CandidateReport(
         compiler=manifest.compiler.name,
         kernels=manifest.compiler.kernels,
@@ -33,16 +37,16 @@ def report_module(
         own_arithmetic=own_arithmetic,
     )
     numbers = footprint_fields(manifest.footprint)
-    if found is not None:
+    if verification is not None:
         numbers |= {
-            "instructions": found.instructions,
+            "instructions": verification.instructions,
             "work": work and work.total,
             "long_steps": work.long_steps if work else (),
-            "max_abs_error": found.numerics.max_abs_error,
-            "max_rel_error": found.numerics.max_rel_error,
-            "bit_exact": found.numerics.bit_exact,
-            "machine": found.machine,
-            "level": found.level,
+            "max_abs_error": verification.numerics.max_abs_error,
+            "max_rel_error": verification.numerics.max_rel_error,
+            "bit_exact": verification.numerics.bit_exact,
+            "machine": verification.machine,
+            "level": verification.level,
             "coverage": coverage,
         }
     if on_host and not manifest.target.accelerator:  # the sizes would leave out the interpreter
@@ -52,7 +56,7 @@ def report_module(
 
 def footprint_fields(footprint: Footprint) -> dict[str, object]:
     """Return the fields of a `CandidateReport` that a linked module's sizes give."""
-    ran = footprint.stack_bytes is not None and footprint.level is Level.LINKED
+    has_run = footprint.stack_bytes is not None and footprint.level is Level.LINKED
     return {
         "flash_bytes": footprint.flash_bytes,
         "ram_bytes": footprint.ram_bytes,
@@ -61,6 +65,6 @@ def footprint_fields(footprint: Footprint) -> dict[str, object]:
         "sections": footprint.sections,
         "regions": footprint.regions,
         # Only a run measures the stack. For a run on the host see `report_module`.
-        "level": Level.SIMULATED if ran else footprint.level,
+        "level": Level.SIMULATED if has_run else footprint.level,
         "size_level": footprint.level,
     }

@@ -93,7 +93,7 @@ def read_facts(archive: Archive, path: Path | None) -> ModuleRecord:
 
 def _to_class_names(value: object) -> tuple[str, ...]:
     names = value if isinstance(value, list) else []
-    return tuple(str(each).encode(errors="replace").decode() for each in names)
+    return tuple(str(name).encode(errors="replace").decode() for name in names)
 
 
 def _parse_member(archive: Archive, member: str, kind: type[M]) -> M:

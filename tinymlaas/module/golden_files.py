@@ -88,7 +88,8 @@ def read_golden_files(members: Mapping[str, bytes]) -> GoldenFiles:
     index = strict_json.parse(data, GoldenIndex, GOLDEN_INDEX)
     outputs = index.outputs if PROVEN_FILE.format(0) in members else ()
     proven = (
-        each.model_copy(update={"file": PROVEN_FILE.format(i)}) for i, each in enumerate(outputs)
+        output.model_copy(update={"file": PROVEN_FILE.format(i)})
+        for i, output in enumerate(outputs)
     )
     return GoldenFiles(
         index.samples,

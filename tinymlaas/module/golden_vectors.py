@@ -44,9 +44,9 @@ class Vectors:
         """The number of golden test samples; 0 for a module without inputs and outputs."""
         return next((len(array) for array in (*self.inputs, *self.outputs)), 0)
 
-    def select(self, chosen: slice | Array) -> Vectors:
-        """Return the inputs and outputs of the `chosen` samples."""
-        inputs, outputs = (tuple(each[chosen] for each in s) for s in (self.inputs, self.outputs))
+    def select(self, rows: slice | Array) -> Vectors:
+        """Return the inputs and outputs of the samples at `rows`."""
+        inputs, outputs = (tuple(tensor[rows] for tensor in s) for s in (self.inputs, self.outputs))
         return Vectors(inputs, outputs)
 
 
@@ -67,12 +67,14 @@ def encode_golden(
                 f"cannot store the test vectors: got {len(arrays)} golden {side}s "
                 f"for a module of {len(specs)} {side}s"
             )
-        made = []
+        vector_files = []
         for i, (array, spec) in enumerate(zip(arrays, specs, strict=True)):
             file = f"verify/{side}_{i}.bin"
             members[file] = _array_to_bytes(array, spec, golden.samples)
-            made.append(VectorFile(name=spec.name, dtype=spec.dtype, shape=spec.shape, file=file))
-        vectors[side] = tuple(made)
+            vector_files.append(
+                VectorFile(name=spec.name, dtype=spec.dtype, shape=spec.shape, file=file)
+            )
+        vectors[side] = tuple(vector_files)
     for i, array in enumerate(golden.proven):
         members[PROVEN_FILE.format(i)] = _array_to_bytes(array, outputs[i], golden.samples)
     index = GoldenIndex(samples=golden.samples, inputs=vectors["input"], outputs=vectors["output"])
@@ -88,7 +90,9 @@ def decode_golden(members: Mapping[str, bytes]) -> Vectors:
     """
     files = read_golden_files(members)
     sides = (files.inputs, files.outputs, files.proven)
-    return Vectors(*(tuple(_raw_to_array(each, files.samples) for each in side) for side in sides))
+    return Vectors(
+        *(tuple(_raw_to_array(tensor, files.samples) for tensor in side) for side in sides)
+    )
 
 
 def split_samples(tensors: Sequence[Array], count: int) -> list[list[Array]]:

@@ -23,10 +23,10 @@ def io_tensors_with_scales(archive: Archive) -> list[ArenaTensor]:
     """Return the inputs and then the outputs of a module, with all scales that are known."""
     scales = read_record(archive).scales
     tensors = [*archive.manifest.inputs, *archive.manifest.outputs]
-    for at, tensor in enumerate(tensors):
+    for index, tensor in enumerate(tensors):
         if is_unscaled_integer(tensor.spec):
             spec = tensor.spec.model_copy(update={"quantization": scales.get(tensor.spec.name)})
-            tensors[at] = tensor.model_copy(update={"spec": spec})
+            tensors[index] = tensor.model_copy(update={"spec": spec})
     return tensors
 
 

@@ -49,7 +49,7 @@ DTYPES = (
     DType.FLOAT16,
     DType.BOOL,
 )
-MEANINGS = dict(enumerate((each for each in Meaning if each.of_numbers is each), 1))
+MEANINGS = dict(enumerate((meaning for meaning in Meaning if meaning.of_numbers is meaning), 1))
 """Maps the header's `meaning` byte to the kind of the model's first output. 0 means unknown."""
 TASKS = dict(enumerate(TaskName, 1))
 """Maps the header's `task` byte to the task of the first output. 0 means unknown."""
@@ -64,7 +64,7 @@ _WEIGHTS = 2
 # Fields 0 to 3 are the magic, the format, the header's size and the image's size. Fields 4 to 14
 # are `_NUMBERS`, and 15 is the task with the flags. `decode` names the rest.
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
-_STARTS = tuple(struct.pack("<4sHH", _MAGIC, each, HEADER_BYTES) for each in (_CODE, _WEIGHTS))
+_STARTS = tuple(struct.pack("<4sHH", _MAGIC, kind, HEADER_BYTES) for kind in (_CODE, _WEIGHTS))
 _TENSOR = struct.Struct("<IIIfi")  # arena offset, bytes, type, scale, zero point
 _STEPS_MARK = b"STEP"
 _SELFTEST = struct.Struct("<If")  # seed, tolerance
@@ -253,12 +253,12 @@ def scales(image: Image) -> str:
     start = image.tensors - HEADER_BYTES
     places = (start + index * _TENSOR.size for index in range(image.inputs + image.outputs))
     try:
-        found = [_TENSOR.unpack_from(image.content, at)[3:] for at in places]
-        end = start + len(found) * _TENSOR.size
+        scale_pairs = [_TENSOR.unpack_from(image.content, offset)[3:] for offset in places]
+        end = start + len(scale_pairs) * _TENSOR.size
         steps = _decode_steps(image.content[end : image.selftest - HEADER_BYTES])
     except struct.error:
         raise VerificationError("the image's table of tensors cannot be read") from None
-    return format_scales(found, image.inputs, steps)
+    return format_scales(scale_pairs, image.inputs, steps)
 
 
 def _decode_steps(data: bytes) -> tuple[float, ...]:
@@ -275,11 +275,11 @@ def decode_tensors(image: Image) -> list[ArenaTensor]:
     Raises:
         VerificationError: the table is damaged, or has types of a newer version.
     """
-    found = []
+    tensors = []
     for index in range(image.inputs + image.outputs):
-        at = image.tensors - HEADER_BYTES + index * _TENSOR.size
+        row_offset = image.tensors - HEADER_BYTES + index * _TENSOR.size
         try:
-            offset, size, kind, scale, zero_point = _TENSOR.unpack_from(image.content, at)
+            offset, size, kind, scale, zero_point = _TENSOR.unpack_from(image.content, row_offset)
             dtype = DTYPES[kind]
         except (struct.error, IndexError):
             raise VerificationError("the image's table of tensors cannot be read") from None
@@ -289,28 +289,34 @@ def decode_tensors(image: Image) -> list[ArenaTensor]:
             dtype=dtype,
             quantization=Quantization(scale=scale, zero_point=zero_point) if scale > 0 else None,
         )
-        found.append(ArenaTensor(spec=spec, offset=offset))
-    return found
+        tensors.append(ArenaTensor(spec=spec, offset=offset))
+    return tensors
 
 
-def selftests_agree(one: Image, other: Image) -> bool:
+def selftests_agree(first: Image, other: Image) -> bool:
     """Return whether two images have self-tests with the same seeds, and expect the same of them.
 
     Floats may differ by the test's tolerance, as a share of their range, as on a device.
     """
     try:
-        own, others = _decode_selftests(one), _decode_selftests(other)
+        first_tests, other_tests = _decode_selftests(first), _decode_selftests(other)
     except (VerificationError, struct.error):
         return False
-    seeds = own.keys() & others.keys() if one.selftest_calls == other.selftest_calls else set()
-    return bool(seeds) and all(_answers_agree(*own[seed], others[seed][1]) for seed in seeds)
+    seeds = (
+        first_tests.keys() & other_tests.keys()
+        if first.selftest_calls == other.selftest_calls
+        else set()
+    )
+    return bool(seeds) and all(
+        _answers_agree(*first_tests[seed], other_tests[seed][1]) for seed in seeds
+    )
 
 
-def _answers_agree(tolerance: float, outputs: _Outputs, others: _Outputs) -> bool:
+def _answers_agree(tolerance: float, outputs: _Outputs, other_outputs: _Outputs) -> bool:
     """Return whether all values agree within `tolerance` times their output's range, 0 included."""
-    return [*map(len, outputs)] == [*map(len, others)] and all(
+    return [*map(len, outputs)] == [*map(len, other_outputs)] and all(
         abs(a - b) <= allowed
-        for values, again in zip(outputs, others, strict=True)
+        for values, again in zip(outputs, other_outputs, strict=True)
         for allowed in [tolerance * (max([0, *values]) - min([0, *values]))]
         for a, b in zip(values, again, strict=True)
     )
@@ -318,22 +324,24 @@ def _answers_agree(tolerance: float, outputs: _Outputs, others: _Outputs) -> boo
 
 def _decode_selftests(image: Image) -> dict[int, tuple[float, _Outputs]]:
     """Return by seed each self-test's tolerance, and each output as floats, or else as bytes."""
-    specs = [each.spec for each in decode_tensors(image)[image.inputs :]]
+    specs = [tensor.spec for tensor in decode_tensors(image)[image.inputs :]]
     size = _SELFTEST.size + sum(spec.nbytes for spec in specs)
-    found = {}
+    tests_by_seed = {}
     for start in range(image.selftest - HEADER_BYTES, len(image.content) - size + 1, size)[:2]:
         seed, tolerance = _SELFTEST.unpack_from(image.content, start)
-        at = start + _SELFTEST.size
+        offset = start + _SELFTEST.size
         outputs = []
         for spec in specs:
             layout = f"<{spec.size}f" if spec.dtype is DType.FLOAT32 else f"{spec.nbytes}B"
-            outputs.append(struct.unpack_from(layout, image.content, at))
-            at += spec.nbytes
-        found[seed] = tolerance, outputs
-    return found
+            outputs.append(struct.unpack_from(layout, image.content, offset))
+            offset += spec.nbytes
+        tests_by_seed[seed] = tolerance, outputs
+    return tests_by_seed
 
 
 def format_interface(image: Image) -> str:
     """Return an image's inputs and outputs as the agent writes them: ``int8[490]->int8[12]``."""
-    named = [f"{each.spec.dtype.value}[{each.spec.size}]" for each in decode_tensors(image)]
-    return f"{','.join(named[: image.inputs])}->{','.join(named[image.inputs :])}"
+    type_texts = [
+        f"{tensor.spec.dtype.value}[{tensor.spec.size}]" for tensor in decode_tensors(image)
+    ]
+    return f"{','.join(type_texts[: image.inputs])}->{','.join(type_texts[image.inputs :])}"

@@ -39,13 +39,17 @@ def layer_entries(archive: Archive, functions: Mapping[str, Sequence[int]]) -> L
 
 def encode_entries(entries: LayerEntries) -> str:
     """Return hexadecimal offsets, with commas between copies and spaces between layers."""
-    return " ".join(",".join(f"{offset:x}" for offset in each) for each in entries)
+    return " ".join(
+        ",".join(f"{offset:x}" for offset in layer_offsets) for layer_offsets in entries
+    )
 
 
 def decode_entries(text: str, archive: Archive) -> LayerEntries:
     """Parse the text of `encode_entries`; return () if it does not match the module's layers."""
     try:
-        entries = tuple(tuple(int(n, 16) for n in each.split(",")) for each in text.split())
+        entries = tuple(
+            tuple(int(n, 16) for n in layer_text.split(",")) for layer_text in text.split()
+        )
     except ValueError:
         return ()
     work = read_cycle_counts(archive)

@@ -32,8 +32,8 @@ def _infer_first_output(manifest: ModuleManifest, golden: Vectors) -> tuple[Outp
     first = manifest.outputs[0].spec
     values = to_real_values(golden.outputs[0], first)
     signal = to_real_values(golden.inputs[0], manifest.inputs[0].spec)
-    (found,) = infer_meanings([values], Context([first.name], signal=signal))
-    return found, squeeze_inner(values).ndim
+    (output_meaning,) = infer_meanings([values], Context([first.name], signal=signal))
+    return output_meaning, squeeze_inner(values).ndim
 
 
 def infer_meaning_code(manifest: ModuleManifest, golden: Vectors) -> int:
@@ -41,9 +41,13 @@ def infer_meaning_code(manifest: ModuleManifest, golden: Vectors) -> int:
     if not (manifest.inputs and manifest.outputs and golden.samples):
         return 0
     first = manifest.outputs[0].spec
-    (found, rank) = _infer_first_output(manifest, golden)
+    (output_meaning, rank) = _infer_first_output(manifest, golden)
     # A device counts one class for each inference, which a map of logits does not have.
-    meaning = Meaning.VALUES if found.meaning is Meaning.LOGITS and found.axis else found.meaning
+    meaning = (
+        Meaning.VALUES
+        if output_meaning.meaning is Meaning.LOGITS and output_meaning.axis
+        else output_meaning.meaning
+    )
     # A trained classifier often gives one class for all generated inputs, and its logits then look
     # like values. Calling them values would switch the comparison of its classes off.
     maybe_logits = meaning is Meaning.VALUES and rank <= 2
@@ -52,16 +56,20 @@ def infer_meaning_code(manifest: ModuleManifest, golden: Vectors) -> int:
     return _NUMBERS[meaning]
 
 
-def with_inferred_task(made: Image, manifest: ModuleManifest, golden: Vectors) -> Image:
+def with_inferred_task(image: Image, manifest: ModuleManifest, golden: Vectors) -> Image:
     """Return the image with the task of an output that is a map, whose shape only the module has.
 
     For other outputs the meaning says all that the golden test vectors can show.
     """
     if not (manifest.inputs and manifest.outputs and golden.samples):
-        return made
-    found, rank = _infer_first_output(manifest, golden)
-    is_map = rank > 2 and found.task in _TASKS_OF_MAPS
-    return replace(made, task=_TASK_NUMBERS[found.task]) if is_map and found.task else made
+        return image
+    output_meaning, rank = _infer_first_output(manifest, golden)
+    is_map = rank > 2 and output_meaning.task in _TASKS_OF_MAPS
+    return (
+        replace(image, task=_TASK_NUMBERS[output_meaning.task])
+        if is_map and output_meaning.task
+        else image
+    )
 
 
 def parse_meaning(text: str) -> tuple[Meaning, TaskName | None]:
@@ -74,13 +82,13 @@ def parse_meaning(text: str) -> tuple[Meaning, TaskName | None]:
     return Meaning(word), None
 
 
-def with_meaning(made: Image, meaning: Meaning, task: TaskName | None = None) -> Image:
+def with_meaning(image: Image, meaning: Meaning, task: TaskName | None = None) -> Image:
     """Return the image with this meaning, and with the `task` that is given or follows from it."""
     task = task or _STATED_TASKS.get(meaning)
-    known = TASKS.get(made.task)
+    current_task = TASKS.get(image.task)
     number = _NUMBERS[meaning.of_numbers]
     # The word "logits" does not say that they are a map's, which the image may know.
-    of_map = known in _TASKS_OF_MAPS and meaning in (Meaning.LOGITS, Meaning.PROBABILITIES)
-    if task is None and (of_map or number == made.meaning):
-        task = known
-    return replace(made, meaning=number, task=_TASK_NUMBERS[task] if task else 0)
+    of_map = current_task in _TASKS_OF_MAPS and meaning in (Meaning.LOGITS, Meaning.PROBABILITIES)
+    if task is None and (of_map or number == image.meaning):
+        task = current_task
+    return replace(image, meaning=number, task=_TASK_NUMBERS[task] if task else 0)

@@ -32,7 +32,7 @@ def count_sequence_bytes(manifest: ModuleManifest) -> int:
 
 def count_sequence_calls(manifest: ModuleManifest) -> int:
     """Return how many inferences an image's stored test may have, within its bytes and run time."""
-    call_bytes = sum(each.spec.nbytes for each in (*manifest.inputs, *manifest.outputs))
+    call_bytes = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
     instructions = measured or manifest.footprint.flash_bytes
     return min(
@@ -51,8 +51,8 @@ def with_sequence(image: Image, bounds: Sequence[float], calls: Sequence[bytes])
     """
     sequence = struct.pack(f"<{len(bounds)}f", *bounds) + b"".join(calls)
     sequence += _TRAILER.pack(len(sequence), _MARKER)
-    at = image.selftest - HEADER_BYTES
-    content = image.content[:at] + sequence + image.content[at:]
+    offset = image.selftest - HEADER_BYTES
+    content = image.content[:offset] + sequence + image.content[offset:]
     return replace(image, content=content, selftest=image.selftest + len(sequence))
 
 
@@ -66,7 +66,7 @@ def fit_sequence(image: Image, slot_bytes: int) -> Image:
     size, _ = _TRAILER.unpack_from(image.content, end)
     start = end - size
     bounds = struct.unpack_from(f"<{image.outputs}f", image.content, start)
-    call_bytes = sum(each.spec.nbytes for each in decode_tensors(image))
+    call_bytes = sum(tensor.spec.nbytes for tensor in decode_tensors(image))
     offsets = range(start + 4 * len(bounds), end - excess - call_bytes + 1, call_bytes)
     calls = [image.content[offset : offset + call_bytes] for offset in offsets]
     content = image.content[:start] + image.content[selftest:]

@@ -36,26 +36,26 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     paths = (f"src/{archive.manifest.name}_model.c", "src/model.c")
     source = b"".join(archive.members.get(path, b"") for path in paths)
     as_object = used.name == "tvm" and not source  # TVM compiled the entire model
-    ours = Maker(name=NATIVE, version=_version_in_sbom(archive, "tinymlaas"))
+    native_maker = Maker(name=NATIVE, version=_version_in_sbom(archive, "tinymlaas"))
     if FORMER_POOLS.get(used.name) == kernels and not as_object:
         if used.name == "tvm" and _TVM_LAYER.search(source):
-            return (ours, Maker(name="tvm", version=used.version)), recorded
-        return (ours,), f"{recorded}, but the module has none of that compiler's code"
+            return (native_maker, Maker(name="tvm", version=used.version)), recorded
+        return (native_maker,), f"{recorded}, but the module has none of that compiler's code"
     if used.name == "cmsis-nn" and _ANY_TREE.fullmatch(used.version):
         return (
             Maker(name=used.name, version=UNKNOWN),
-            ours,
+            native_maker,
         ), f"{recorded}, as every release was"
     if used.calls_users_cmsis_nn:  # the recorded version is that of a tree which took no part
-        return (Maker(name=used.name, version=UNKNOWN), ours), ""
-    found = [Maker(name=used.name, version=used.version)]
+        return (Maker(name=used.name, version=UNKNOWN), native_maker), ""
+    makers = [Maker(name=used.name, version=used.version)]
     if version:
-        found.append(Maker(name=kernels, version=version))
+        makers.append(Maker(name=kernels, version=version))
     if used.name == "gpu":
-        found.append(Maker(name="tvm", version=_version_in_sbom(archive, "apache-tvm")))
+        makers.append(Maker(name="tvm", version=_version_in_sbom(archive, "apache-tvm")))
     if used.name in _WITH_OURS:
-        found.append(ours)
-    return tuple(found), ""
+        makers.append(native_maker)
+    return tuple(makers), ""
 
 
 def _version_in_sbom(archive: Archive, package: str) -> str:

@@ -48,19 +48,19 @@ class Glue:
     def decode(text: str) -> Glue:
         """Parse a text of offsets and then base64 code, separated by spaces, into a `Glue`."""
         *offsets, content = text.split()
-        return Glue(base64.b64decode(content), [int(each) for each in offsets])
+        return Glue(base64.b64decode(content), [int(offset) for offset in offsets])
 
 
-def generate_glue(archive: Archive, made: image.Image) -> bytes:
-    """Return the C source of the function through which MicroPython calls the image `made`."""
+def generate_glue(archive: Archive, module_image: image.Image) -> bytes:
+    """Return the C source of the function through which MicroPython calls `module_image`."""
     manifest = archive.manifest
     facts = {
         "manifest": manifest,
         "tensors": [*manifest.inputs, *manifest.outputs],
         "typecodes": TYPECODES,
         "count_bytes": count_array_bytes,
-        "setup": made.setup - image.HEADER_BYTES,
-        "run": made.run - image.HEADER_BYTES,
+        "setup": module_image.setup - image.HEADER_BYTES,
+        "run": module_image.run - image.HEADER_BYTES,
     }
     source = Path(__file__).with_suffix(".c.j2").read_text("utf-8")
     template: Template = Template(

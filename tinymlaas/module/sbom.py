@@ -110,7 +110,7 @@ def _service_part(digest: str) -> _Part:
 
 def _toolchain_components(compiler: CompilerUsed) -> list[_Part]:
     """Return the CycloneDX components for the toolchain and kernel library named in a manifest."""
-    found = []
+    components = []
     for role, kind, text in (
         ("toolchain", "application", compiler.toolchain),
         ("kernels", "library", compiler.kernels),
@@ -120,11 +120,11 @@ def _toolchain_components(compiler: CompilerUsed) -> list[_Part]:
             continue
         facts = _cyclonedx_properties({"text": text})
         part: _Part = {"type": kind, "bom-ref": role, "name": text, "properties": facts}
-        if named := _NAMED.fullmatch(text):
-            name, version = named.groups()
+        if match := _NAMED.fullmatch(text):
+            name, version = match.groups()
             part |= {"name": name, "version": version, "purl": _purl("generic", name, version)}
-        found.append(part)
-    return found
+        components.append(part)
+    return components
 
 
 def _package_component(name: str, version: str) -> _Part:

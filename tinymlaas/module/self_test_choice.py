@@ -60,17 +60,18 @@ def _find_shares(spec: TensorSpec, values: Sequence[float]) -> Iterable[float]:
 
 
 def choose_samples(
-    specs: Sequence[TensorSpec], answers: Sequence[Answer], sample_bytes: int, most: int
+    specs: Sequence[TensorSpec], answers: Sequence[Answer], sample_bytes: int, max_count: int
 ) -> list[int]:
     """Return the indices of one or two samples for the self-test of a module without state.
 
-    `answers` has each sample's outputs, `sample_bytes` is the flash that a sample takes, and `most`
-    is the largest number of samples allowed. One sample has the least saturated answer. The other
-    has the answer furthest from it, and is left out if samples are large and the first suffices.
+    `answers` has each sample's outputs, `sample_bytes` is the flash that a sample takes, and
+    `max_count` is the largest number of samples allowed. One sample has the least saturated answer.
+    The other has the answer furthest from it, and is left out if samples are large and the first
+    suffices.
     """
     sensitivities = [measure_sensitivity(specs, answer) for answer in answers]
     best = sensitivities.index(max(sensitivities))
-    if most < 2 or (sample_bytes > _SMALL_SAMPLE_BYTES and sensitivities[best] >= SENSITIVE):
+    if max_count < 2 or (sample_bytes > _SMALL_SAMPLE_BYTES and sensitivities[best] >= SENSITIVE):
         return [best]
     distances = _measure_distances(answers, best)
     return sorted({best, distances.index(max(distances))}) if any(distances) else [best]
@@ -86,8 +87,10 @@ def count_calls(specs: Sequence[TensorSpec], answers: Sequence[Answer]) -> int:
     sensitivities = [measure_sensitivity(specs, answer) for answer in answers]
     # For each of the two measures, the number of calls after which it is first large enough.
     reached = (
-        next(n for n, best in enumerate(accumulate(each, max), 1) if best >= _ENOUGH * max(each))
-        for each in (distances, sensitivities)
+        next(
+            n for n, best in enumerate(accumulate(scores, max), 1) if best >= _ENOUGH * max(scores)
+        )
+        for scores in (distances, sensitivities)
     )
     return max(reached)
 
@@ -107,5 +110,5 @@ def _measure_distances(answers: Sequence[Answer], origin: int) -> list[float]:
     return distances
 
 
-def _gap(one: float, other: float) -> float:
-    return abs(one - other)
+def _gap(first: float, other: float) -> float:
+    return abs(first - other)

@@ -81,15 +81,15 @@ def _describe_state(paths: Sequence[str]) -> str | None:
     """Return a digest of the files' paths, sizes and times; None if one has only just changed."""
     settled = time.time_ns() - _SETTLING_NS
     facts = [(x.st_mtime_ns, x.st_ctime_ns, x.st_size, x.st_ino) for x in map(os.stat, paths)]
-    if any(each[0] > settled or each[1] > settled for each in facts):
+    if any(file_facts[0] > settled or file_facts[1] > settled for file_facts in facts):
         return None
     return hashlib.sha256(ascii((paths, facts)).encode()).hexdigest()
 
 
 def _read_note(note: Path, state: str) -> str | None:
     with suppress(OSError, UnicodeError):
-        if found := re.fullmatch(f"{state} ([0-9a-f]+)\n", note.read_text("ascii")):
-            return found[1]
+        if match := re.fullmatch(f"{state} ([0-9a-f]+)\n", note.read_text("ascii")):
+            return match[1]
     return None
 
 
@@ -102,7 +102,7 @@ def _write_note(note: Path, state: str, digest: str) -> str:
 
 def source_files(*names: str) -> dict[str, str]:
     """Return the paths of the files that `source_digest` covers, by those from the top package."""
-    found: dict[str, str] = {}
+    paths_by_name: dict[str, str] = {}
     for name in names:
         spec = importlib.util.find_spec(name)
         if spec is None or spec.origin is None:
@@ -110,10 +110,10 @@ def source_files(*names: str) -> dict[str, str]:
         origin = Path(spec.origin)
         folder = (spec.parent or "").replace(".", "/")
         if origin.stem == "__init__":
-            found.update(_files_below(str(origin.parent), folder))
+            paths_by_name.update(_files_below(str(origin.parent), folder))
         else:
-            found[f"{folder}/{origin.name}"] = spec.origin
-    return found
+            paths_by_name[f"{folder}/{origin.name}"] = spec.origin
+    return paths_by_name
 
 
 def _files_below(folder: str, name: str) -> Iterator[tuple[str, str]]:
@@ -124,14 +124,14 @@ def _files_below(folder: str, name: str) -> Iterator[tuple[str, str]]:
     with os.scandir(folder) as listing:
         entries = sorted(listing, key=lambda entry: entry.name)
     for entry in entries:
-        known = f"{name}/{entry.name}"
+        entry_name = f"{name}/{entry.name}"
         if entry.name.startswith("."):
             continue
         if entry.is_dir(follow_symlinks=False):
-            if not known.endswith(_UNREAD_FOLDERS):
-                yield from _files_below(entry.path, known)
-        elif entry.is_file() and not known.endswith(_UNREAD_FILES):
-            yield known, entry.path
+            if not entry_name.endswith(_UNREAD_FOLDERS):
+                yield from _files_below(entry.path, entry_name)
+        elif entry.is_file() and not entry_name.endswith(_UNREAD_FILES):
+            yield entry_name, entry.path
 
 
 def files_digest(root: Path, paths: Iterable[Path]) -> str:
@@ -150,14 +150,16 @@ def strip_docs_and_comments(source: bytes) -> bytes:
     """
     first, *parts = source.split(_QUOTES)  # code and strings alternate
     code = first
-    kept = list[bytes]()
+    stripped_parts = list[bytes]()
     for text, after in zip(parts[::2], parts[1::2], strict=False):
         # A string is a docstring if it begins the file, or directly follows a line that ends in a
         # colon.
-        is_docstring = _BLOCK_BEGINS.search(code[-_LOOKBEHIND_BYTES:]) if kept else not code.strip()
-        kept += [_COMMENTS.sub(b"", code), b"" if is_docstring else text]
+        is_docstring = (
+            _BLOCK_BEGINS.search(code[-_LOOKBEHIND_BYTES:]) if stripped_parts else not code.strip()
+        )
+        stripped_parts += [_COMMENTS.sub(b"", code), b"" if is_docstring else text]
         code = after
-    return _QUOTES.join([*kept, _COMMENTS.sub(b"", code)])
+    return _QUOTES.join([*stripped_parts, _COMMENTS.sub(b"", code)])
 
 
 @cache
@@ -178,6 +180,6 @@ def identify_tools() -> str:
 
 def service_digest() -> str:
     """Return a digest of tinymlaas's build code and of `identify_tools`; raises as that does."""
-    own = identify_tools()
+    tools_id = identify_tools()
     sources = service_sources_digest()
-    return hashlib.sha256(f"{sources} {own}".encode()).hexdigest() if own else sources
+    return hashlib.sha256(f"{sources} {tools_id}".encode()).hexdigest() if tools_id else sources

@@ -114,7 +114,7 @@ def _find_name_problem(paths: list[str]) -> str | None:
     """
     if len(paths) > MAX_MEMBERS:
         return f"more than {MAX_MEMBERS} members"
-    known = set(paths)
+    file_paths = set(paths)
     for path in paths:
         try:
             _PATH.validate_python(path, strict=True)
@@ -122,7 +122,7 @@ def _find_name_problem(paths: list[str]) -> str | None:
             return f"{path[:100]!a} is not a plain relative path"
         parts = path.split("/")
         for depth in range(1, len(parts)):
-            if "/".join(parts[:depth]) in known:
+            if "/".join(parts[:depth]) in file_paths:
                 return f"{'/'.join(parts[:depth])} is both a file and a folder"
     return None
 

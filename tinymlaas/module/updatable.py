@@ -37,7 +37,7 @@ def compute_code_id(compiled: Compiled, files: Mapping[str, bytes], target: Capa
         {
             "files": {p: sha256(files[p]) for p in code if not p.endswith(_LINKED_CONSTANTS)},
             "arena": [compiled.arena.size, compiled.arena.alignment],
-            "tensors": [each.offset for each in (*compiled.inputs, *compiled.outputs)],
+            "tensors": [tensor.offset for tensor in (*compiled.inputs, *compiled.outputs)],
             "core": target.model_dump(mode="json", include={"core", "fpu", "mve", "dsp"}),
         }
     )
@@ -67,8 +67,8 @@ def read_layout(archive: Archive) -> WeightsLayout:
 
 def read_capacity(archive: Archive) -> int | None:
     """Return the bytes that an updatable module reserves for trees or support vectors, or None."""
-    stated = (each.parameters.get("capacity") for each in read_layout(archive).packed)
-    return max((each for each in stated if isinstance(each, int)), default=None)
+    capacities = (layer.parameters.get("capacity") for layer in read_layout(archive).packed)
+    return max((capacity for capacity in capacities if isinstance(capacity, int)), default=None)
 
 
 def read_constants(archive: Archive) -> bytes:
@@ -141,21 +141,23 @@ def describe_weights(archive: Archive, constants: bytes) -> Image:
 def _list_thresholds(
     manifest: ModuleManifest, record: ModuleRecord, code: UpdatableCode
 ) -> tuple[float, ...]:
-    found: dict[int, float] = {}
+    thresholds: dict[int, float] = {}
     if record.anomaly_threshold is not None:
-        found[Threshold.ANOMALY] = record.anomaly_threshold.value
+        thresholds[Threshold.ANOMALY] = record.anomaly_threshold.value
     if code.decision_threshold is not None:
-        found[Threshold.DECISION] = code.decision_threshold
-    outputs = [each.spec for each in manifest.outputs]
+        thresholds[Threshold.DECISION] = code.decision_threshold
+    outputs = [tensor.spec for tensor in manifest.outputs]
     if (detector := record.detector) and (number := scores_index(outputs)) is not None:
         if detector.pause > _MAX_PAUSE_HOPS:
             raise UsageError(f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,}")
         mask = detector.mask(outputs[number].size, record.classes, "--detector")
-        found |= {
+        thresholds |= {
             Threshold.DETECTOR: detector.threshold,
             Threshold.DETECTOR_SMOOTH: detector.smooth,
             Threshold.DETECTOR_PAUSE: detector.pause,
             Threshold.DETECTOR_IGNORED_LOW: mask & 0xFFFF,
             Threshold.DETECTOR_IGNORED_HIGH: mask >> 16,
         }
-    return tuple(found.get(place, math.nan) for place in range(max(found, default=-1) + 1))
+    return tuple(
+        thresholds.get(place, math.nan) for place in range(max(thresholds, default=-1) + 1)
+    )

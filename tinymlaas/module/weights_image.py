@@ -52,15 +52,15 @@ class Weights:
 
 
 def with_weights(
-    made: Image, weights: Weights, tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()
+    image: Image, weights: Weights, tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()
 ) -> Image:
-    """Return the image `made` with `weights` as its content. The caller appends the self-test.
+    """Return `image` with `weights` as its content. The caller appends the self-test.
 
     `tensors` are the inputs and outputs. `steps` has the real value of one integer step on each of
     a sensor's axes.
     """
     constants = _pad(weights.constants)
-    names = _pad(b"".join(_encode_name(each) for each in weights.class_names))
+    names = _pad(b"".join(_encode_name(class_name) for class_name in weights.class_names))
     thresholds = struct.pack(f"<{len(weights.thresholds)}f", *weights.thresholds)
     names_at = CONSTANTS_OFFSET + len(constants)
     thresholds_at = names_at + len(names)
@@ -74,7 +74,7 @@ def with_weights(
         len(weights.thresholds),
     )
     return replace(
-        made,
+        image,
         address=ANYWHERE,
         setup=CONSTANTS_OFFSET,
         run=0,
@@ -85,27 +85,29 @@ def with_weights(
     )
 
 
-def decode_weights(made: Image) -> Weights:
+def decode_weights(image: Image) -> Weights:
     """Return what an image of weights holds. Its constants are padded to a multiple of 4 bytes.
 
     Raises:
         VerificationError: it is an image of code, or its tables are damaged.
     """
-    if made.code_id is None:
+    if image.code_id is None:
         raise VerificationError("this image holds code, and not only weights")
     # Offsets count from the start of the image, so zeros stand in for the header.
-    data = bytes(HEADER_BYTES) + made.content
+    data = bytes(HEADER_BYTES) + image.content
     try:
         _, names_at, count, thresholds_at, thresholds = _START.unpack_from(data, HEADER_BYTES)
-        *names, _ = data[names_at : made.tensors].split(b"\0", count)
+        *names, _ = data[names_at : image.tensors].split(b"\0", count)
         values = struct.unpack_from(f"<{thresholds}f", data, thresholds_at)
     except struct.error:
         names = None
     if names is None or len(names) != count:
         raise VerificationError("the image's class names and thresholds cannot be read")
-    constants = data[made.setup : names_at or thresholds_at or made.tensors] if made.setup else b""
-    texts = tuple(each.decode(errors="replace") for each in names)
-    return Weights(made.code_id, constants, texts, values)
+    constants = (
+        data[image.setup : names_at or thresholds_at or image.tensors] if image.setup else b""
+    )
+    texts = tuple(name.decode(errors="replace") for name in names)
+    return Weights(image.code_id, constants, texts, values)
 
 
 def _encode_name(name: str) -> bytes:

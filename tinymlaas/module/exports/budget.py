@@ -69,7 +69,9 @@ def _describe_time(archive: Archive) -> Iterator[str]:
         times = _describe_calls(work, slowest, board)
         yield f"On {board.name}, {call} takes {times}. {_describe_caches(board)}"
     if not boards:
-        cycles = round(slowest.worst_factor * max(each.cycles for each in slowest.slowest))
+        cycles = round(
+            slowest.worst_factor * max(call_work.cycles for call_work in slowest.slowest)
+        )
         yield f"Without waits for memory, {call} takes {cycles:,} cycles."
     inputs = f"slowest of {costs.inputs:,} generated inputs" if costs else "first test input"
     yield f"Times are {work.total.level} for the {inputs}, without interrupts."
@@ -90,7 +92,7 @@ def _find_boards(archive: Archive) -> list[DeviceProfile]:
     if saved := read_record(archive).board:
         return [saved]
     target = archive.manifest.target
-    return [each for each in catalog.all_boards() if each.capability_class() == target]
+    return [board for board in catalog.all_boards() if board.capability_class() == target]
 
 
 def _describe_calls(work: ModuleWork, slowest: SampleWork, board: DeviceProfile) -> str:

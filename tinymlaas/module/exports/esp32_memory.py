@@ -83,35 +83,39 @@ class RamUse:
     def _internal_bytes(self) -> int:
         return self.static_bytes + (0 if self.board.psram_bytes else self.arena_bytes)
 
-    def require_room(self, what: str, manifest: ModuleManifest, *, arduino: bool = False) -> None:
+    def require_room(
+        self, export_name: str, manifest: ModuleManifest, *, arduino: bool = False
+    ) -> None:
         """Raise ExportTooLarge if the RAM or PSRAM is too small even with a minimal firmware.
 
-        `what` names the package in the message. With `arduino`, that firmware is a sketch.
+        `export_name` names the package in the message. With `arduino`, that firmware is a sketch.
         """
         if not self.fits_psram:
             raise ExportTooLarge(
-                f"{what} needs an arena of {self.arena_bytes:,} B, which a heap in "
+                f"{export_name} needs an arena of {self.arena_bytes:,} B, which a heap in "
                 f"{self.board.psram_bytes:,} B of PSRAM cannot give: compile with --objective ram, "
                 "or make the model smaller"
             )
         if (free := self.count_free_bytes(arduino=arduino)) < 0:
             raise ExportTooLarge(
-                f"{what} needs {self._internal_bytes:,} B of static RAM, but "
+                f"{export_name} needs {self._internal_bytes:,} B of static RAM, but "
                 f"{'Arduino' if arduino else 'ESP-IDF'} leaves it at most "
                 f"{self._internal_bytes + free:,} B: {self._advise(manifest, arduino=arduino)}"
             )
 
-    def describe_shortage(self, what: str, manifest: ModuleManifest, *, arduino: bool) -> str:
+    def describe_shortage(
+        self, export_name: str, manifest: ModuleManifest, *, arduino: bool
+    ) -> str:
         """Return a warning if too little RAM is left for a firmware with Wi-Fi, and else "".
 
-        `what` names the package in the warning. With `arduino`, that firmware is a sketch.
+        `export_name` names the package in the warning. With `arduino`, that firmware is a sketch.
         """
         if self.count_free_bytes(wifi=True, arduino=arduino) >= 0:
             return ""
         firmware = "a firmware" if self.count_free_bytes(wifi=True) < 0 else "an Arduino sketch"
         return (
-            f"{what} takes {self._internal_bytes:,} B of static RAM, so {firmware} may not link, "
-            f"above all with Wi-Fi. If so, {self._advise(manifest, arduino=arduino)}"
+            f"{export_name} takes {self._internal_bytes:,} B of static RAM, so {firmware} may "
+            f"not link, above all with Wi-Fi. If so, {self._advise(manifest, arduino=arduino)}"
         )
 
     def _advise(self, manifest: ModuleManifest, *, arduino: bool) -> str:
@@ -145,19 +149,20 @@ def require_room(
     A minimal firmware is assumed. With `copies_inputs`, RAM for a copy of the inputs counts too.
     """
     manifest = archive.manifest
-    what = _name_export(archive, system)
+    export_name = _name_export(archive, system)
     room = min(board.flash_bytes - BOOT_BYTES, board.mapped_bytes or board.flash_bytes)
     if system.uses_esp_idf:
         room -= MIN_SYSTEM_FLASH_BYTES
         use = _count_ram(board, archive, system, copies_inputs=copies_inputs)
         # TFLM's applications allocate the arena themselves, perhaps in PSRAM that we do not know.
         if system is not TFLM or board.idf_target not in _WITH_UNLISTED_PSRAM:
-            use.require_room(what, manifest, arduino=system.name == "arduino")
+            use.require_room(export_name, manifest, arduino=system.name == "arduino")
     if (needed := _count_flash_bytes(manifest, system)) > room:
         samples = " with its golden samples" if system is not TFLM else ""
         raise ExportTooLarge(
-            f"{what} needs {needed:,} B of flash{samples}, but the board has at most {room:,} B "
-            "for it: quantise the model or make it smaller, or take a board with more flash"
+            f"{export_name} needs {needed:,} B of flash{samples}, but the board has at most "
+            f"{room:,} B for it: quantise the model or make it smaller, or take a board with more "
+            "flash"
         )
 
 
@@ -170,7 +175,7 @@ def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> Me
     if not system.uses_esp_idf:
         return MemoryCheck()
     manifest = archive.manifest
-    what = _name_export(archive, system)
+    export_name = _name_export(archive, system)
     minimal_use = _count_ram(
         board, archive, system, copies_inputs=system is TFLM and manifest.stateful
     )
@@ -181,7 +186,7 @@ def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> Me
             fits=False,
         )
     use = _count_ram(board, archive, system, copies_inputs=system is TFLM)
-    notes = [use.describe_shortage(what, manifest, arduino=system.name != "esp-idf")]
+    notes = [use.describe_shortage(export_name, manifest, arduino=system.name != "esp-idf")]
     if notes[0] and system is TFLM:
         notes.append("that size includes copies of the inputs, which README.md explains")
     if board.psram_bytes and system is TFLM:
@@ -201,9 +206,9 @@ def plan_app_partition(
     needed = _count_flash_bytes(manifest, system) + _USUAL_SYSTEM_FLASH_BYTES
     if board is None or not system.uses_esp_idf or needed <= _DEFAULT_APP_BYTES:
         return None
-    most = board.flash_bytes >> 20
-    enough = (each for each in FLASH_MEGABYTES if each << 20 >= BOOT_BYTES + needed)
-    megabytes = min(next(enough, most), most)
+    board_megabytes = board.flash_bytes >> 20
+    enough = (size for size in FLASH_MEGABYTES if size << 20 >= BOOT_BYTES + needed)
+    megabytes = min(next(enough, board_megabytes), board_megabytes)
     return AppPartition(megabytes, (megabytes << 20) - BOOT_BYTES)
 
 

@@ -44,7 +44,9 @@ class ExampleTensor:
     def format_rows(self, numbers: Iterable[int]) -> list[str]:
         """Return the samples with these `numbers` as the rows of a C byte array."""
         data = b"".join(self.samples[number] for number in numbers) or b"\0"
-        return [",".join(map(str, data[at : at + _ROW])) for at in range(0, len(data), _ROW)]
+        return [
+            ",".join(map(str, data[start : start + _ROW])) for start in range(0, len(data), _ROW)
+        ]
 
 
 @dataclass(frozen=True)
@@ -96,15 +98,19 @@ def build_example(archive: Archive) -> SelfTestExample:
         tolerances = widen_tolerances(specs, tolerances, numerics.tolerance)
     # Versions that stored no coverage did not say whether a module has state either.
     in_order = manifest.stateful or COVERAGE_PATH not in archive.members
-    kept, tested = _select_samples(manifest, golden, in_order=in_order)
+    stored_samples, tested = _select_samples(manifest, golden, in_order=in_order)
     outputs = []
     for spec, raw, relative in zip(specs, golden.proven or golden.outputs, tolerances, strict=True):
         # Another compiler may round floats differently, but not integers.
         bound = 0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw)
-        outputs.append(ExampleTensor(spec, _split_samples(raw, kept), bound))
+        outputs.append(ExampleTensor(spec, _split_samples(raw, stored_samples), bound))
     pairs = zip(manifest.inputs, golden.inputs, strict=True)
-    inputs = (ExampleTensor(tensor.spec, _split_samples(raw, kept)) for tensor, raw in pairs)
-    return SelfTestExample(len(kept), tuple(map(kept.index, tested)), tuple(inputs), tuple(outputs))
+    inputs = (
+        ExampleTensor(tensor.spec, _split_samples(raw, stored_samples)) for tensor, raw in pairs
+    )
+    return SelfTestExample(
+        len(stored_samples), tuple(map(stored_samples.index, tested)), tuple(inputs), tuple(outputs)
+    )
 
 
 def count_sample_bytes(manifest: ModuleManifest) -> int:

@@ -74,14 +74,14 @@ def check_exportable(archive: Archive) -> None:
 
 
 def make_files(
-    archive: Archive, release: Metadata, made: image.Image, glue: Glue
+    archive: Archive, release: Metadata, module_image: image.Image, glue: Glue
 ) -> dict[str, bytes]:
     """Return the package's files by path, given the module's image and the linked glue."""
     manifest = archive.manifest
     names = path_placeholders(archive, MICROPYTHON, release)
     name = manifest.name
     example = build_example(archive)
-    code = _encode_mpy(f"{name}_code", manifest.target, glue, made)
+    code = _encode_mpy(f"{name}_code", manifest.target, glue, module_image)
     specs = [tensor.spec for tensor in graph_scales.io_tensors_with_scales(archive)]
     front_end = manifest.front_end
     facts = {
@@ -102,10 +102,15 @@ def make_files(
         "architecture": (architecture := _find_architecture(manifest.target)).name.lower(),
         "min_version": "1.25" if architecture is _Architecture.RV32IMC else "1.23",
     }
-    files = {path.format(**names): render(each, facts) for path, each in MICROPYTHON.files.items()}
+    files = {
+        path.format(**names): render(template, facts)
+        for path, template in MICROPYTHON.files.items()
+    }
     tensors = (*example.inputs, *example.outputs)
     golden = b"".join(
-        _to_array_bytes(each, at) for at in range(example.samples) for each in tensors
+        _to_array_bytes(example_tensor, sample)
+        for sample in range(example.samples)
+        for example_tensor in tensors
     )
     files |= {f"lib/{name}_code.mpy": code, f"lib/{name}_golden.bin": golden}
     board = esp32_memory.find_board(archive)
@@ -143,7 +148,7 @@ def check_memory(archive: Archive, files: Mapping[str, bytes]) -> MemoryCheck:
 
 
 def _count_heap_bytes(manifest: ModuleManifest, code_bytes: int) -> int:
-    outputs = sum(count_array_bytes(each.spec) for each in manifest.outputs)
+    outputs = sum(count_array_bytes(output.spec) for output in manifest.outputs)
     return code_bytes + manifest.arena.size + outputs + _PYTHON_HEAP_BYTES
 
 
@@ -166,14 +171,16 @@ def _find_architecture(target: CapabilityClass) -> _Architecture:
     return _Architecture.ARMV7EM if target.dsp else _Architecture.ARMV7M
 
 
-def _encode_mpy(module: str, target: CapabilityClass, glue: Glue, made: image.Image) -> bytes:
+def _encode_mpy(
+    module: str, target: CapabilityClass, glue: Glue, module_image: image.Image
+) -> bytes:
     """Return an .mpy file that defines `call`. Its code is a jump, the glue, and the image."""
     architecture = _find_architecture(target)
     word = 8 if architecture is _Architecture.X64 else 4
     entry, distance = (image.ALIGNMENT + offset for offset in glue.offsets)
     code = bytearray(_encode_jump(architecture, entry).ljust(image.ALIGNMENT, b"\0") + glue.content)
     code[distance : distance + word] = (len(code) - distance).to_bytes(word, "little")
-    code += made.content[: made.tensors - image.HEADER_BYTES]
+    code += module_image.content[: module_image.tensors - image.HEADER_BYTES]
     names = [f"{module}.mpy".encode(), b"call"]
     return b"".join(
         (

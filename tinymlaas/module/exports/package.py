@@ -160,9 +160,9 @@ def make_files(
         "has_library": bool(libraries),
         "source_only": not all_libraries,
         "cmsis_nn": manifest.compiler.calls_users_cmsis_nn,
-        "optimisations": [found[1] for found in map(_OPTIMISATION.fullmatch, flags) if found],
+        "optimisations": [match[1] for match in map(_OPTIMISATION.fullmatch, flags) if match],
         "needed": needed,
-        "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],
+        "definitions": [match.groups("1") for match in map(_DEFINITION.fullmatch, flags) if match],
         **(more_facts or {}),
     }
     if system is TFLM:
@@ -225,7 +225,11 @@ def render(template: str, facts: Mapping[str, object]) -> bytes:
 def _check_library(manifest: ModuleManifest, system: BuildSystem) -> None:
     """Raise a UsageError unless `system` can link the library of a module that is not plain C."""
     linked = manifest.footprint.level is not Level.ESTIMATED
-    able = [each.name for each in SYSTEMS if linked and manifest.target.core in each.links]
+    able = [
+        candidate.name
+        for candidate in SYSTEMS
+        if linked and manifest.target.core in candidate.links
+    ]
     if system.name not in able:
         other = f"export it as {', '.join(sorted(able))}, or " if able else ""
         is_wrapper = manifest.compiler.name == "tflm" and not linked

@@ -69,14 +69,22 @@ def describe_unit(name: str, file: str, sources: Mapping[str, bytes]) -> dict[st
     """
     text = sources[file]
     interface = f"{name}_module.c"
-    units = [each for each in sources if each.endswith(".c") and each != interface]
+    units = [
+        source_path
+        for source_path in sources
+        if source_path.endswith(".c") and source_path != interface
+    ]
     first = f"{name}_model.c" if f"{name}_model.c" in units else units[0]
     # A kernel library calls these functions in its headers.
-    seen = [text, *(content for path, content in sources.items() if not path.endswith(".c"))]
+    searched_texts = [
+        text,
+        *(content for path, content in sources.items() if not path.endswith(".c")),
+    ]
     builtins = {
         header: functions
         for header, functions in _BUILTINS.items()
-        if file != interface and any(f"#include <{header}>".encode() in each for each in seen)
+        if file != interface
+        and any(f"#include <{header}>".encode() in source for source in searched_texts)
     }
     buffer = _FAST_BUFFER.search(text)
     return {

@@ -33,13 +33,15 @@ def files_under(archive: Archive, folder: str) -> dict[str, bytes]:
 
 def non_code_files(archive: Archive) -> dict[str, bytes]:
     """Return the files other than code that the compiler added to a module, such as its licence."""
-    given = files_under(archive, "src/")
-    return {path: given[path] for path in _read_source_list(archive, given).extras if path in given}
+    files = files_under(archive, "src/")
+    return {path: files[path] for path in _read_source_list(archive, files).extras if path in files}
 
 
 def has_vector_kernels(archive: Archive) -> bool:
     """Return whether a module has kernels for the vector unit of an ESP32-S3 or P4."""
-    return any(VECTOR_UNIT_MACRO.encode() in each for each in files_under(archive, "src/").values())
+    return any(
+        VECTOR_UNIT_MACRO.encode() in content for content in files_under(archive, "src/").values()
+    )
 
 
 def c_files(archive: Archive) -> dict[str, bytes]:
@@ -51,30 +53,33 @@ def c_files(archive: Archive) -> dict[str, bytes]:
     """
     files = files_under(archive, "src/")
     prefix = f"{archive.manifest.name}_"
-    listed = _read_source_list(archive, files)
-    is_all_source = len(listed.sources) > 1 and not listed.objects  # one is the interface
+    source_list = _read_source_list(archive, files)
+    is_all_source = len(source_list.sources) > 1 and not source_list.objects  # one is the interface
     if not is_all_source or not all(
-        path.endswith(".c") and path in files for path in listed.sources
+        path.endswith(".c") and path in files for path in source_list.sources
     ):
         return {}
     if any(map(_ONLY_AS_FLAG.fullmatch, archive.manifest.compiler.cflags)):
         return {}
 
     def resolve_include(path: str, include: re.Match[bytes]) -> str | None:
-        beside = [posixpath.dirname(path)] if include[2] == b'"' else []
+        sibling_folders = [posixpath.dirname(path)] if include[2] == b'"' else []
         name = include[3].decode(errors="replace")
-        places = (posixpath.join(folder, name) for folder in (*beside, *listed.include_dirs))
-        return next((each for each in map(posixpath.normpath, places) if each in files), None)
+        places = (
+            posixpath.join(folder, name) for folder in (*sibling_folders, *source_list.include_dirs)
+        )
+        return next((place for place in map(posixpath.normpath, places) if place in files), None)
 
     texts: dict[str, bytes] = {}
-    todo = [*listed.sources, *(path for path in files if path.endswith(_HEADERS))]
+    todo = [*source_list.sources, *(path for path in files if path.endswith(_HEADERS))]
     while todo:
         if (path := todo.pop()) not in texts:
             texts[path] = files[path].removeprefix(codecs.BOM_UTF8)
             todo += filter(
-                None, (resolve_include(path, each) for each in _INCLUDE.finditer(texts[path]))
+                None,
+                (resolve_include(path, directive) for directive in _INCLUDE.finditer(texts[path])),
             )
-    new_names = _flat_names(sorted(texts), listed, prefix)
+    new_names = _flat_names(sorted(texts), source_list, prefix)
     if new_names is None or any(map(_BY_MACRO.search, texts.values())):
         return {}
 
@@ -90,14 +95,14 @@ def c_files(archive: Archive) -> dict[str, bytes]:
     return {name: rewritten(path) for path, name in new_names.items()}
 
 
-def _flat_names(paths: list[str], listed: SourceList, prefix: str) -> dict[str, str] | None:
+def _flat_names(paths: list[str], source_list: SourceList, prefix: str) -> dict[str, str] | None:
     """Map source paths to prefixed file names without folders; None if two names collide.
 
     A file that is only included, never compiled, gets the suffix ``.h``.
     """
     flat = {}
     for path in paths:
-        suffix = "" if path in listed.sources or path.endswith(".h") else ".h"
+        suffix = "" if path in source_list.sources or path.endswith(".h") else ".h"
         flat[path] = path.replace("/", "_") + suffix
     short = {
         path: name if name.startswith(prefix) else prefix + name for path, name in flat.items()
@@ -107,7 +112,7 @@ def _flat_names(paths: list[str], listed: SourceList, prefix: str) -> dict[str, 
     return next(distinct, None)
 
 
-def _read_source_list(archive: Archive, given: Mapping[str, bytes]) -> SourceList:
+def _read_source_list(archive: Archive, files: Mapping[str, bytes]) -> SourceList:
     """Return the module's source list (sources.json), or infer it from the files if absent.
 
     Raises:
@@ -119,9 +124,9 @@ def _read_source_list(archive: Archive, given: Mapping[str, bytes]) -> SourceLis
         except ValidationError:
             raise VerificationError(f"the module's {SOURCE_LIST_PATH} is malformed") from None
     library = archive.members.get(library_path(archive.manifest.name), b"")
-    plain = all("/" not in path and path.endswith((".c", ".h")) for path in given)
-    whole = plain and not _GIVEN_OBJECT.search(library)
+    plain = all("/" not in path and path.endswith((".c", ".h")) for path in files)
+    has_all_sources = plain and not _GIVEN_OBJECT.search(library)
     return SourceList(
-        sources=tuple(path for path in given if whole and path.endswith(".c")),
-        extras=tuple(path for path in given if not path.endswith(_CODE)),
+        sources=tuple(path for path in files if has_all_sources and path.endswith(".c")),
+        extras=tuple(path for path in files if not path.endswith(_CODE)),
     )

@@ -185,13 +185,13 @@ def find_build_systems(names: Iterable[str]) -> list[BuildSystem]:
     Raises:
         UsageError: one is unknown.
     """
-    known = {_normalise_name(system.name): system for system in EXPORT_FORMATS}
-    wanted = {_normalise_name(name): name for text in names for name in text.split(",")}
-    for plain, name in wanted.items():
-        if plain not in known:
-            choices = ", ".join(system.name for system in known.values())
+    systems_by_name = {_normalise_name(system.name): system for system in EXPORT_FORMATS}
+    requested_names = {_normalise_name(name): name for text in names for name in text.split(",")}
+    for plain, name in requested_names.items():
+        if plain not in systems_by_name:
+            choices = ", ".join(system.name for system in systems_by_name.values())
             raise UsageError(f"there is no export format {name[:80]!r}: choose from {choices}")
-    return [known[plain] for plain in wanted]
+    return [systems_by_name[plain] for plain in requested_names]
 
 
 def _normalise_name(name: str) -> str:

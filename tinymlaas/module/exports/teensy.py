@@ -92,7 +92,7 @@ def _has_teensy_core(manifest: ModuleManifest) -> bool:
 
 
 def _is_for_teensy(manifest: ModuleManifest) -> bool:
-    flash = (each.origin for each in manifest.target.memory if each.kind is MemoryKind.FLASH)
+    flash = (region.origin for region in manifest.target.memory if region.kind is MemoryKind.FLASH)
     return _has_teensy_core(manifest) and _FLASH_ORIGIN in flash
 
 

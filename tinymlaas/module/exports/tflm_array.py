@@ -40,19 +40,19 @@ def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
         )
     _check_same_interface(model, file, manifest)
     # Blank out strings and comments, which keeps all offsets.
-    code = _STRING_OR_COMMENT.sub(lambda found: b" " * len(found[0]), source)
+    code = _STRING_OR_COMMENT.sub(lambda match: b" " * len(match[0]), source)
     # Of the initialisers with the model's length, prefer one that decodes to the model.
     start, end = max(
         (
-            found.span(1)
-            for found in _INITIALISER.finditer(code)
-            if _count_elements(found[1]) == len(model)
+            initialiser.span(1)
+            for initialiser in _INITIALISER.finditer(code)
+            if _count_elements(initialiser[1]) == len(model)
         ),
         key=lambda span: extract_tflite(b"_" * 64 + b"{%b}" % code[slice(*span)], file) == model,
     )
     length = re.compile(rb"(?<![\w.])(?:%d|0x0*%x)[ul]*(?![\w.])" % (len(model), len(model)), re.I)
     lengths = (*length.finditer(code, 0, start), *length.finditer(code, end))
-    edits = [(start, end, macro), *((*found.span(), macro + b"_BYTES") for found in lengths)]
+    edits = [(start, end, macro), *((*match.span(), macro + b"_BYTES") for match in lengths)]
     for first, last, text in sorted(edits, reverse=True):
         source = source[:first] + text + source[last:]
     mark = codecs.BOM_UTF8 if source.startswith(codecs.BOM_UTF8) else b""
