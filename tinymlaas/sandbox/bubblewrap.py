@@ -39,11 +39,11 @@ def command(
     Raises:
         Failure: bubblewrap is not installed.
     """
-    found = shutil.which("bwrap")
-    if found is None:
+    bwrap_path = shutil.which("bwrap")
+    if bwrap_path is None:
         raise no_sandbox_error(remedy="apt-get install bubblewrap")
     return [
-        found,
+        bwrap_path,
         "--unshare-all",
         "--die-with-parent",
         *("--uid", _UNKNOWN_USER, "--gid", _UNKNOWN_USER),

@@ -79,11 +79,11 @@ def configure(settings: Settings) -> None:
 
 def settings() -> Settings:
     """Return the sandbox's limits and mode for the jobs that this thread starts."""
-    ours = _zygotes.settings
-    wanted = get_choice()
-    if wanted is None or ours.bare:
-        return ours
-    return replace(ours, unsafe=not wanted, plain=not wanted)
+    process_settings = _zygotes.settings
+    is_sandbox_wanted = get_choice()
+    if is_sandbox_wanted is None or process_settings.bare:
+        return process_settings
+    return replace(process_settings, unsafe=not is_sandbox_wanted, plain=not is_sandbox_wanted)
 
 
 def on_stop(callback: Callable[[WorkKind, str], None]) -> None:
@@ -188,26 +188,30 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     if not isinstance(function, str):
         function, returns = import_name_and_return_type(function)
     step = job["step"]
-    what = job["what"]
+    job_name = job["what"]
     log = job.get("log", Path(os.devnull))
-    ours = settings()
-    limits = _adjust_limits(ours.limits[step], job)
-    program = b"" if ours.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
+    job_settings = settings()
+    limits = _adjust_limits(job_settings.limits[step], job)
+    program = (
+        b"" if job_settings.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
+    )
     order = JobRequest(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
     base = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
     modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
 
     def read_answer(next_frame: _NextFrame) -> bytearray | None:
         with fork_server.log_path(log).open("ab") as sink:
-            return _JobReader(what, step, limits, sink, job.get("hears")).read_answer(next_frame)
+            return _JobReader(job_name, step, limits, sink, job.get("hears")).read_answer(
+                next_frame
+            )
 
-    if ours.plain:
+    if job_settings.plain:
         reuse = not base.preload and step not in _SINGLE_USE
         with _plain.borrow((*base.preload, *modules), base.readable, reuse=reuse) as process:
             process.send(order)
             if (answer := read_answer(process.receive)) is None:
-                raise MachineFault(f"{what} was stopped: its process was killed")
-        return _decode_answer(answer, returns, what)
+                raise MachineFault(f"{job_name} was stopped: its process was killed")
+        return _decode_answer(answer, returns, job_name)
 
     def converse(connection: socket.socket) -> bytearray | None:
         connection.settimeout(limits.seconds)
@@ -218,14 +222,14 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
             return read_answer(functools.partial(receive, connection))
 
     try:
-        answer, why = _run_in_fork(base, converse)
+        answer, failure = _run_in_fork(base, converse)
     except NoNesting:
         with start_standalone(base, limits) as (connection, reason):
             answer = converse(connection)
-            why = reason() if answer is None else None
+            failure = reason() if answer is None else None
     if answer is None:
-        raise why or MachineFault(f"{what} was stopped: its sandbox was killed")
-    return _decode_answer(answer, returns, what)
+        raise failure or MachineFault(f"{job_name} was stopped: its sandbox was killed")
+    return _decode_answer(answer, returns, job_name)
 
 
 def _adjust_limits(limits: Limits, job: JobOptions) -> Limits:
@@ -350,19 +354,21 @@ class _JobReader:
             raise no_sandbox_error(f"{text}; docs/security.md#requirements says what it needs")
         if reason is not None:
             # Too many files are reported as "memory", and an unknown reason as "sandbox".
-            known = reason if reason in REASONS else "memory" if reason == "files" else "sandbox"
-            raise self._report_stop(known, f" {self._limit_exceeded_message(reason)}")
+            stop_reason = (
+                reason if reason in REASONS else "memory" if reason == "files" else "sandbox"
+            )
+            raise self._report_stop(stop_reason, f" {self._limit_exceeded_message(reason)}")
         if status == 0:
             return
         if isinstance(status, int) and status < 0:
-            if -status == signal.SIGABRT and any(each in log_tail for each in _NO_MEMORY):
+            if -status == signal.SIGABRT and any(phrase in log_tail for phrase in _NO_MEMORY):
                 raise self._report_stop("memory", f" {self._limit_exceeded_message('memory')}")
-            known = "cpu" if -status == signal.SIGXCPU else "signal"
+            stop_reason = "cpu" if -status == signal.SIGXCPU else "signal"
             last_line = (
                 f": {_last_line(log_tail)}" if -status == signal.SIGABRT and log_tail else ""
             )
             error = self._report_stop(
-                known, f" {_describe_kill_signal(-status, self.limits)}{last_line}"
+                stop_reason, f" {_describe_kill_signal(-status, self.limits)}{last_line}"
             )
             raise MachineFault(str(error)) if is_killed_from_outside(status) else error
         if isinstance(status, int) and status >= _FIRST_WINDOWS_FAULT:
@@ -407,7 +413,7 @@ def _describe_kill_signal(number: int, limits: Limits) -> str:
         return f"was killed by signal {number}"
 
 
-def _decode_answer(answer: bytearray, kind: Any, what: str) -> Any:
+def _decode_answer(answer: bytearray, kind: Any, job_name: str) -> Any:
     from tinymlaas.sandbox import decoder  # loads numpy, which not every process needs
 
     try:
@@ -416,7 +422,7 @@ def _decode_answer(answer: bytearray, kind: Any, what: str) -> Any:
         if answer[:1] == ERROR:
             raise error_transfer.decode(json.loads(answer[1:]))
     except (decoder.Malformed, ValueError, RecursionError) as error:
-        raise CompilerCrashed(f"{what} returned an invalid answer: {error}") from None
+        raise CompilerCrashed(f"{job_name} returned an invalid answer: {error}") from None
     except MemoryError:
-        raise CompilerCrashed(f"{what} returned more than fits into memory") from None
-    raise CompilerCrashed(f"{what} ended without an answer")
+        raise CompilerCrashed(f"{job_name} returned more than fits into memory") from None
+    raise CompilerCrashed(f"{job_name} ended without an answer")

@@ -55,9 +55,9 @@ def decode(kind: Any, data: bytes | memoryview) -> Any:
         (length,) = LENGTH.unpack_from(data)
         if length > _MAX_JSON_BYTES:
             raise Malformed("its JSON is too long to decode safely")
-        shown = json.loads(bytes(data[LENGTH.size : LENGTH.size + length]))
-        value = shown["value"]
-        sizes = shown["sizes"]
+        document = json.loads(bytes(data[LENGTH.size : LENGTH.size + length]))
+        value = document["value"]
+        sizes = document["sizes"]
         return _convert(kind, value, _Blobs(memoryview(data), LENGTH.size + length, sizes))
     except Malformed:
         raise
@@ -138,28 +138,32 @@ def _decode_text(value: Any) -> str:
 
 def _decode_optional(kinds: tuple[Any, ...], value: Any, parts: _Blobs) -> Any:
     """Decode a value of a union type. Only ``X | None`` is unambiguous, so only that is allowed."""
-    others = [kind for kind in kinds if kind is not types.NoneType]
-    if len(others) != 1:
+    value_kinds = [kind for kind in kinds if kind is not types.NoneType]
+    if len(value_kinds) != 1:
         raise TypeError("the only union type that a sandbox job can return is X | None")
-    return None if value is None else _convert(others[0], value, parts)
+    return None if value is None else _convert(value_kinds[0], value, parts)
 
 
 def _decode_collection(origin: Any, inner: tuple[Any, ...], value: Any, parts: _Blobs) -> Any:
     if issubclass(origin, Mapping):
         _check_type(dict, value)
         return {
-            _check_type(str, key): _convert(inner[1], each, parts) for key, each in value.items()
+            _check_type(str, key): _convert(inner[1], member, parts)
+            for key, member in value.items()
         }
     if not issubclass(origin, Sequence):
         raise TypeError(f"a result of type {origin} cannot come out of a sandbox")
     _check_type(list, value)
     if origin is not tuple:
-        return [_convert(inner[0], each, parts) for each in value]
+        return [_convert(inner[0], member, parts) for member in value]
     if len(inner) == 2 and inner[1] is Ellipsis:
-        return tuple(_convert(inner[0], each, parts) for each in value)
+        return tuple(_convert(inner[0], member, parts) for member in value)
     if len(inner) != len(value):
         raise Malformed(f"a tuple in the result has {len(value)} values in place of {len(inner)}")
-    return tuple(_convert(each, one, parts) for each, one in zip(inner, value, strict=True))
+    return tuple(
+        _convert(member_kind, member, parts)
+        for member_kind, member in zip(inner, value, strict=True)
+    )
 
 
 def _decode_array(value: Any, parts: _Blobs) -> Any:
@@ -180,8 +184,8 @@ def _decode_pydantic_model(kind: Any, value: Any) -> Any:
         return kind.model_validate_json(_check_type(str, value))
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
-        where = ".".join(str(part) for part in first["loc"])
-        raise Malformed(f"{kind.__name__}: {where}: {first['msg']}"[:200]) from None
+        field_path = ".".join(str(part) for part in first["loc"])
+        raise Malformed(f"{kind.__name__}: {field_path}: {first['msg']}"[:200]) from None
 
 
 @functools.cache

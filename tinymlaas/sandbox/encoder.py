@@ -25,8 +25,8 @@ def encode(value: Any) -> bytes:
     arrays, dataclasses and pydantic models of these.
     """
     parts: list[bytes] = []
-    shown = _to_json_value(value, parts)
-    text = json.dumps({"value": shown, "sizes": [len(part) for part in parts]}).encode()
+    json_value = _to_json_value(value, parts)
+    text = json.dumps({"value": json_value, "sizes": [len(part) for part in parts]}).encode()
     return b"".join((LENGTH.pack(len(text)), text, *parts))
 
 
@@ -52,7 +52,7 @@ def _to_json_value(value: Any, parts: list[bytes]) -> Any:  # noqa: PLR0911 - on
         fields = dataclasses.fields(value)
         return {field.name: _to_json_value(getattr(value, field.name), parts) for field in fields}
     if isinstance(value, Mapping):
-        return {str(key): _to_json_value(each, parts) for key, each in value.items()}
+        return {str(key): _to_json_value(member, parts) for key, member in value.items()}
     if isinstance(value, Sequence):
-        return [_to_json_value(each, parts) for each in value]
+        return [_to_json_value(member, parts) for member in value]
     raise TypeError(f"a {type(value).__name__} cannot come out of a sandbox")

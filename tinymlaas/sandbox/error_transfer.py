@@ -29,10 +29,12 @@ _COMMON = (
 
 def _allowed_errors(kind: type[TinymlaasError] = TinymlaasError) -> dict[str, type[TinymlaasError]]:
     """Return, by name, the imported error classes that a sandbox job may report to its caller."""
-    found = {kind.__name__: kind} if kind in _COMMON or vars(kind).get("leaves_sandbox") else {}
+    classes_by_name = (
+        {kind.__name__: kind} if kind in _COMMON or vars(kind).get("leaves_sandbox") else {}
+    )
     for child in kind.__subclasses__():
-        found |= _allowed_errors(child)
-    return found
+        classes_by_name |= _allowed_errors(child)
+    return classes_by_name
 
 
 def encode(error: TinymlaasError) -> str:
@@ -44,7 +46,9 @@ def encode(error: TinymlaasError) -> str:
     kinds = (*type(error).__mro__, CompilerCrashed)
     allowed = _allowed_errors().values()
     # The error's nearest class among all allowed ones, and its nearest among the common ones.
-    name, common = (next(k.__name__ for k in kinds if k in each) for each in (allowed, _COMMON))
+    name, common = (
+        next(k.__name__ for k in kinds if k in classes) for classes in (allowed, _COMMON)
+    )
     return json.dumps({"error": name, "common": common, "reasons": error.reasons[:_MAX_REASONS]})
 
 
@@ -69,8 +73,12 @@ def explain_unmounted(module: str) -> str | None:
         return None
     places = spec.submodule_search_locations or [spec.origin or ""]
     folder = str(Path(next(iter(places))).parent)
-    listed = os.environ.get("PYTHONPATH", "").split(os.pathsep)
-    by = " by PYTHONPATH" if folder in {os.path.abspath(each) for each in listed if each} else ""
+    python_path = os.environ.get("PYTHONPATH", "").split(os.pathsep)
+    by = (
+        " by PYTHONPATH"
+        if folder in {os.path.abspath(path) for path in python_path if path}
+        else ""
+    )
     return (
         f"{top} is found{by} in {folder}, which the sandbox does not show to jobs: install {top} "
         f"into the environment of {sys.executable}"
@@ -84,7 +92,7 @@ def decode(value: Any) -> TinymlaasError:
     reasons = fields.get("reasons")
     if not isinstance(name, str) or not isinstance(reasons, list):
         return CompilerCrashed("the sandbox job ended with an error that cannot be read")
-    if not all(isinstance(each, str) for each in reasons):
+    if not all(isinstance(reason, str) for reason in reasons):
         return CompilerCrashed("the sandbox job ended with an error that cannot be read")
     if name == _LACKING:
         module = ModuleNotFoundError(name=reasons[0] if reasons else None)

@@ -62,25 +62,25 @@ def read(folder: Path, most_bytes: int = MAX_BYTES, most_files: int = MAX_FILES)
     Raises:
         CompilerCrashed: it has a link, device, pipe or unusual name, or too many bytes.
     """
-    found: Files = {}
+    files: Files = {}
     left = most_bytes
     for path, place in _walk_files(folder, most_files):
         content = _read_regular_file(place, path, left)
         left -= len(content)
-        found[path] = content
-    return found
+        files[path] = content
+    return files
 
 
-def _walk_files(folder: Path, most: int) -> Iterator[tuple[str, str]]:
+def _walk_files(folder: Path, max_files: int) -> Iterator[tuple[str, str]]:
     count = 0
     todo = [(str(folder), "")]
     while todo:
         place, prefix = todo.pop()
         with os.scandir(place) as entries:
-            for entry in sorted(entries, key=lambda each: each.name):
+            for entry in sorted(entries, key=lambda child: child.name):
                 count += 1
-                if count > most:
-                    raise CompilerCrashed(f"the sandbox job wrote more than {most:,} files")
+                if count > max_files:
+                    raise CompilerCrashed(f"the sandbox job wrote more than {max_files:,} files")
                 path = validate_relative_path(prefix + entry.name)
                 if entry.is_symlink():
                     raise CompilerCrashed(
@@ -92,7 +92,7 @@ def _walk_files(folder: Path, most: int) -> Iterator[tuple[str, str]]:
                     yield path, entry.path
 
 
-def _read_regular_file(place: str, path: str, most: int) -> bytes:
+def _read_regular_file(place: str, path: str, max_bytes: int) -> bytes:
     # O_NONBLOCK: a pipe that was just put there would block us.
     try:
         descriptor = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
@@ -108,7 +108,7 @@ def _read_regular_file(place: str, path: str, most: int) -> bytes:
             raise CompilerCrashed(
                 f"{path} has another name (a hard link); only regular files can leave the sandbox"
             )
-        content = file.read(min(facts.st_size, most) + 1)
-    if len(content) > most:
+        content = file.read(min(facts.st_size, max_bytes) + 1)
+    if len(content) > max_bytes:
         raise CompilerCrashed(f"{path} makes the sandbox job's output larger than allowed")
     return content

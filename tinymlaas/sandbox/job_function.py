@@ -33,6 +33,6 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
         if isinstance(error, ModuleNotFoundError) and extras.extra_for_module(error.name):
             return ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
         raise
-    most = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
-    message = f"{name} ran out of memory{most * limited}"
+    limit_text = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
+    message = f"{name} ran out of memory{limit_text * limited}"
     return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()

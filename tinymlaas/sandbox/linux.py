@@ -55,10 +55,10 @@ def libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int, what: str) -> None:
+def _check(result: int, operation: str) -> None:
     if result != 0:
         number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")
+        raise OSError(number, f"{operation}: {os.strerror(number)}")
 
 
 def unshare(flags: int) -> None:
@@ -66,29 +66,36 @@ def unshare(flags: int) -> None:
     _check(libc().unshare(flags), "unshare")
 
 
-def mount(kind: str, where: str, flags: int, options: str = "") -> None:
-    """Mount a file system of `kind` at `where`. Raises OSError."""
+def mount(kind: str, mount_point: str, flags: int, options: str = "") -> None:
+    """Mount a file system of `kind` at `mount_point`. Raises OSError."""
     data = options.encode() or None
     _check(
-        libc().mount(kind.encode(), where.encode(), kind.encode(), flags, data), f"mount {where}"
+        libc().mount(kind.encode(), mount_point.encode(), kind.encode(), flags, data),
+        f"mount {mount_point}",
     )
 
 
-def bind_mount(source: str, where: str) -> None:
-    """Bind-mount `source` at `where`. Raises OSError."""
-    _check(libc().mount(source.encode(), where.encode(), None, _MS_BIND, None), f"bind {where}")
+def bind_mount(source: str, mount_point: str) -> None:
+    """Bind-mount `source` at `mount_point`. Raises OSError."""
+    _check(
+        libc().mount(source.encode(), mount_point.encode(), None, _MS_BIND, None),
+        f"bind {mount_point}",
+    )
 
 
-def bind_read_only(source: str, where: str, flags: int) -> None:
-    """Bind-mount `source` at `where`, read-only. Raises OSError."""
-    bind_mount(source, where)
+def bind_read_only(source: str, mount_point: str, flags: int) -> None:
+    """Bind-mount `source` at `mount_point`, read-only. Raises OSError."""
+    bind_mount(source, mount_point)
     flags |= MS_REMOUNT | _MS_BIND | MS_RDONLY
-    _check(libc().mount(None, where.encode(), None, flags, None), f"remount {where}")
+    _check(libc().mount(None, mount_point.encode(), None, flags, None), f"remount {mount_point}")
 
 
-def move_mount(source: str, where: str) -> None:
-    """Move the mount at `source` to `where`. Raises OSError."""
-    _check(libc().mount(source.encode(), where.encode(), None, _MS_MOVE, None), f"move {where}")
+def move_mount(source: str, mount_point: str) -> None:
+    """Move the mount at `source` to `mount_point`. Raises OSError."""
+    _check(
+        libc().mount(source.encode(), mount_point.encode(), None, _MS_MOVE, None),
+        f"move {mount_point}",
+    )
 
 
 def make_mounts_private() -> None:
@@ -103,9 +110,9 @@ def die_with_parent(signal: int) -> None:
 
 def pidfd_open(pid: int) -> int:
     """Return a descriptor of a process; conda's Pythons lack `os.pidfd_open`. Raises OSError."""
-    found = int(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
-    _check(min(found, 0), "pidfd_open")
-    return found
+    descriptor = int(libc().syscall(_SYS_PIDFD_OPEN, pid, 0))
+    _check(min(descriptor, 0), "pidfd_open")
+    return descriptor
 
 
 def forbid_tracing() -> None:

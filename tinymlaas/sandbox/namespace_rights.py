@@ -66,9 +66,9 @@ def diagnose_obstacle(root: Path = Path("/")) -> Obstacle:
 
 def _apparmor_obstacle(root: Path) -> Obstacle:
     cause = "AppArmor allows user namespaces only to programs with a profile"
-    found = shutil.which("bwrap")
-    if found and os.path.realpath(found) != _PROFILED and (root / _PROFILED[1:]).exists():
-        return Obstacle(f"{cause}, and {found} has none: put {_PROFILED} before it on PATH")
+    bwrap_path = shutil.which("bwrap")
+    if bwrap_path and os.path.realpath(bwrap_path) != _PROFILED and (root / _PROFILED[1:]).exists():
+        return Obstacle(f"{cause}, and {bwrap_path} has none: put {_PROFILED} before it on PATH")
     steps = [f"apparmor_parser -r {_LOADED}"]
     if not (root / _LOADED[1:]).exists():
         install = "apt-get update && apt-get install -y apparmor-profiles"

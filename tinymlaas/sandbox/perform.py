@@ -75,15 +75,15 @@ def run_job(
 
 def _enter_folder(folder: Path) -> None:
     """Reset the job's environment, making `folder` its working, home and temporary folder."""
-    kept = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+    inherited_variables = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
     os.environ.clear()
-    os.environ.update(kept, HOME=str(folder), TMPDIR=str(folder))
+    os.environ.update(inherited_variables, HOME=str(folder), TMPDIR=str(folder))
     os.chdir(folder)
     tempfile.tempdir = str(folder)
 
 
 def _set_resource_limits(limits: Limits) -> None:
-    for kind, wanted in (
+    for kind, limit in (
         (resource.RLIMIT_DATA, limits.memory),
         (resource.RLIMIT_FSIZE, limits.files),
         (resource.RLIMIT_NPROC, limits.threads + 3),  # threads; the supervisors have two
@@ -95,7 +95,7 @@ def _set_resource_limits(limits: Limits) -> None:
         (resource.RLIMIT_SIGPENDING, 1024),
     ):
         _, hard = resource.getrlimit(kind)
-        granted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+        granted = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
         # At the hard limit of processor time Linux sends SIGKILL, which would look like the
         # machine's fault. At the soft limit it sends SIGXCPU.
         soft = granted - 1 if kind == resource.RLIMIT_CPU else granted
@@ -107,7 +107,10 @@ def _close_other_descriptors(ends: Descriptors) -> socket.socket:
     nothing = os.open(os.devnull, os.O_RDONLY)
     supervisor_socket = ends.supervisor_socket.detach()
     # Copy them to high numbers first, so that filling 0 to 4 overwrites none that is still needed.
-    high = [os.dup2(each, 200 + i) for i, each in enumerate((nothing, ends.log, ends.answer))]
+    high = [
+        os.dup2(descriptor, 200 + i)
+        for i, descriptor in enumerate((nothing, ends.log, ends.answer))
+    ]
     socket_copy = os.dup2(supervisor_socket, 210)
     os.dup2(high[0], 0)
     os.dup2(high[1], 1)

@@ -65,13 +65,13 @@ class PlainProcess:
         self._process: subprocess.Popen[bytes] | None = None
         self._killed = False
         self._failed: OSError | None = None
-        begun = threading.Event()
+        start_event = threading.Event()
         # On a thread of its own the process belongs to no task, and no pipe can block the caller.
         self._thread = threading.Thread(
-            target=self._run, args=(modules, begun), name="plain process", daemon=True
+            target=self._run, args=(modules, start_event), name="plain process", daemon=True
         )
         self._thread.start()
-        begun.wait()
+        start_event.wait()
         if self._failed is not None:
             raise Failure(f"no process can be started: {self._failed}")
 
@@ -131,7 +131,7 @@ class PlainProcess:
             return printed
         return b""
 
-    def _run(self, modules: Sequence[str], begun: threading.Event) -> None:
+    def _run(self, modules: Sequence[str], start_event: threading.Event) -> None:
         with contextlib.ExitStack() as cleanup:
             try:
                 folder = cleanup.enter_context(guardian.scratch_folder("jobs"))
@@ -145,7 +145,7 @@ class PlainProcess:
                 self._failed = error
                 return
             finally:
-                begun.set()
+                start_event.set()
             assert process.stdin and process.stdout  # noqa: S101, PT018 - for the type checker
             with contextlib.suppress(OSError, ConnectionLost), process.stdin, process.stdout:
                 self._relay(process.stdin, process.stdout)
@@ -223,7 +223,7 @@ class PlainProcesses:
         with self._lock:
             usable = [x for x in self._idle if x.is_usable and x.context == context]
             if usable:
-                best = max(usable, key=lambda each: len(each.modules.intersection(modules)))
+                best = max(usable, key=lambda process: len(process.modules.intersection(modules)))
                 self._idle.remove(best)
                 best.modules.update(modules)
                 return best
@@ -245,9 +245,9 @@ def _job_environment() -> dict[str, str]:
     """Return the variables of a sandbox job, so that results are the same, and the system's own."""
     common = sandbox_environment()
     del common["PYTHONDONTWRITEBYTECODE"]  # uv installs none, and every start would compile onnx
-    ours = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    inherited_variables = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
     # Windows would read and write files in a code page.
-    return {**system_environment(), **common, **ours, "PYTHONUTF8": "1"}
+    return {**system_environment(), **common, **inherited_variables, "PYTHONUTF8": "1"}
 
 
 def _start_server(

@@ -112,25 +112,25 @@ class Monitor:
         if len(status.inside) != self._depth:
             return False
         try:
-            found = linux.pidfd_open(status.inside[-1])
+            descriptor = linux.pidfd_open(status.inside[-1])
         except OSError as error:
             if error.errno in _NO_PROCESS:  # a thread of ours, or no process
                 return False
             raise
         try:
             # The process with that pid in the namespace of the /proc that we read.
-            return b"\nPid:\t%d\n" % pid in self._read_proc_file(f"self/fdinfo/{found}")
+            return b"\nPid:\t%d\n" % pid in self._read_proc_file(f"self/fdinfo/{descriptor}")
         finally:
-            os.close(found)
+            os.close(descriptor)
 
     def _read_usage(self, name: str, status: _ProcStatus) -> Usage:
         """Return a process's threads and memory; ask another thread if the main one is gone."""
         if status.memory is None:
             for thread in self._list_threads(name):
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                    found = self._read_status(f"{name}/task/{thread}/status").memory
-                    if found is not None:
-                        return Usage(status.threads, found)
+                    memory_bytes = self._read_status(f"{name}/task/{thread}/status").memory
+                    if memory_bytes is not None:
+                        return Usage(status.threads, memory_bytes)
         return Usage(status.threads, status.memory or 0)
 
     def _list_threads(self, name: str) -> list[str]:

@@ -22,15 +22,15 @@ def search_path() -> list[Path]:
 
 def paths_to_mount() -> set[Path]:
     """Return the files and folders of Python's environment, our packages and installed ones."""
-    found = tool_paths.python_folders()
+    paths = tool_paths.python_folders()
     for root in _package_roots():
-        found.add(root / "tinymlaas")
+        paths.add(root / "tinymlaas")
         for link in (root / "tinymlaas" / name for name in _LINKED):
             # Git for Windows checks a link out as a text file, and WSL may use its clone.
-            found.add(root / link.name if link.is_file() else link.resolve())
+            paths.add(root / link.name if link.is_file() else link.resolve())
     for folder in _other_installations():
-        found |= _installed_entries(folder)
-    return found
+        paths |= _installed_entries(folder)
+    return paths
 
 
 def _package_roots() -> list[Path]:
@@ -40,8 +40,8 @@ def _package_roots() -> list[Path]:
 
 def _other_installations() -> list[Path]:
     """Return the folders of packages installed outside site-packages (--target, --user, Nix)."""
-    own = set(site.getsitepackages())
-    folders = (Path(os.path.abspath(each)) for each in sys.path if each not in own)
+    site_folders = set(site.getsitepackages())
+    folders = (Path(os.path.abspath(path)) for path in sys.path if path not in site_folders)
     return [folder for folder in folders if _installed_entries(folder)]
 
 

@@ -140,14 +140,14 @@ def install(program: bytes) -> int:
     Raises:
         OSError: the kernel refuses.
     """
-    kept = ctypes.create_string_buffer(program, len(program))
-    header = _BpfProgram(len(program) // 8, ctypes.addressof(kept))
+    program_buffer = ctypes.create_string_buffer(program, len(program))
+    header = _BpfProgram(len(program) // 8, ctypes.addressof(program_buffer))
     number = _SYS_SECCOMP[os.uname().machine]
-    found = linux.libc().syscall(number, _SET_MODE_FILTER, _NEW_LISTENER, ctypes.byref(header))
-    if found < 0:
+    descriptor = linux.libc().syscall(number, _SET_MODE_FILTER, _NEW_LISTENER, ctypes.byref(header))
+    if descriptor < 0:
         code = ctypes.get_errno()
         raise OSError(code, f"seccomp: {os.strerror(code)}")
-    return int(found)
+    return int(descriptor)
 
 
 # struct seccomp_notif: u64 id, u32 pid, u32 flags, seccomp_data (i32 nr, u32 arch, u64 ip, u64[6])
@@ -180,5 +180,5 @@ def syscall_name(number: int) -> str:
     """Return the name of this processor's system call `number`."""
     import pyseccomp
 
-    found = pyseccomp.resolve_syscall(pyseccomp.system_arch(), number)
-    return found.decode() if isinstance(found, bytes) else str(found or number)
+    name = pyseccomp.resolve_syscall(pyseccomp.system_arch(), number)
+    return name.decode() if isinstance(name, bytes) else str(name or number)

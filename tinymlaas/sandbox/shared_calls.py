@@ -82,9 +82,9 @@ def call_shared(
     digest = sha256(encoder.encode([name, sandbox.sandbox_kind(), tools, key.args]))
     if (stored := cache.get(digest)) is not None:
         with contextlib.suppress(decoder.Malformed):
-            found: _Result = decoder.decode(returns, stored)
-            if key.applies(found):
-                return found
+            cached_result: _Result = decoder.decode(returns, stored)
+            if key.applies(cached_result):
+                return cached_result
     result = sandbox.call(function, *args, **job)
     if key.applies(result):
         cache.put(digest, encoder.encode(result))

@@ -93,7 +93,7 @@ def parse(text: str) -> dict[WorkKind, Limits]:
     Raises:
         UsageError: items are malformed; each has its reason.
     """
-    found = dict(DEFAULTS)
+    limits_by_step = dict(DEFAULTS)
     wrong = []
     for item in filter(None, (part.strip() for part in text.split(","))):
         try:
@@ -101,17 +101,20 @@ def parse(text: str) -> dict[WorkKind, Limits]:
         except ValueError as error:
             wrong.append(f"{VARIABLE}: '{item[:80]}': {error}")
         else:
-            found[step] = replace(found[step], **changes)
+            limits_by_step[step] = replace(limits_by_step[step], **changes)
     if wrong:
         raise UsageError(*wrong)
-    return found
+    return limits_by_step
 
 
 def cap_memory(limits: Mapping[WorkKind, Limits], memory: int | None) -> dict[WorkKind, Limits]:
     """Return the sandbox `limits` with each memory limit capped at `memory` bytes, if given."""
     if memory is None:
         return dict(limits)
-    return {step: replace(each, memory=min(each.memory, memory)) for step, each in limits.items()}
+    return {
+        step: replace(step_limits, memory=min(step_limits.memory, memory))
+        for step, step_limits in limits.items()
+    }
 
 
 def _parse_item(item: str) -> tuple[WorkKind, dict[str, int]]:
@@ -121,9 +124,9 @@ def _parse_item(item: str) -> tuple[WorkKind, dict[str, int]]:
         raise ValueError("write step.limit=value, as in compile.memory=2GiB")
     if step not in list(WorkKind):
         raise ValueError(f"there is no step '{step}'; there are {', '.join(WorkKind)}")
-    known = [field.name for field in fields(Limits)]
-    if limit not in known:
-        raise ValueError(f"there is no limit '{limit}'; there are {', '.join(known)}")
+    limit_names = [field.name for field in fields(Limits)]
+    if limit not in limit_names:
+        raise ValueError(f"there is no limit '{limit}'; there are {', '.join(limit_names)}")
     # A capital K, M or G multiplies any number by 1024s, also one of seconds.
     is_time = limit in ("seconds", "cpu") and not re.search("[KMG]", value)
     amount = int(parse_seconds(value)) if is_time else parse_size(value)

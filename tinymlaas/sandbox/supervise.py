@@ -115,8 +115,8 @@ def _mount_filesystems(limits: Limits, mounted: bool) -> tuple[Path, procfs.Moni
     return folder, processes
 
 
-def _send_end_frame(connection: socket.socket, what: dict[str, object]) -> None:
-    connection.sendall(encode_frame(END, json.dumps(what).encode()[:CHUNK]))
+def _send_end_frame(connection: socket.socket, ending: dict[str, object]) -> None:
+    connection.sendall(encode_frame(END, json.dumps(ending).encode()[:CHUNK]))
 
 
 class _UsageUnreadable(Exception):
@@ -141,19 +141,19 @@ class _SupervisedJob:
         self._bytes_left = {ANSWER: order.limits.answer, LOG: order.limits.log}
         answer = os.pipe()
         log = os.pipe()
-        ours, theirs = socket.socketpair()
+        supervisor_end, job_end = socket.socketpair()
         self._pid = os.fork()
         if self._pid == 0:
-            ours.close()
-            ends = perform.Descriptors(answer[1], log[1], theirs)
+            supervisor_end.close()
+            ends = perform.Descriptors(answer[1], log[1], job_end)
             perform.run_job(order, folder, ends, processes)
         os.close(answer[1])
         os.close(log[1])
-        theirs.close()
+        job_end.close()
         self._pipes = {answer[0]: ANSWER, log[0]: LOG}
         for pipe in self._pipes:
             os.set_blocking(pipe, False)
-        self._job_socket: socket.socket | None = ours
+        self._job_socket: socket.socket | None = supervisor_end
         self._listener: int | None = None
         self._process = linux.pidfd_open(self._pid)
 
@@ -218,9 +218,9 @@ class _SupervisedJob:
             data = os.read(pipe, CHUNK)
         except BlockingIOError:
             return True
-        taken = data[: max(self._bytes_left[kind], 0)]
-        if taken:
-            self._connection.sendall(encode_frame(kind, taken))
+        allowed_part = data[: max(self._bytes_left[kind], 0)]
+        if allowed_part:
+            self._connection.sendall(encode_frame(kind, allowed_part))
         self._bytes_left[kind] -= len(data)
         if self._bytes_left[kind] < 0 and kind == ANSWER:
             _send_end_frame(self._connection, {"reason": "answer"})
@@ -273,20 +273,20 @@ class _SupervisedJob:
         if self._monitor is None:
             return 0, 0, 0
         try:
-            found = list(self._monitor.usages())
+            usages = list(self._monitor.usages())
         except OSError as error:
             raise _UsageUnreadable(f"a job's processes cannot be counted: {error}") from error
-        if not found:  # the job's first process exists until we wait for it
+        if not usages:  # the job's first process exists until we wait for it
             raise _UsageUnreadable("a job's processes cannot be counted: /proc shows none")
-        return len(found), sum(x.threads for x in found), sum(x.memory for x in found)
+        return len(usages), sum(x.threads for x in usages), sum(x.memory for x in usages)
 
     def _reap_orphans(self) -> None:
         """Reap orphans, which become our children; another method waits for the job itself."""
         while True:
             try:
-                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+                child_status = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             except ChildProcessError:
                 return
-            if found is None or found.si_pid == self._pid:
+            if child_status is None or child_status.si_pid == self._pid:
                 return
-            os.waitpid(found.si_pid, 0)
+            os.waitpid(child_status.si_pid, 0)

@@ -123,10 +123,10 @@ class Zygotes:
             Failure: none can be started; says what to install or allow.
             NoNesting: none is of use here.
         """
-        theirs = self._settings.folder
-        if theirs is not None:
+        shared_folder = self._settings.folder
+        if shared_folder is not None:
             with contextlib.suppress(OSError):
-                return _connect_socket(theirs / base.socket_name), None
+                return _connect_socket(shared_folder / base.socket_name), None
         with self._lock:
             zygote = self._get_or_start_zygote(base)
         with contextlib.suppress(OSError):
@@ -139,9 +139,11 @@ class Zygotes:
             if zygote.path.exists():
                 return zygote
             zygote.kill()  # nobody can reach it without its socket
-        for each in self._started.values():
-            if not each.is_running and each.failed_to_nest:  # no other would fare better
-                return each
+        for other_zygote in self._started.values():
+            if (
+                not other_zygote.is_running and other_zygote.failed_to_nest
+            ):  # no other would fare better
+                return other_zygote
         place = self._socket_folder()
         path = place / base.socket_name
         path.unlink(missing_ok=True)
@@ -209,14 +211,17 @@ class _Zygote:
         ]
         program += base.preload
         argv = program if bare else bubblewrap.command(program, base.readable)
-        begun = threading.Event()
+        start_event = threading.Event()
         # A thread that lives as long as the zygote. The kernel ends the zygote with the *thread*
         # that started it, and the threads of jobs are short-lived.
         self._thread = threading.Thread(
-            target=self._run, args=(argv, listener, begun), name=f"zygote {path.name}", daemon=True
+            target=self._run,
+            args=(argv, listener, start_event),
+            name=f"zygote {path.name}",
+            daemon=True,
         )
         self._thread.start()
-        begun.wait()
+        start_event.wait()
         if self._failed is not None:
             raise no_sandbox_error(f"{argv[0]}: {self._failed.strerror}")
 
@@ -256,9 +261,9 @@ class _Zygote:
             return self._log.read_text(errors="replace")
         return ""
 
-    def _run(self, argv: list[str], listener: socket.socket, begun: threading.Event) -> None:
-        here = str(self.path.parent)
-        environment = {**bubblewrap.sandbox_environment(), "HOME": here, "TMPDIR": here}
+    def _run(self, argv: list[str], listener: socket.socket, start_event: threading.Event) -> None:
+        folder = str(self.path.parent)
+        environment = {**bubblewrap.sandbox_environment(), "HOME": folder, "TMPDIR": folder}
         try:
             with self._log.open("wb") as log:
                 self._process = subprocess.Popen(
@@ -275,7 +280,7 @@ class _Zygote:
             return
         finally:
             listener.close()
-            begun.set()
+            start_event.set()
         with guardian.guard_process_group(self._process.pid):
             self._process.wait()
             guardian.kill_group(self._process.pid)  # jobs that have outlived it
@@ -292,29 +297,29 @@ def start_standalone(
     Raises:
         Failure: bubblewrap is not installed.
     """
-    ours, theirs = socket.socketpair()
-    with ours, theirs, tempfile.TemporaryFile() as log:
+    caller_end, job_end = socket.socketpair()
+    with caller_end, job_end, tempfile.TemporaryFile() as log:
         program = [tool_paths.python_executable(), "-P", "-m", "tinymlaas.sandbox.standalone_job"]
-        program += [str(theirs.fileno()), *base.preload]
+        program += [str(job_end.fileno()), *base.preload]
         process = subprocess.Popen(
             bubblewrap.command(program, base.readable, limits),
             env={},
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            pass_fds=[theirs.fileno()],
+            pass_fds=[job_end.fileno()],
             start_new_session=True,
         )
-        theirs.close()
+        job_end.close()
 
         def why() -> Failure | None:
             log.seek(0)
-            said = log.read().decode(errors="replace")
-            return _error_from_output(said) if said.strip() else None
+            log_text = log.read().decode(errors="replace")
+            return _error_from_output(log_text) if log_text.strip() else None
 
         with guardian.guard_process_group(process.pid):
             try:
-                yield ours, why
+                yield caller_end, why
             finally:
                 guardian.kill_group(process.pid)
                 process.wait()
@@ -329,8 +334,8 @@ def _error_from_output(output: str) -> NotInstalled:
         return no_sandbox_error(unseen)
     if reason.startswith("bwrap: "):
         first = reason.partition(". ")[0].rstrip(".")  # then come addresses of pages
-        found = diagnose_obstacle()
-        return no_sandbox_error(f"{first}; {found.cause}", found.command)
+        obstacle = diagnose_obstacle()
+        return no_sandbox_error(f"{first}; {obstacle.cause}", obstacle.command)
     return no_sandbox_error(reason)
 
 
