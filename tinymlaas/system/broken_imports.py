@@ -87,13 +87,19 @@ def _list_working_versions(extra: str) -> list[str]:
     except PackageNotFoundError:
         return []
     ranges = {}
-    for each in required:
-        applies = each.marker.evaluate({"extra": extra}) if each.marker else each.name == "numpy"
-        if applies and each.name != extras.NAME:
-            if each.name in tested and "==" not in str(each.specifier):
-                newest = tested[each.name]
+    for requirement in required:
+        applies = (
+            requirement.marker.evaluate({"extra": extra})
+            if requirement.marker
+            else requirement.name == "numpy"
+        )
+        if applies and requirement.name != extras.NAME:
+            if requirement.name in tested and "==" not in str(requirement.specifier):
+                newest = tested[requirement.name]
                 # An upper bound above the tested version would only lengthen the command.
-                kept = [str(b) for b in each.specifier if b.operator != "<" or newest not in b]
-                each.specifier = SpecifierSet(",".join([f"<={newest}", *kept]))
-            ranges[each.name] = f"{each.name}{each.specifier}"
+                bounds = [
+                    str(b) for b in requirement.specifier if b.operator != "<" or newest not in b
+                ]
+                requirement.specifier = SpecifierSet(",".join([f"<={newest}", *bounds]))
+            ranges[requirement.name] = f"{requirement.name}{requirement.specifier}"
     return list(ranges.values())

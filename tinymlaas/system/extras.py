@@ -66,8 +66,8 @@ def install_command(extra: str) -> str:
     try:
         installed = distribution(NAME)
     except PackageNotFoundError:  # run from its sources, by a Python that does not have it
-        here = Path(__file__).resolve().parents[2]
-        return f"{installer_command()} -e {shlex.quote(f'{here}[{extra}]')}"
+        source_root = Path(__file__).resolve().parents[2]
+        return f"{installer_command()} -e {shlex.quote(f'{source_root}[{extra}]')}"
     origin = _install_origin(installed)
     return (
         f"{installer_command()} {_pip_args(origin, extra) or _extra_requirements(installed, extra)}"
@@ -93,8 +93,8 @@ def no_wheel_message(library: str) -> str | None:
         texts = [text for text in requires(NAME) or () if text.startswith(name)]
     except PackageNotFoundError:
         return None
-    found = [Requirement(text) for text in texts]
-    markers = [each.marker for each in found if each.name == name]
+    requirements = [Requirement(text) for text in texts]
+    markers = [requirement.marker for requirement in requirements if requirement.name == name]
     if not markers or any(
         marker is None or marker.evaluate({"extra": extra})
         for marker in markers
@@ -124,18 +124,21 @@ def installer_command() -> str:
     """Return the install command for this Python: ``pip install``, or uv's if pip is absent."""
     if importlib.util.find_spec("pip") is None:
         return f"uv pip install --python {shlex.quote(sys.executable)}"
-    found = shutil.which("pip")
-    if found is not None and Path(found).parent == Path(os.path.abspath(sys.executable)).parent:
+    pip_path = shutil.which("pip")
+    if (
+        pip_path is not None
+        and Path(pip_path).parent == Path(os.path.abspath(sys.executable)).parent
+    ):
         return "pip install"
     return f"{shlex.quote(sys.executable)} -m pip install"
 
 
 def _install_origin(installed: Distribution) -> dict[str, Any]:
     try:
-        found = json.loads(installed.read_text("direct_url.json") or "{}")
+        origin = json.loads(installed.read_text("direct_url.json") or "{}")
     except ValueError:
         return {}
-    return found if isinstance(found, dict) else {}
+    return origin if isinstance(origin, dict) else {}
 
 
 def _pip_args(origin: dict[str, Any], extra: str) -> str | None:
@@ -166,10 +169,12 @@ def _constraints_option(folder: Path) -> str:
 
 def _extra_requirements(installed: Distribution, extra: str) -> str:
     """Return the packages of `extra` by name, for a tinymlaas of unknown origin."""
-    found = []
+    requirements = []
     for text in installed.requires or ():
         requirement, _, marker = text.partition(";")
         if (of := _EXTRA.search(marker)) and of[1] == extra:
             rest = _EXTRA.sub("", marker).strip()
-            found.append(shlex.quote(f"{requirement.strip()}; {rest}" if rest else requirement))
-    return " ".join(found)
+            requirements.append(
+                shlex.quote(f"{requirement.strip()}; {rest}" if rest else requirement)
+            )
+    return " ".join(requirements)

@@ -69,12 +69,12 @@ def _hide_main_module() -> Iterator[None]:
     Children need only what can be imported by name.
     """
     with _main_hidden:
-        ours = sys.modules["__main__"]
+        main_module = sys.modules["__main__"]
         sys.modules["__main__"] = types.ModuleType("__main__")
         try:
             yield
         finally:
-            sys.modules["__main__"] = ours
+            sys.modules["__main__"] = main_module
 
 
 def launch(process: ForkServerProcess) -> None:

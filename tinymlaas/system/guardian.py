@@ -53,9 +53,9 @@ def scratch_folder(purpose: str, parent: Path | None = None) -> Iterator[Path]:
     prefix = f"tinymlaas-{purpose}-" if parent is None else f".tinymlaas-{purpose}-"
     # Start the guardian first: if we are killed while it starts, nobody would remove the folder.
     _guardian.begin()
-    made = tempfile.TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
+    directory = tempfile.TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
     # An absolute path, since the guardian has another working directory.
-    with _register_for_cleanup(FOLDER, os.path.abspath(made.name)), made as folder:
+    with _register_for_cleanup(FOLDER, os.path.abspath(directory.name)), directory as folder:
         yield Path(folder)
 
 
@@ -153,12 +153,12 @@ def _guard_group(pid: int) -> contextlib.AbstractContextManager[None]:
 
 
 @contextlib.contextmanager
-def _register_for_cleanup(kind: str, what: str) -> Iterator[None]:
-    _guardian.add(kind, what)
+def _register_for_cleanup(kind: str, resource: str) -> Iterator[None]:
+    _guardian.add(kind, resource)
     try:
         yield
     finally:
-        _guardian.discard(kind, what)
+        _guardian.discard(kind, resource)
 
 
 class _Guardian:
@@ -176,18 +176,18 @@ class _Guardian:
             with self._lock:
                 self._process = self._process or _spawn_guardian()
 
-    def add(self, kind: str, what: str) -> None:
+    def add(self, kind: str, resource: str) -> None:
         if self.idle:
             return
         with self._lock:
-            self._things.add(guardian_program.encode_argument(kind, what))
+            self._things.add(guardian_program.encode_argument(kind, resource))
             if self._process is None or not _send_cleanup_list(self._process, self._things):
                 self._process = _spawn_guardian()  # the first one, or the previous was killed
                 _send_cleanup_list(self._process, self._things)
 
-    def discard(self, kind: str, what: str) -> None:
+    def discard(self, kind: str, resource: str) -> None:
         with self._lock:
-            self._things.discard(guardian_program.encode_argument(kind, what))
+            self._things.discard(guardian_program.encode_argument(kind, resource))
             if self._process is not None:
                 _send_cleanup_list(self._process, self._things)
 

@@ -18,19 +18,19 @@ _REMOVAL_TRIES = 100
 _TRY_SECONDS = 0.05
 
 
-def encode_argument(kind: str, what: str) -> str:
+def encode_argument(kind: str, resource: str) -> str:
     """Encode a process group ID or a folder path as an argument for the clean-up program.
 
     The value is written in hexadecimal, so that it needs no shell quoting.
     """
-    return f"{kind}:{os.fsencode(what).hex()}"
+    return f"{kind}:{os.fsencode(resource).hex()}"
 
 
 def main(arguments: list[str]) -> None:
     """Kill the process groups in `arguments`, then remove the temporary folders in it."""
     left: dict[str, list[str]] = {GROUP: [], FOLDER: []}
-    for kind, what in (each.split(":") for each in arguments):
-        left[kind].append(os.fsdecode(bytes.fromhex(what)))
+    for kind, hex_text in (argument.split(":") for argument in arguments):
+        left[kind].append(os.fsdecode(bytes.fromhex(hex_text)))
     for pid in map(int, left[GROUP]):
         for kill in (os.killpg, os.kill):  # it may not lead its group yet
             with contextlib.suppress(ProcessLookupError, PermissionError):

@@ -36,8 +36,8 @@ def system_environment() -> dict[str, str]:
     return {name: os.environ[name] for name in names if name in os.environ}
 
 
-def require_linux(what: str) -> None:
-    """Refuse `what`, such as ``a farm``, on any other system than Linux.
+def require_linux(feature: str) -> None:
+    """Refuse `feature`, such as ``a farm``, on any other system than Linux.
 
     Raises:
         NeedsLinux: names the ways to get it done.
@@ -45,7 +45,7 @@ def require_linux(what: str) -> None:
     if is_linux():
         return
     raise NeedsLinux(
-        f"{what} needs Linux, and this is {system_name()}; there are "
+        f"{feature} needs Linux, and this is {system_name()}; there are "
         "three ways (docs/windows-macos.md):",
         "WSL, on Windows: run 'wsl --install', and install tinymlaas there as on Ubuntu",
         "a container: 'docker run' the image private-farm, which is a farm on this machine",

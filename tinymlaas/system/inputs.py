@@ -23,8 +23,8 @@ def read_at_most(stream: IO[bytes], count: int) -> bytes:
     return data.getvalue()
 
 
-def read_input(path: Path, what: str, limit: int) -> bytes:
-    """Return the content of `path`, a file or pipe of at most `limit` bytes; `what` names it.
+def read_input(path: Path, file_kind: str, limit: int) -> bytes:
+    """Return the content of `path`, a file or pipe of at most `limit` bytes; `file_kind` names it.
 
     Raises:
         UsageError: it is not there, cannot be read, or is larger.
@@ -36,7 +36,7 @@ def read_input(path: Path, what: str, limit: int) -> bytes:
     except FileNotFoundError:
         raise UsageError(f"there is no file {path}") from None
     except OSError as error:
-        raise UsageError(f"cannot read the {what} {path}: {error.strerror or error}") from None
+        raise UsageError(f"cannot read the {file_kind} {path}: {error.strerror or error}") from None
     if too_large or len(data) > limit:
-        raise UsageError(f"the {what} {path} is larger than {limit:,} bytes")
+        raise UsageError(f"the {file_kind} {path} is larger than {limit:,} bytes")
     return data

@@ -46,7 +46,7 @@ def find_proxy(url: str, environment: Mapping[str, str] = os.environ) -> Proxy |
     if parts.scheme not in _VARIABLES or is_loopback(host):
         return None
     excluded = environment.get(_no_proxy_name(environment), "").lower().replace(",", " ").split()
-    if any(_matches(each, host, parts.port or _PORTS[parts.scheme]) for each in excluded):
+    if any(_matches(pattern, host, parts.port or _PORTS[parts.scheme]) for pattern in excluded):
         return None
     name = _VARIABLES[parts.scheme]
     name = name.lower() if name.lower() in environment else name
@@ -73,22 +73,22 @@ def _system_proxy(scheme: str, host: str) -> str:
     """Return the proxy in the settings of macOS or Windows, or ""."""
     import urllib.request
 
-    found = urllib.request.getproxies().get(scheme, "")
-    return "" if not found or urllib.request.proxy_bypass(host) else found
+    proxy_url = urllib.request.getproxies().get(scheme, "")
+    return "" if not proxy_url or urllib.request.proxy_bypass(host) else proxy_url
 
 
 def _parse_proxy(text: str, setting: str) -> Proxy:
-    found = _PROXY_URL.fullmatch(text.strip("\"'"))
-    if found is None or int(found[4] or 0) > 65535:
+    match = _PROXY_URL.fullmatch(text.strip("\"'"))
+    if match is None or int(match[4] or 0) > 65535:
         raise UsageError(f"{setting} must be http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")
-    scheme = (found[1] or "http").lower()
-    login = found[2]
-    host = found[3]
+    scheme = (match[1] or "http").lower()
+    login = match[2]
+    host = match[3]
     headers = {}
     if login:
         pair = unquote_to_bytes(os.fsencode(login if ":" in login else f"{login}:"))
         headers["Proxy-Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
-    return Proxy(f"{scheme}://{host}:{found[4] or _PORTS[scheme]}", setting, headers)
+    return Proxy(f"{scheme}://{host}:{match[4] or _PORTS[scheme]}", setting, headers)
 
 
 def _matches(entry: str, host: str, port: int) -> bool:

@@ -34,8 +34,8 @@ class RecentValues(Generic[K, V]):
     def get(self, key: K) -> V | None:
         """Return the cached value for `key`, or None if it is absent or has expired."""
         with self._lock:
-            found = self._values.get(key)
-        return found[2] if found is not None and self._is_fresh(found[0]) else None
+            record = self._values.get(key)
+        return record[2] if record is not None and self._is_fresh(record[0]) else None
 
     def put(self, key: K, value: V, size: int = 0) -> None:
         """Cache `value`, which takes `size` bytes; evict the oldest entries to make room."""

@@ -59,15 +59,20 @@ class Route:
         from urllib3.exceptions import ProxyError
 
         causes = list(tls.causes_of(error))
-        for each in causes:  # http.client has no type for it
-            if refused := re.match(r"Tunnel connection failed: (\d{3})", str(each)):
+        for cause in causes:  # http.client has no type for it
+            if refused := re.match(r"Tunnel connection failed: (\d{3})", str(cause)):
                 return self._explain_proxy_status(int(refused[1]), str(self.proxy))
-        if any(isinstance(each, ProxyError) for each in causes) and self.proxy is not None:
-            why = tls.explain_failure(error, None) or _system_reason(causes)
+        if (
+            any(isinstance(wrapped_error, ProxyError) for wrapped_error in causes)
+            and self.proxy is not None
+        ):
+            reason = tls.explain_failure(error, None) or _system_reason(causes)
             bypass = suggest_bypass(self.origin)
-            return f"{self.proxy} fails: {why}; correct {self.proxy.setting}, or {bypass}"
-        why = tls.explain_failure(error, self.trust.certificate_setting) or _system_reason(causes)
-        return why if self.proxy is None else f"{why} (through {self.proxy})"
+            return f"{self.proxy} fails: {reason}; correct {self.proxy.setting}, or {bypass}"
+        reason = tls.explain_failure(error, self.trust.certificate_setting) or _system_reason(
+            causes
+        )
+        return reason if self.proxy is None else f"{reason} (through {self.proxy})"
 
     def explain_answer(self, status: int, headers: Mapping[str, str], body: bytes) -> str | None:
         """Explain an HTTP error response that comes from a proxy or an ingress, and how to fix it.
@@ -75,25 +80,25 @@ class Route:
         The result is None if nothing points to a proxy or an ingress.
         """
         product = re.match(r"[\w./-]{1,40}", headers.get("Server", ""), re.ASCII)
-        named = f" ({product[0]})" if product else ""
+        product_suffix = f" ({product[0]})" if product else ""
         if self.proxy_can_answer and status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
             return self._explain_proxy_status(status, str(self.proxy))
         if self.proxy_can_answer and status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
-            who = f"{self.proxy}, or a server behind it{named},"
-            return self._explain_proxy_status(status, who)
+            responder = f"{self.proxy}, or a server behind it{product_suffix},"
+            return self._explain_proxy_status(status, responder)
         advice = _INGRESS_ADVICE.get(status)
         if status == HTTPStatus.BAD_REQUEST and b"SSL certificate" in body:  # nginx's 495 and 496
             advice = tls.ask_for_certificate(self.trust.certificate_setting)
-        who = f"{self.proxy} or an ingress" if self.proxy_can_answer else "an ingress"
-        return advice and f"{who}{named} answers {format_status(status)}: {advice}"
+        responder = f"{self.proxy} or an ingress" if self.proxy_can_answer else "an ingress"
+        return advice and f"{responder}{product_suffix} answers {format_status(status)}: {advice}"
 
-    def _explain_proxy_status(self, status: int, who: str) -> str:
+    def _explain_proxy_status(self, status: int, responder: str) -> str:
         advice = f"allow the host on the proxy, or {suggest_bypass(self.origin)}"
         if status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
             advice = "check the login in its URL, as in http://USER:PASSWORD@HOST:PORT"
         elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             advice = f"check that the server runs, or {suggest_bypass(self.origin)}"
-        return f"{who} answers {format_status(status)}: {advice}"
+        return f"{responder} answers {format_status(status)}: {advice}"
 
 
 class Pools:
@@ -131,9 +136,12 @@ class Pools:
             manager = urllib3.PoolManager(**options)
         else:
             if proxy.url.startswith("https:"):
-                own = tls.shared_context(tls.read_settings(), "http")
+                proxy_context = tls.shared_context(tls.read_settings(), "http")
                 # Without a tunnel, the only TLS connection is that to the proxy.
-                options |= {"proxy_ssl_context": own, "ssl_context": self._context or own}
+                options |= {
+                    "proxy_ssl_context": proxy_context,
+                    "ssl_context": self._context or proxy_context,
+                }
             manager = urllib3.ProxyManager(proxy.url, proxy_headers=proxy.headers, **options)
         manager.pool_classes_by_scheme = self._pool_classes or manager.pool_classes_by_scheme
         return manager
@@ -168,9 +176,9 @@ def format_status(status: int) -> str:
 
 def _system_reason(causes: list[BaseException]) -> str:
     """Return the operating system's words for a failure, without those of the wrappers."""
-    for each in reversed(causes):
-        if isinstance(each, ssl.SSLError):
-            return f"TLS fails ({getattr(each, 'reason', None) or type(each).__name__})"
-        if isinstance(each, OSError) and each.args and isinstance(each.args[0], int | str):
-            return each.strerror or str(each)
+    for cause in reversed(causes):
+        if isinstance(cause, ssl.SSLError):
+            return f"TLS fails ({getattr(cause, 'reason', None) or type(cause).__name__})"
+        if isinstance(cause, OSError) and cause.args and isinstance(cause.args[0], int | str):
+            return cause.strerror or str(cause)
     return f"its answer is interrupted, or is not HTTP ({type(causes[-1]).__name__})"

@@ -33,15 +33,15 @@ def get_choice() -> bool | None:
 
 
 @contextlib.contextmanager
-def use_sandbox(wanted: bool | None) -> Iterator[None]:
+def use_sandbox(is_wanted: bool | None) -> Iterator[None]:
     """Within the context, run this thread's jobs with or without the sandbox; None changes nothing.
 
     Raises:
-        UsageError: `wanted` is no truth value.
+        UsageError: `is_wanted` is no truth value.
     """
-    if wanted is not None and not isinstance(wanted, bool):
-        raise UsageError(f"`sandbox` is True or False, not {str(wanted)[:40]!r}")
-    before = _chosen.set(get_choice() if wanted is None else wanted)
+    if is_wanted is not None and not isinstance(is_wanted, bool):
+        raise UsageError(f"`sandbox` is True or False, not {str(is_wanted)[:40]!r}")
+    before = _chosen.set(get_choice() if is_wanted is None else is_wanted)
     try:
         yield
     finally:
@@ -50,11 +50,11 @@ def use_sandbox(wanted: bool | None) -> Iterator[None]:
 
 def bind_choice(function: Callable[_Parameters, _Result]) -> Callable[_Parameters, _Result]:
     """Return `function` so that it has this thread's choice, on whichever thread it is called."""
-    wanted = get_choice()
+    is_wanted = get_choice()
 
     @functools.wraps(function)
     def call(*arguments: _Parameters.args, **keywords: _Parameters.kwargs) -> _Result:
-        with use_sandbox(wanted):
+        with use_sandbox(is_wanted):
             return function(*arguments, **keywords)
 
     return call

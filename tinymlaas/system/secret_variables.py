@@ -33,7 +33,7 @@ _MAX_SECRET_BYTES = 1 << 20
 
 def is_set(name: str, environment: Mapping[str, str]) -> bool:
     """Return whether the variable `name` or its ``_FILE`` variant is set. No file is opened."""
-    return any(environment.get(each, "").strip() for each in (name, name + FILE_SUFFIX))
+    return any(environment.get(variable, "").strip() for variable in (name, name + FILE_SUFFIX))
 
 
 def with_secrets(environment: Mapping[str, str], names: Iterable[str] = SECRETS) -> dict[str, str]:
@@ -44,13 +44,13 @@ def with_secrets(environment: Mapping[str, str], names: Iterable[str] = SECRETS)
     Raises:
         UsageError: see `read_secret`.
     """
-    found = dict(environment)
+    variables = dict(environment)
     for name in names:
         if name in environment or is_set(name, environment):
-            found[name] = read_secret(name, environment)
+            variables[name] = read_secret(name, environment)
         if name + FILE_SUFFIX in environment:
-            found[name + FILE_SUFFIX] = ""
-    return found
+            variables[name + FILE_SUFFIX] = ""
+    return variables
 
 
 def read_store_credentials(environment: Mapping[str, str]) -> dict[str, str]:

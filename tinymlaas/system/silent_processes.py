@@ -23,9 +23,9 @@ class SilentProcesses:
     def list_silent(self, now: float) -> tuple[str, ...]:
         """Return the silent processes, and forget those that have been so for long."""
         silent = []
-        for name, at in list(self._heard_at.items()):
-            if now - at > self._seconds + _REMEMBERED_SECONDS:
+        for name, last_heard in list(self._heard_at.items()):
+            if now - last_heard > self._seconds + _REMEMBERED_SECONDS:
                 self._heard_at.pop(name, None)
-            elif now - at > self._seconds:
+            elif now - last_heard > self._seconds:
                 silent.append(name)
         return tuple(sorted(silent))

@@ -58,7 +58,7 @@ class TlsSettings:
 
     def describe(self) -> str:
         """Return the trusted CAs and the client certificate in a few words."""
-        names = [f"{each.path} ({each.setting})" for each in self.ca_files]
+        names = [f"{ca_file.path} ({ca_file.setting})" for ca_file in self.ca_files]
         if self.system:
             replaced = os.environ.get(_OPENSSL_VARIABLE)
             names.append(f"{replaced} ({_OPENSSL_VARIABLE})" if replaced else "the system")
@@ -152,7 +152,7 @@ def shared_context(settings: TlsSettings, protocol: str = "") -> ssl.SSLContext:
     Raises:
         UsageError: see `create_context`.
     """
-    paths = [each.path for each in settings.ca_files]
+    paths = [ca_file.path for ca_file in settings.ca_files]
     paths += filter(None, (settings.certificate, settings.key, os.environ.get(_OPENSSL_VARIABLE)))
     return _cached_context(settings, (protocol, *map(_file_version, paths)))
 
@@ -220,11 +220,13 @@ def explain_failure(
 
     The text speaks of the server as "it". `error` may be a library's wrapper of an `ssl.SSLError`.
     """
-    cause = next((each for each in causes_of(error) if isinstance(each, ssl.SSLError)), None)
+    cause = next(
+        (candidate for candidate in causes_of(error) if isinstance(candidate, ssl.SSLError)), None
+    )
     if isinstance(cause, ssl.SSLCertVerificationError):
-        why = getattr(cause, "verify_message", None) or str(cause)
+        message = getattr(cause, "verify_message", None) or str(cause)
         remedy = _suggest_remedy(getattr(cause, "verify_code", 0))
-        return f"its certificate is not trusted ({why.rstrip('.')}): {remedy}"
+        return f"its certificate is not trusted ({message.rstrip('.')}): {remedy}"
     reason = getattr(cause, "reason", None) or ""
     if reason in _NO_TLS:
         return f"it does not use TLS ({reason}): check the URL's scheme and port"
@@ -259,11 +261,15 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
 
     `__context__` is left out: it leads on to whatever exception our caller is handling.
     """
-    found = [error]
+    causes = [error]
     # The list grows during the loop, which makes this a breadth-first search.
-    for each in found:
-        yield each
-        inner = [each.__cause__, *each.args, *getattr(each, "exceptions", ())]
-        inner += getattr(each, "kwargs", {}).values()
-        inner += [getattr(each, name, None) for name in ("reason", "exception")]
-        found += [one for one in inner if isinstance(one, BaseException) and one not in found]
+    for cause in causes:
+        yield cause
+        inner = [cause.__cause__, *cause.args, *getattr(cause, "exceptions", ())]
+        inner += getattr(cause, "kwargs", {}).values()
+        inner += [getattr(cause, name, None) for name in ("reason", "exception")]
+        causes += [
+            candidate
+            for candidate in inner
+            if isinstance(candidate, BaseException) and candidate not in causes
+        ]

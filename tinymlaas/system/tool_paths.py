@@ -65,10 +65,10 @@ def chosen_toolchain() -> str | None:
     Raises:
         UsageError: it names both.
     """
-    chosen = {GCC, ZIG}.intersection(_entries())
-    if len(chosen) > 1:
+    toolchains = {GCC, ZIG}.intersection(_entries())
+    if len(toolchains) > 1:
         raise UsageError(f"{VARIABLE} names both {GCC} and {ZIG}: choose one")
-    return next(iter(chosen), None)
+    return next(iter(toolchains), None)
 
 
 def uses_zig(compiler: str) -> bool:
@@ -79,8 +79,8 @@ def uses_zig(compiler: str) -> bool:
     """
     if compiler not in ZIG_CAN_REPLACE:
         return False
-    if (chosen := chosen_toolchain()) is not None:
-        return chosen == ZIG
+    if (toolchain := chosen_toolchain()) is not None:
+        return toolchain == ZIG
     if _ZIG_FOR + compiler in _entries():
         return True
     return find_tool(compiler) is None and zig.find_program() is not None
@@ -91,8 +91,12 @@ def variable_for_jobs() -> str:
 
     A job's PATH may have a gcc that the user's lacks. Raises UsageError if the variable is wrong.
     """
-    chosen = chosen_toolchain()
-    words = [chosen] if chosen else [_ZIG_FOR + each for each in ZIG_CAN_REPLACE if uses_zig(each)]
+    toolchain = chosen_toolchain()
+    words = (
+        [toolchain]
+        if toolchain
+        else [_ZIG_FOR + compiler for compiler in ZIG_CAN_REPLACE if uses_zig(compiler)]
+    )
     return os.pathsep.join((*map(str, user_toolchain_folders()), *words))
 
 
@@ -142,8 +146,8 @@ def _compilers_in(folder: Path) -> list[Path]:
 
 
 def _is_below(path: Path | str, folders: tuple[Path | str, ...]) -> bool:
-    def as_prefix(each: Path | str) -> str:
-        return os.path.join(os.path.normcase(each), "")
+    def as_prefix(folder: Path | str) -> str:
+        return os.path.join(os.path.normcase(folder), "")
 
     return as_prefix(os.path.realpath(path)).startswith(tuple(map(as_prefix, folders)))
 
@@ -181,24 +185,26 @@ def find_tool(tool: str) -> str | None:
     """
     roots = user_toolchain_folders()
     for folder in folders() if shutil.which(tool) else map(_bin_folder, roots):
-        found = shutil.which(tool, path=folder)
-        if found is not None and (
-            _is_below(found, (*roots, *_SYSTEM_FOLDERS))
-            or _is_below(found, tuple(map(Path.resolve, python_folders())))
+        tool_path = shutil.which(tool, path=folder)
+        if tool_path is not None and (
+            _is_below(tool_path, (*roots, *_SYSTEM_FOLDERS))
+            or _is_below(tool_path, tuple(map(Path.resolve, python_folders())))
         ):
-            return found
+            return tool_path
     return None
 
 
 def find_unused_toolchain(compiler: str) -> Path | None:
     """Return the toolchain of the `compiler` on the user's PATH, if the sandbox does not use it."""
-    theirs = shutil.which(compiler)
-    ours = find_tool(compiler)
-    if theirs is None or (ours is not None and os.path.samefile(theirs, ours)):
+    users_compiler = shutil.which(compiler)
+    jobs_compiler = find_tool(compiler)
+    if users_compiler is None or (
+        jobs_compiler is not None and os.path.samefile(users_compiler, jobs_compiler)
+    ):
         return None
-    if Path(theirs).resolve().name in ("ccache", "sccache"):  # it only calls the next one
+    if Path(users_compiler).resolve().name in ("ccache", "sccache"):  # it only calls the next one
         return None
-    return toolchain_root(Path(theirs))
+    return toolchain_root(Path(users_compiler))
 
 
 def compilers_digest() -> str:
@@ -206,11 +212,15 @@ def compilers_digest() -> str:
 
     Raises UsageError as `user_toolchain_folders` does.
     """
-    own = [each for folder in folders() if folder not in _SYSTEM for each in _compilers_in(folder)]
-    facts = [f"{each.name}:{_file_digest(each, each.stat().st_mtime_ns)}" for each in own]
-    for each in filter(uses_zig, COMPILERS):
+    compiler_paths = [
+        path for folder in folders() if folder not in _SYSTEM for path in _compilers_in(folder)
+    ]
+    facts = [
+        f"{path.name}:{_file_digest(path, path.stat().st_mtime_ns)}" for path in compiler_paths
+    ]
+    for compiler in filter(uses_zig, COMPILERS):
         # A zig that is chosen but missing counts too: what it declines is stored.
-        facts.append(f"{each}:zig {zig.package_version() if zig.find_program() else 'missing'}")
+        facts.append(f"{compiler}:zig {zig.package_version() if zig.find_program() else 'missing'}")
     return hashlib.sha256(" ".join(facts).encode()).hexdigest() if facts else ""
 
 

@@ -37,8 +37,8 @@ class CompletedTool:
 
 def child_environment() -> dict[str, str]:
     """Return the environment of all tools: the search path, and English messages."""
-    kept = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
-    return {**system_environment(), **kept, "LC_ALL": "C", "SOURCE_DATE_EPOCH": "0"}
+    inherited_variables = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    return {**system_environment(), **inherited_variables, "LC_ALL": "C", "SOURCE_DATE_EPOCH": "0"}
 
 
 def require(tool: str, package: str) -> str:
@@ -47,12 +47,12 @@ def require(tool: str, package: str) -> str:
     Raises:
         ToolchainError: it is not installed; names the Debian package that has it.
     """
-    found = tool_paths.find_tool(tool)
-    if found is not None:
-        return found
+    tool_path = tool_paths.find_tool(tool)
+    if tool_path is not None:
+        return tool_path
     lack = f"{tool} is not installed"
-    if tool in tool_paths.COMPILERS and (theirs := tool_paths.find_unused_toolchain(tool)):
-        lack += f" where jobs can see it (set {tool_paths.VARIABLE}={theirs} to use yours)"
+    if tool in tool_paths.COMPILERS and (users_toolchain := tool_paths.find_unused_toolchain(tool)):
+        lack += f" where jobs can see it (set {tool_paths.VARIABLE}={users_toolchain} to use yours)"
     raise ToolNotInstalled(lack, remedy=f"apt-get install {package}")
 
 
@@ -100,7 +100,7 @@ def _wait_for_child(
     child: subprocess.Popen[bytes],
     name: str,
     timeout: float,
-    until: Callable[[], bool] | None,
+    should_stop: Callable[[], bool] | None,
     progress: Callable[[], int] | None,
 ) -> CompletedTool:
     deadline = time.monotonic() + timeout
@@ -108,9 +108,11 @@ def _wait_for_child(
     while True:
         left = max(deadline - time.monotonic(), 0.0)
         try:
-            out, err = child.communicate(timeout=min(left, _POLL) if until or progress else left)
+            out, err = child.communicate(
+                timeout=min(left, _POLL) if should_stop or progress else left
+            )
         except subprocess.TimeoutExpired:
-            if until is not None and until():
+            if should_stop is not None and should_stop():
                 return CompletedTool(0, "", "")
             if progress is not None and (now_done := progress()) > done:
                 done = now_done
