@@ -65,8 +65,12 @@ class Redactor:
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
         """Hide `secrets`, also where they are quoted in a URL."""
-        known = {form for each in secrets for form in (each, quote(each, ""), unquote(each))}
-        longest = sorted((s for s in known if len(s) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
+        secret_forms = {
+            form for secret in secrets for form in (secret, quote(secret, ""), unquote(secret))
+        }
+        longest = sorted(
+            (s for s in secret_forms if len(s) >= _MIN_SECRET_LENGTH), key=len, reverse=True
+        )
         # Most short texts come again: names of fields, processes, tenants, actions.
         self._redact_cached = functools.lru_cache(maxsize=4096)(self._redact_and_truncate)
         self._known = re.compile("|".join(map(_secret_pattern, longest))) if longest else None
@@ -85,10 +89,14 @@ class Redactor:
 
     def _redact_and_truncate(self, text: str) -> str:
         size = len(text)
-        found = self._mask_secrets(text[: _MAX_CHARS + _MARGIN])
+        masked_text = self._mask_secrets(text[: _MAX_CHARS + _MARGIN])
         if size > _MAX_CHARS + _MARGIN:  # its end may be half of a secret
-            found = found[:-_MARGIN]
-        return found if size <= _MAX_CHARS else f"{found[:_MAX_CHARS]} … ({size:,} characters)"
+            masked_text = masked_text[:-_MARGIN]
+        return (
+            masked_text
+            if size <= _MAX_CHARS
+            else f"{masked_text[:_MAX_CHARS]} … ({size:,} characters)"
+        )
 
     def _mask_secrets(self, text: str) -> str:
         if self._known is not None:
@@ -109,7 +117,7 @@ class Redactor:
         if isinstance(value, Mapping) and depth < _MAX_DEPTH:
             return self.redact_event(value, depth + 1)
         if isinstance(value, list | tuple | set | frozenset) and depth < _MAX_DEPTH:
-            return [self.redact_value(each, depth + 1) for each in value]
+            return [self.redact_value(member, depth + 1) for member in value]
         return self.redact_text(str(value))
 
     def redact_event(self, event: Mapping[str, object], depth: int = 0) -> dict[str, object]:
@@ -141,13 +149,13 @@ def _is_secret_name(name: str) -> bool:
 def find_secrets(environment: Mapping[str, str]) -> list[str]:
     """Return the secrets in an environment: variables with the name of one, and those in URLs."""
     names = (name for name in environment if _SECRET_NAME.search(name))
-    found = [environment[name] for name in names if not name.endswith(_NO_SECRET)]
+    secrets = [environment[name] for name in names if not name.endswith(_NO_SECRET)]
     for name, value in environment.items():
         if (inside := re.match(r"\w+://[^\s:/@]*:([^\s/]*)@", value)) is not None:
-            found.append(inside[1])
+            secrets.append(inside[1])
         if name.startswith("OTEL_") and name.endswith("_HEADERS"):
-            found += [each.partition("=")[2].strip() for each in value.split(",")]
-    return found
+            secrets += [header.partition("=")[2].strip() for header in value.split(",")]
+    return secrets
 
 
 def as_json(event: Mapping[str, object]) -> str:
@@ -159,14 +167,14 @@ def as_json(event: Mapping[str, object]) -> str:
 def as_text(event: Mapping[str, object]) -> str:
     """Format a log event as a line of text, followed by its indented traceback if it has one."""
     # Only the time of day, as HH:MM:SS.
-    at = str(event.get("timestamp", ""))[11:19]
+    time_of_day = str(event.get("timestamp", ""))[11:19]
     level = str(event.get("level", "info")).upper()
     text = str(event.get("event", ""))
     text = _quote(text) if "=" in text else _escape(text)  # it must not look like a field
     rest = (f"{_escape(k)}={_quote(v)}" for k, v in event.items() if k not in _NOT_SHOWN_AS_FIELDS)
-    line = " ".join([f"{at}Z", str(event.get("process", "")), level, text, *rest])
+    line = " ".join([f"{time_of_day}Z", str(event.get("process", "")), level, text, *rest])
     trace = str(event.get("exception") or "")
-    return "\n".join([line, *(f"  | {_escape(each)}" for each in trace.splitlines())])
+    return "\n".join([line, *(f"  | {_escape(trace_line)}" for trace_line in trace.splitlines())])
 
 
 def render(event: Mapping[str, object], form: str) -> str:
@@ -195,12 +203,12 @@ def now() -> str:
 class LineFormatter(logging.Formatter):
     """Formats records of the standard library, for a process without structlog."""
 
-    def __init__(self, form: str, cleaner: Redactor, **who: str) -> None:
-        """Use `form`, one of `FORMATS`, and add the fields of `who` to each line."""
+    def __init__(self, form: str, cleaner: Redactor, **process_fields: str) -> None:
+        """Use `form`, one of `FORMATS`, and add the `process_fields` to each line."""
         super().__init__()
         self._form = form
         self._cleaner = cleaner
-        self._who = who
+        self._who = process_fields
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line for a record."""

@@ -66,15 +66,15 @@ _log = get_logger(__name__)
 
 def configure(
     style: LogSettings,
-    who: Mapping[str, str],
+    process_fields: Mapping[str, str],
     environment: Mapping[str, str] = os.environ,
     stream: TextIO | None = None,
 ) -> None:
-    """Log to stderr, or to `stream`, with the fields `who` on each line.
+    """Log to stderr, or to `stream`, with the `process_fields` on each line.
 
     The secrets in `environment` never appear in the log.
     """
-    _ProcessFields.fields = dict(who)
+    _ProcessFields.fields = dict(process_fields)
     _ProcessFields.form = style.form
     cleaner = Redactor(find_secrets(environment))
     handler = logging.StreamHandler(stream or sys.stderr)
@@ -94,9 +94,9 @@ def configure(
     threading.excepthook = _log_thread_exception
 
 
-def add_process_fields(**who: str) -> None:
+def add_process_fields(**process_fields: str) -> None:
     """Add fields of the process to all later lines, such as a worker's name."""
-    _ProcessFields.fields |= who
+    _ProcessFields.fields |= process_fields
 
 
 def print_exit_reasons(reasons: tuple[str, ...], form: str | None = None) -> None:
@@ -157,9 +157,9 @@ def _log_exit(kind: type[BaseException], error: BaseException, trace: TracebackT
     _log.critical("ended by an unexpected error", exc_info=(kind, error, trace))
 
 
-def _log_thread_exception(found: threading.ExceptHookArgs) -> None:
-    if found.exc_type is SystemExit or found.exc_value is None:
+def _log_thread_exception(failure: threading.ExceptHookArgs) -> None:
+    if failure.exc_type is SystemExit or failure.exc_value is None:
         return
-    name = found.thread.name if found.thread else "unknown"
-    trace = (found.exc_type, found.exc_value, found.exc_traceback)
+    name = failure.thread.name if failure.thread else "unknown"
+    trace = (failure.exc_type, failure.exc_value, failure.exc_traceback)
     _log.critical("a thread ended by an unexpected error", thread=name, exc_info=trace)

@@ -47,8 +47,8 @@ def export_by_otlp(
     OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence over `service` and `facts`.
     """
     _unset_empty_variables()
-    ours = Resource({"service.name": service, "service.version": __version__, **facts})
-    resource = Resource.create(ours.merge(OTELResourceDetector().detect()).attributes)
+    default_resource = Resource({"service.name": service, "service.version": __version__, **facts})
+    resource = Resource.create(default_resource.merge(OTELResourceDetector().detect()).attributes)
     # Not at exit, where the SDK would wait without a limit: `Tracing.close` has one.
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     if follow_links:
@@ -74,14 +74,14 @@ class _LoggingExporter(SpanExporter):
 
     def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:
         """Export `spans`; if that fails, they are lost."""
-        why = "the collector refuses them, or answers with errors"
+        reason = "the collector refuses them, or answers with errors"
         try:
             result = self._inner.export(spans)
         except Exception as error:  # no failure of tracing may affect a job
-            result, why = SpanExportResult.FAILURE, f"{type(error).__name__}: {error}"
+            result, reason = SpanExportResult.FAILURE, f"{type(error).__name__}: {error}"
         if result is not SpanExportResult.SUCCESS:
             self._lost += len(spans)
-            self._log_failure((self._session and self._session.failure) or why)
+            self._log_failure((self._session and self._session.failure) or reason)
         return result
 
     def shutdown(self) -> None:
@@ -92,11 +92,13 @@ class _LoggingExporter(SpanExporter):
         """Report success, since this exporter buffers no spans."""
         return True
 
-    def _log_failure(self, why: str) -> None:
+    def _log_failure(self, reason: str) -> None:
         now = time.monotonic()
         if now - self._logged_at >= _LOG_AGAIN_SECONDS:
             self._logged_at = now
-            _log.warning("spans are not exported", extra={"lost": self._lost, "reason": why[:500]})
+            _log.warning(
+                "spans are not exported", extra={"lost": self._lost, "reason": reason[:500]}
+            )
 
 
 class _LinkSampler(Sampler):
@@ -120,7 +122,7 @@ class _LinkSampler(Sampler):
             return self._inner.should_sample(
                 parent_context, trace_id, name, kind, attributes, links, trace_state
             )
-        sampled = any(each.context.trace_flags.sampled for each in links)
+        sampled = any(link.context.trace_flags.sampled for link in links)
         return SamplingResult(Decision.RECORD_AND_SAMPLE if sampled else Decision.DROP, attributes)
 
     def get_description(self) -> str:

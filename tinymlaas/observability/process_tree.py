@@ -11,14 +11,14 @@ _TRIES = 5
 
 def list_tree_pids(root: int) -> list[int]:
     """Return the process ids of `root` and all its descendants."""
-    found = [root]
+    pids = [root]
     # The loop goes on to the children that it appends.
-    for pid in found:
+    for pid in pids:
         with contextlib.suppress(OSError):  # it has ended
             for thread in Path(f"/proc/{pid}/task").iterdir():
                 with contextlib.suppress(OSError):
-                    found += map(int, (thread / "children").read_bytes().split())
-    return found
+                    pids += map(int, (thread / "children").read_bytes().split())
+    return pids
 
 
 def processor_seconds(root: int) -> float | None:
@@ -31,7 +31,7 @@ def processor_seconds(root: int) -> float | None:
         with contextlib.suppress(OSError, ValueError):
             texts = [Path(f"/proc/{pid}/stat").read_bytes() for pid in list_tree_pids(root)]
             # utime, stime, cutime and cstime are fields 14 to 17, and the name may have spaces.
-            ticks = (each for text in texts for each in text.rpartition(b")")[2].split()[11:15])
+            ticks = (field for text in texts for field in text.rpartition(b")")[2].split()[11:15])
             return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
     return None
 

@@ -38,8 +38,8 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
 
     def value_of(*names: str) -> tuple[str, str]:
         """Return the name and the value of the first of these variables that is set."""
-        found = ((name, environment.get(name, "").strip()) for name in names)
-        return next(((name, text) for name, text in found if text), (names[-1], ""))
+        variables = ((name, environment.get(name, "").strip()) for name in names)
+        return next(((name, text) for name, text in variables if text), (names[-1], ""))
 
     exporter = value_of("OTEL_TRACES_EXPORTER")[1]
     off = value_of("OTEL_SDK_DISABLED")[1].lower() == "true" or exporter == "none"
@@ -93,11 +93,13 @@ def _batch_setting_errors(variables: Sequence[tuple[str, str]]) -> list[str]:
     the queue.
     """
     wrong = [
-        each for one in variables for each in _validate(one, r"0*[1-9][0-9]{0,8}", "a whole number")
+        error
+        for variable in variables
+        for error in _validate(variable, r"0*[1-9][0-9]{0,8}", "a whole number")
     ]
     if not wrong:
-        found = {name: int(text) for name, text in variables if text}
-        queue, batch = (found.get(name, _DEFAULT_SIZES[name]) for name in (_QUEUE, _BATCH))
+        sizes = {name: int(text) for name, text in variables if text}
+        queue, batch = (sizes.get(name, _DEFAULT_SIZES[name]) for name in (_QUEUE, _BATCH))
         if batch > queue:
             wrong.append(f"{_BATCH} ({batch}) must be {_QUEUE} ({queue}) or less")
     return wrong

@@ -85,7 +85,7 @@ class Tracing:
             context=Context() if parent is None else set_span_in_context(parent, Context()),
             kind=kind,
             attributes=facts,
-            links=[Link(each.context) for each in links],
+            links=[Link(link.context) for link in links],
             start_time=time.time_ns() - int(ago * 1e9) if ago else None,
         )
 
@@ -101,11 +101,11 @@ class Tracing:
 
 def reference_to(span: Span) -> SpanRef | None:
     """Return the W3C trace context of `span`, or None if tracing is off."""
-    found = span.get_span_context()
-    if not found.is_valid:
+    context = span.get_span_context()
+    if not context.is_valid:
         return None
-    flags = f"{found.trace_flags & 1:02x}"  # Trace Context Level 1 knows only "sampled"
-    return SpanRef(f"00-{found.trace_id:032x}-{found.span_id:016x}-{flags}")
+    flags = f"{context.trace_flags & 1:02x}"  # Trace Context Level 1 knows only "sampled"
+    return SpanRef(f"00-{context.trace_id:032x}-{context.span_id:016x}-{flags}")
 
 
 def end_span(span: Span, error: str = "") -> None:

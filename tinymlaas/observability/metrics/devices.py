@@ -64,12 +64,15 @@ class DeviceMetrics(ProcessMetrics):
         """Set the gauges of rollouts by state, and of the devices in the latest rollout."""
         self._in_memory.set(in_memory)
         for state in RolloutState:
-            self._rollouts.labels(state.value).set(sum(each.state is state for each in rollouts))
-        details = [each.detail or RolloutDetail() for each in rollouts] or [RolloutDetail()]
+            self._rollouts.labels(state.value).set(
+                sum(rollout.state is state for rollout in rollouts)
+            )
+        details = [rollout.detail or RolloutDetail() for rollout in rollouts] or [RolloutDetail()]
         holds = [
-            _EVIDENCE if each.evidence and each.evidence.waiting else each.hold for each in details
+            _EVIDENCE if detail.evidence and detail.evidence.waiting else detail.hold
+            for detail in details
         ]
-        for hold in (*(each.value for each in Hold), _EVIDENCE):
+        for hold in (*(kind.value for kind in Hold), _EVIDENCE):
             self._held.labels(hold).set(holds.count(hold))
         newest = details[-1].evidence
         for verdict in Verdict:
@@ -134,7 +137,7 @@ def _report_series(report: FieldReport) -> Iterator[tuple[table.Metric, Iterable
     yield table.FIELD_RESETS, (), report.resets
     yield table.FIELD_CRASHES, (), report.crashes
     yield table.FIELD_SECONDS, (), report.mean_us / 1e6
-    for at, share in enumerate(report.class_shares):
-        yield table.FIELD_CLASSES, [str(at)], share
-    for at, share in enumerate(report.confidence_shares, 1):
-        yield table.FIELD_CONFIDENCE, [str(at / len(report.confidence))], share
+    for index, share in enumerate(report.class_shares):
+        yield table.FIELD_CLASSES, [str(index)], share
+    for index, share in enumerate(report.confidence_shares, 1):
+        yield table.FIELD_CONFIDENCE, [str(index / len(report.confidence))], share

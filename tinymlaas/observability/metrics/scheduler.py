@@ -23,7 +23,7 @@ PUBLISHES = ("task", "result", "reply", "dead_letter")
 STAGES = ("planning", "compiling", "publishing")
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 _BUILD_OUTCOMES = tuple(
-    each.value for each in CandidateStatus if each is not CandidateStatus.SKIPPED
+    status.value for status in CandidateStatus if status is not CandidateStatus.SKIPPED
 )
 _PREPARE_KINDS = ("inspect", "quantise", "compress", "train")
 _FINISHER_WORK = ("uploads", "inputs", "result", "race", "history")
@@ -212,16 +212,16 @@ class SchedulerMetrics(FarmMetrics):
         self, jobs: Mapping[tuple[str, JobState], TenantLoad], pools: Mapping[str, PoolLoad]
     ) -> None:
         """Export the present numbers of `jobs`, by tenant and state, and of `pools`."""
-        counted: Count[tuple[str, str]] = Count()
+        job_counts: Count[tuple[str, str]] = Count()
         oldest: dict[tuple[str, str], float] = {}
-        for (tenant, state), found in jobs.items():
+        for (tenant, state), load in jobs.items():
             if state in _UNFINISHED:
                 labels = state.value, self._class(tenant)
-                counted[labels] += found.number
-                oldest[labels] = max(oldest.get(labels, 0.0), found.oldest)
-        self._seen |= counted.keys()
+                job_counts[labels] += load.number
+                oldest[labels] = max(oldest.get(labels, 0.0), load.oldest)
+        self._seen |= job_counts.keys()
         for labels in self._seen:
-            self._jobs.labels(*labels).set(counted[labels])
+            self._jobs.labels(*labels).set(job_counts[labels])
             self._oldest_job.labels(*labels).set(oldest.get(labels, 0.0))
         for name, pool in pools.items():
             self._workers.labels(name, "busy").set(pool.busy)

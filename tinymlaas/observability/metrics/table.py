@@ -455,8 +455,8 @@ DEVICE_HANDSHAKES = _counter(
 )
 
 
-def _collect_metrics(found: Sequence[object]) -> tuple[Metric, ...]:
-    return tuple(each for each in found if isinstance(each, Metric))
+def _collect_metrics(definitions: Sequence[object]) -> tuple[Metric, ...]:
+    return tuple(definition for definition in definitions if isinstance(definition, Metric))
 
 
 # Every `Metric` that is defined above, in that order.

@@ -90,16 +90,16 @@ class WorkerMetrics(FarmMetrics):
 
     def record_stage_duration(self, stage: str, seconds: float) -> None:
         """Record how long a task was in a stage."""
-        known = stage if stage in self._known_stages else OTHER
-        self._stages.labels(self._pool, known).observe(seconds)
+        stage_label = stage if stage in self._known_stages else OTHER
+        self._stages.labels(self._pool, stage_label).observe(seconds)
 
     def record_module_size(self, size: int) -> None:
         """Record the size of a module's archive, in bytes."""
         self._bytes.observe(size)
 
-    def count_signature(self, made: bool) -> None:
-        """Count a requested signature, `made` or failed."""
-        self._signatures.labels(self._pool, "made" if made else "failed").inc()
+    def count_signature(self, is_made: bool) -> None:
+        """Count a requested signature, as made or as failed."""
+        self._signatures.labels(self._pool, "made" if is_made else "failed").inc()
 
     def count_sandbox_stop(self, step: str, reason: str) -> None:
         """Count a sandbox job that was stopped or crashed."""
@@ -170,10 +170,12 @@ class _ProcessTreeCollector(Collector):
 
     def collect(self) -> Iterator[Family]:
         spent = table.WORKER_CPU_SECONDS
-        held = table.WORKER_MEMORY_BYTES
+        memory_metric = table.WORKER_MEMORY_BYTES
         seconds = CounterMetricFamily(spent.name, spent.about, labels=spent.labels)
         seconds.add_metric([self._pool], self._sample_cpu_seconds())
-        memory = GaugeMetricFamily(held.name, held.about, labels=held.labels)
+        memory = GaugeMetricFamily(
+            memory_metric.name, memory_metric.about, labels=memory_metric.labels
+        )
         memory.add_metric([self._pool], process_tree.memory_bytes(os.getpid()))
         yield from (seconds, memory)
 
