@@ -40,9 +40,13 @@ class DeliveryLog:
 
     def latest(self, tenant: str, webhook_id: str, limit: int) -> list[WebhookDelivery]:
         """Return up to `limit` attempts, the latest first."""
-        listed = itertools.islice(self._store.list(_key_prefix(tenant, webhook_id)), limit)
+        stored_objects = itertools.islice(self._store.list(_key_prefix(tenant, webhook_id)), limit)
         with ThreadPoolExecutor(_READERS) as pool:
-            return [each for each in pool.map(self._read, [i.key for i in listed]) if each]
+            return [
+                delivery
+                for delivery in pool.map(self._read, [i.key for i in stored_objects])
+                if delivery
+            ]
 
     def remove(self, tenant: str, webhook_id: str) -> None:
         """Delete the stored records of all attempts to deliver to a webhook."""
@@ -55,8 +59,8 @@ class DeliveryLog:
             return wire.parse_stored(self._store.get(key), WebhookDelivery)
         return None
 
-    def _prune(self, folder: str, kept: int) -> None:
-        old = [each.key for each in self._store.list(folder)][kept:]
+    def _prune(self, folder: str, keep_count: int) -> None:
+        old = [stored_object.key for stored_object in self._store.list(folder)][keep_count:]
         with ThreadPoolExecutor(_READERS) as pool:
             list(pool.map(self._store.delete, old))
 

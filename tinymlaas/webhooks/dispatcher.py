@@ -101,8 +101,8 @@ class Dispatcher:
         with self._guard:
             self._closed.set()
         self.consumer.stop()
-        for each in self._senders.values():
-            each.shutdown(cancel_futures=True)
+        for sender in self._senders.values():
+            sender.shutdown(cancel_futures=True)
         self.consumer.close()
         self._publisher.close()
 
@@ -141,12 +141,12 @@ class Dispatcher:
             raise wire.MalformedMessage("the event was forwarded, so its sender is not known")
         tenant = (delivery.routing_key or "").partition(".")[0]  # which the broker has checked
         webhooks = self._list_enabled(tenant, received)
-        if webhooks and (found := to_webhook_event(tenant, delivery.body)):
-            end_id, event = found
-            for each in (each for each in webhooks if event.type in each.events):
-                message_id = f"msg_{digest_of([each.id, end_id])[:32]}"
+        if webhooks and (id_and_event := to_webhook_event(tenant, delivery.body)):
+            end_id, event = id_and_event
+            for subscriber in (webhook for webhook in webhooks if event.type in webhook.events):
+                message_id = f"msg_{digest_of([subscriber.id, end_id])[:32]}"
                 body = event.model_dump_json()
-                attempt = _Attempt(tenant=tenant, webhook=each.id, id=message_id, body=body)
+                attempt = _Attempt(tenant=tenant, webhook=subscriber.id, id=message_id, body=body)
                 self._publish(queues.due(self._names), attempt)
         self.consumer.ack(delivery.token)
 
@@ -177,8 +177,12 @@ class Dispatcher:
         self.consumer.ack(delivery.token)
 
     def _send(self, delivery: Delivery, attempt: _Attempt, received: float) -> None:
-        known = self._list_enabled(attempt.tenant, max(received, time.monotonic() - _FRESH_SECONDS))
-        webhook = next((each for each in known if each.id == attempt.webhook), None)
+        enabled_webhooks = self._list_enabled(
+            attempt.tenant, max(received, time.monotonic() - _FRESH_SECONDS)
+        )
+        webhook = next(
+            (candidate for candidate in enabled_webhooks if candidate.id == attempt.webhook), None
+        )
         if webhook is None:  # deleted or disabled meanwhile
             return self.consumer.ack(delivery.token)
         body = attempt.body.encode()
@@ -210,12 +214,16 @@ class Dispatcher:
         """
         if tenant in self._removed:
             return []
-        at, found = self._known.get(tenant, (since, []))
-        if at <= since:
-            at = time.monotonic()
-            found = [each for each in self._registry.list_for_tenant(tenant) if not each.disabled]
-            self._known[tenant] = at, found
-        return found
+        read_time, webhooks = self._known.get(tenant, (since, []))
+        if read_time <= since:
+            read_time = time.monotonic()
+            webhooks = [
+                webhook
+                for webhook in self._registry.list_for_tenant(tenant)
+                if not webhook.disabled
+            ]
+            self._known[tenant] = read_time, webhooks
+        return webhooks
 
     def _publish(self, to: str, attempt: _Attempt) -> None:
         body = attempt.model_dump_json().encode()

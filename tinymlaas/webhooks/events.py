@@ -43,14 +43,14 @@ def to_webhook_event(tenant: str, body: bytes) -> tuple[str, WebhookEvent] | Non
 def _job_payload(ended: JobEnded) -> EndedJob:
     end = ended.data
     result = ended.data.result
-    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    winner = result.candidates[result.chosen] if result and result.chosen is not None else None
     return EndedJob(
         job_id=end.job_id,
         state=end.state,
         board=end.board,
-        candidate=name_of(chosen) if chosen else None,
-        module=chosen.module_digest if chosen else None,
-        verdict=chosen.verdict if chosen else None,
+        candidate=name_of(winner) if winner else None,
+        module=winner.module_digest if winner else None,
+        verdict=winner.verdict if winner else None,
         reasons=_truncate_lines(end.reasons),
         notes=_truncate_lines(ended.user_notes),
         labels=end.labels,
@@ -58,4 +58,4 @@ def _job_payload(ended: JobEnded) -> EndedJob:
 
 
 def _truncate_lines(lines: Sequence[str]) -> tuple[str, ...]:
-    return tuple(each[:_MAX_LINE_CHARS] for each in lines[:_MAX_LINES])
+    return tuple(line[:_MAX_LINE_CHARS] for line in lines[:_MAX_LINES])

@@ -74,18 +74,22 @@ class AllowedHosts:
             parts = urlsplit(url)
             host = (parts.hostname or "").encode("idna").decode().removesuffix(".")
             port = _PORTS[parts.scheme] if parts.port is None else parts.port
-            whole = f"{parts.path or '/'}?{parts.query}".removesuffix("?")
-            path = quote(whole, safe="/?&=%:@!$'()*+,;[]")
+            path_and_query = f"{parts.path or '/'}?{parts.query}".removesuffix("?")
+            path = quote(path_and_query, safe="/?&=%:@!$'()*+,;[]")
         except (ValueError, KeyError):
             host = ""
         if not re.fullmatch(rf"{_NAME}|[0-9a-f:.]+", host) or not port or "@" in parts.netloc:
             raise UsageError(
                 "url: write https://HOST/PATH, without a user or password, as the webhook's address"
             )
-        found = [each for each in self.origins if each.matches(parts.scheme, host, port)]
-        named = any(each.host == host for each in found)
-        target = AllowedUrl(parts.scheme == "https", host, port, path, named)
-        if not found or not all(self.allows_address(target, each) for each in _parse_ip(host)):
+        matching_origins = [
+            origin for origin in self.origins if origin.matches(parts.scheme, host, port)
+        ]
+        is_named = any(origin.host == host for origin in matching_origins)
+        target = AllowedUrl(parts.scheme == "https", host, port, path, is_named)
+        if not matching_origins or not all(
+            self.allows_address(target, address) for address in _parse_ip(host)
+        ):
             raise UsageError(
                 f"url: this farm may not send to {parts.scheme}://{parts.netloc[:100]}; "
                 f"its operator can allow that in {HOSTS_VARIABLE}"
@@ -94,7 +98,7 @@ class AllowedHosts:
 
     def allows_address(self, target: AllowedUrl, address: Address) -> bool:
         """Return whether the farm may connect to `address`, to which `target` resolves."""
-        if any(address in each for each in _CARRIERS):
+        if any(address in carrier for carrier in _CARRIERS):
             address = ipaddress.IPv4Address(int(address) & 0xFFFFFFFF)
         # A cloud's metadata service is link-local, and no list opens it.
         if address.is_link_local or address in _AWS_SERVICES:
@@ -103,7 +107,7 @@ class AllowedHosts:
             return False
         routed = address.version == 4 or (address in _GLOBAL and address not in _SIX_TO_FOUR)
         public = address.is_global and routed
-        return public or target.named or any(address in each for each in self.networks)
+        return public or target.named or any(address in network for network in self.networks)
 
 
 def from_environment(environment: Mapping[str, str]) -> AllowedHosts:
@@ -115,10 +119,10 @@ def from_environment(environment: Mapping[str, str]) -> AllowedHosts:
     origins = []
     networks = []
     for entry in environment.get(HOSTS_VARIABLE, "").lower().replace(",", " ").split():
-        if found := _ENTRY.fullmatch(entry):
-            scheme = found[1] or "https"
-            port = None if found[3] == "*" else int(found[3] or _PORTS[scheme])
-            origins.append(_Origin(scheme, found[2].strip("[]"), port))
+        if match := _ENTRY.fullmatch(entry):
+            scheme = match[1] or "https"
+            port = None if match[3] == "*" else int(match[3] or _PORTS[scheme])
+            origins.append(_Origin(scheme, match[2].strip("[]"), port))
             continue
         try:
             networks.append(ipaddress.ip_network(entry, strict=False))

@@ -28,7 +28,7 @@ def due(names: Names) -> str:
 
 def round_up_retry_delay(seconds: float) -> int:
     """Round `seconds` up to one of the fixed webhook retry delays, or return the longest."""
-    return next((each for each in PAUSES if each >= seconds), PAUSES[-1])
+    return next((pause for pause in PAUSES if pause >= seconds), PAUSES[-1])
 
 
 def delayed(names: Names, seconds: float) -> str:
@@ -58,15 +58,19 @@ def with_webhook_queues(farm: Topology, names: Names) -> Topology:
         ),
         *(
             Queue(
-                delayed(names, each),
+                delayed(names, pause),
                 "webhooks to retry",
-                delay_arguments | {"x-message-ttl": each * 1000},
+                delay_arguments | {"x-message-ttl": pause * 1000},
             )
-            for each in sorted(set(PAUSES))
+            for pause in sorted(set(PAUSES))
         ),
     )
     bindings = (
-        *(Binding(names.results, events(names), f"*.*.{each}") for each in JobState if each.final),
+        *(
+            Binding(names.results, events(names), f"*.*.{state}")
+            for state in JobState
+            if state.final
+        ),
         # Every event of a rollout counts as an end, also that it is halted or overdue.
         Binding(names.rollout_events, events(names), "#"),
     )

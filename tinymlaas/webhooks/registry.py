@@ -41,7 +41,7 @@ class RegisteredWebhook(NewWebhook):
 
     def secrets_at(self, now: datetime) -> list[str]:
         """Return the secrets that sign a request, the newest first."""
-        return [self.secret, *(secret for secret, until in self.retiring if now < until)]
+        return [self.secret, *(secret for secret, expiry in self.retiring if now < expiry)]
 
 
 class _Rotation(Model):
@@ -75,22 +75,26 @@ class Registry:
         self.allowed.check_url(order.url)
         if len(self.list_for_tenant(tenant)) >= MAX_PER_TENANT:
             raise TooManyWebhooks(f"a tenant may have {MAX_PER_TENANT} webhooks: delete one first")
-        made = RegisteredWebhook(
+        webhook = RegisteredWebhook(
             url=order.url,
             events=tuple(dict.fromkeys(order.events)),
             id=secrets.token_hex(8),
             created=datetime.now(UTC),
             secret=_new_secret(),
         )
-        self._store.put_if_absent(_store_key(tenant, made.id), made.model_dump_json().encode())
-        return made
+        self._store.put_if_absent(
+            _store_key(tenant, webhook.id), webhook.model_dump_json().encode()
+        )
+        return webhook
 
     def list_for_tenant(self, tenant: str) -> list[RegisteredWebhook]:
         """Return the tenant's webhooks, the oldest first."""
-        stored_keys = {each.key for each in self._store.list(f"{WEBHOOKS}{tenant}/")}
+        stored_keys = {
+            stored_object.key for stored_object in self._store.list(f"{WEBHOOKS}{tenant}/")
+        }
         ids = (key.path.split("/")[-2] for key in stored_keys if key.path.endswith("/webhook.json"))
-        found = (self._read(tenant, each, stored_keys) for each in ids)
-        return sorted(filter(None, found), key=lambda each: each.created)
+        webhooks = (self._read(tenant, webhook_id, stored_keys) for webhook_id in ids)
+        return sorted(filter(None, webhooks), key=lambda webhook: webhook.created)
 
     def exists(self, tenant: str, webhook_id: str) -> bool:
         """Return whether the tenant has this webhook."""
@@ -111,7 +115,7 @@ class Registry:
             now = datetime.now(UTC)
             ends = now + overlap
             earlier = [(webhook.secret, ends), *((s, min(t, ends)) for s, t in webhook.retiring)]
-            retiring = tuple((secret, until) for secret, until in earlier if until > now)
+            retiring = tuple((secret, expiry) for secret, expiry in earlier if expiry > now)
             if len(retiring) > MAX_RETIRING:
                 raise TooManySecrets(
                     f"{MAX_RETIRING} earlier secrets of this webhook still sign: wait until their "
@@ -132,14 +136,17 @@ class Registry:
         """Delete a webhook with its secrets and deliveries; False if there is none."""
         if not _is_id(webhook_id):
             return False
-        found = self._store.delete(_store_key(tenant, webhook_id))
+        was_deleted = self._store.delete(_store_key(tenant, webhook_id))
         for key in self._list_store_keys(tenant, webhook_id):
             self._store.delete(key)
         self.deliveries.remove(tenant, webhook_id)
-        return found
+        return was_deleted
 
     def _list_store_keys(self, tenant: str, webhook_id: str) -> set[Key]:
-        return {each.key for each in self._store.list(f"{WEBHOOKS}{tenant}/{webhook_id}/")}
+        return {
+            stored_object.key
+            for stored_object in self._store.list(f"{WEBHOOKS}{tenant}/{webhook_id}/")
+        }
 
     def _read(
         self, tenant: str, webhook_id: str, stored_keys: set[Key]
@@ -148,20 +155,20 @@ class Registry:
         deleted.
         """
         try:
-            found = wire.parse_stored(
+            webhook = wire.parse_stored(
                 self._store.get(_store_key(tenant, webhook_id)), RegisteredWebhook
             )
             if versions := _rotation_keys(tenant, webhook_id, stored_keys):
                 rotation = wire.parse_stored(self._store.get(versions[-1]), _Rotation)
-                found = found.model_copy(update=dict(rotation))
+                webhook = webhook.model_copy(update=dict(rotation))
         except ObjectNotFound:
             return None
         if (last := _store_key(tenant, webhook_id, "failure")) in stored_keys:
             with contextlib.suppress(ObjectNotFound):  # an attempt has succeeded meanwhile
-                found = found.model_copy(
+                webhook = webhook.model_copy(
                     update=dict(wire.parse_stored(self._store.get(last), _Failure))
                 )
-        return found
+        return webhook
 
     def record_delivery_problem(self, tenant: str, webhook: NewWebhook, answer: Answer) -> None:
         """Store the problem of a webhook's latest delivery attempt, if it has changed."""

@@ -45,7 +45,7 @@ class Answer:
 def signed_headers(secrets: Sequence[str], message_id: str, body: bytes) -> dict[str, str]:
     """Return the HTTP headers of a webhook request, with one signature for each secret."""
     now = str(int(time.time()))
-    keys = (base64.b64decode(each.removeprefix(SECRET_PREFIX)) for each in secrets)
+    keys = (base64.b64decode(secret.removeprefix(SECRET_PREFIX)) for secret in secrets)
     macs = (hmac.digest(key, f"{message_id}.{now}.".encode() + body, "sha256") for key in keys)
     return {
         "Content-Type": "application/json",
@@ -74,12 +74,14 @@ def post(
 
 
 def _connect_if_allowed(allowed: AllowedHosts, target: AllowedUrl) -> socket.socket:
-    found = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
-    addresses = [str(each[4][0]) for each in found]
-    if not all(allowed.allows_address(target, ipaddress.ip_address(each)) for each in addresses):
+    address_infos = socket.getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+    addresses = [str(address_info[4][0]) for address_info in address_infos]
+    if not all(
+        allowed.allows_address(target, ipaddress.ip_address(candidate)) for candidate in addresses
+    ):
         raise UsageError(f"{target.host} has an address that {HOSTS_VARIABLE} does not allow")
-    *others, last = addresses[:_MAX_ADDRESSES_TRIED]
-    for address in others:
+    *earlier_addresses, last = addresses[:_MAX_ADDRESSES_TRIED]
+    for address in earlier_addresses:
         with contextlib.suppress(OSError):
             return socket.create_connection((address, target.port), _CONNECT_SECONDS)
     return socket.create_connection((last, target.port), _CONNECT_SECONDS)
