@@ -173,12 +173,12 @@ def prefix_from_environment(environment: Mapping[str, str] = os.environ) -> str:
     return prefix
 
 
-def valid_tenant(name: str, what: str) -> str:
-    """Return `name` if it is a valid tenant name. `what` names the option for the error.
+def valid_tenant(name: str, option_name: str) -> str:
+    """Return `name` if it is a valid tenant name. `option_name` appears in the error.
 
     Raises:
         UsageError: the name is not valid.
     """
     if not re.fullmatch(TENANT, name):
-        raise UsageError(f"{what} must be up to 32 of a-z, 0-9 and -, not '{name[:80]}'")
+        raise UsageError(f"{option_name} must be up to 32 of a-z, 0-9 and -, not '{name[:80]}'")
     return name

@@ -31,8 +31,12 @@ def is_disabled() -> bool:
     Raises:
         UsageError: a variable is malformed.
     """
-    wanted = sandbox_choice.get_choice()
-    return find_disabling_variable() is not None if wanted is None else not wanted
+    is_sandbox_wanted = sandbox_choice.get_choice()
+    return (
+        find_disabling_variable() is not None
+        if is_sandbox_wanted is None
+        else not is_sandbox_wanted
+    )
 
 
 def find_disabling_variable() -> str | None:
@@ -85,9 +89,9 @@ def from_environment(
     from tinymlaas.sandbox import step_limits
 
     wrong: list[str] = []
-    found = dict(step_limits.DEFAULTS)
+    limits_by_step = dict(step_limits.DEFAULTS)
     try:
-        found = step_limits.parse(environment.get(step_limits.VARIABLE, ""))
+        limits_by_step = step_limits.parse(environment.get(step_limits.VARIABLE, ""))
     except UsageError as error:
         wrong += error.reasons
     unsafe = False
@@ -97,7 +101,7 @@ def from_environment(
         wrong += error.reasons
     if wrong:
         raise UsageError(*wrong)
-    return sandbox.Settings(step_limits.cap_memory(found, memory), unsafe)
+    return sandbox.Settings(step_limits.cap_memory(limits_by_step, memory), unsafe)
 
 
 def configure_sandbox() -> None:
@@ -110,6 +114,6 @@ def configure_sandbox() -> None:
     require_job_runner()
     from tinymlaas import sandbox
 
-    found = from_environment()
+    sandbox_settings = from_environment()
     off = find_disabling_variable() is not None
-    sandbox.configure(replace(found, unsafe=off, plain=off))
+    sandbox.configure(replace(sandbox_settings, unsafe=off, plain=off))

@@ -19,17 +19,23 @@ def ensure_writable_cache(
     Returns:
         A warning for the user, or nothing if the usual folder is writable.
     """
-    usual = settings.cache_folder(environment)
-    if usual is not None and all(map(_is_writable, (usual, usual / "store", usual / "toolchain"))):
+    usual_folder = settings.cache_folder(environment)
+    if usual_folder is not None and all(
+        map(_is_writable, (usual_folder, usual_folder / "store", usual_folder / "toolchain"))
+    ):
         return ()
     from tinymlaas.system import guardian
 
     before = environment.get(CACHE_VARIABLE)
     environment[CACHE_VARIABLE] = str(ending.enter_context(guardian.scratch_folder("cache")))
     ending.callback(_restore_cache_variable, environment, before)
-    where = "there is no home folder" if usual is None else f"{usual} cannot be written"
-    wanted = CACHE_VARIABLE if environment.get(STORE_VARIABLE) else STORE_VARIABLE
-    return (f"{where}: intermediate files are not cached; set {wanted} to a writable folder",)
+    problem = (
+        "there is no home folder" if usual_folder is None else f"{usual_folder} cannot be written"
+    )
+    variable_name = CACHE_VARIABLE if environment.get(STORE_VARIABLE) else STORE_VARIABLE
+    return (
+        f"{problem}: intermediate files are not cached; set {variable_name} to a writable folder",
+    )
 
 
 def _restore_cache_variable(environment: MutableMapping[str, str], before: str | None) -> None:
@@ -41,7 +47,7 @@ def _restore_cache_variable(environment: MutableMapping[str, str], before: str |
 
 def _is_writable(folder: Path) -> bool:
     """Return whether files can be created in `folder`, or the folder itself can be created."""
-    there = folder.absolute()
-    while not there.exists() and there != there.parent:
-        there = there.parent
-    return there.is_dir() and os.access(there, os.W_OK | os.X_OK)
+    nearest_folder = folder.absolute()
+    while not nearest_folder.exists() and nearest_folder != nearest_folder.parent:
+        nearest_folder = nearest_folder.parent
+    return nearest_folder.is_dir() and os.access(nearest_folder, os.W_OK | os.X_OK)
