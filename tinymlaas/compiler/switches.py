@@ -48,19 +48,33 @@ OPTIONS: dict[str, tuple[str, ...]] = {
 
 @dataclass(frozen=True)
 class Switches:
-    """The options as the compiler uses them: `off` are the optimisations that do not run.
+    """The options as the compiler uses them.
 
-    A `stepwise` module has the result of each of ONNX's roundings, whole and as a value of its own.
-    `ram` is the job's limit for arena, data and stack. Firmware can run a module that is
-    `in_steps` one layer or strip at a time. `fast_ram` is the number of bytes that the module may
-    use in a second, faster memory. If `fma` is None, the faster way for the core is taken.
-    The body of a loop runs `turns` times in an inference. With `decompose`, an ONNX operator that
-    has no kernel is computed by simpler ones. `flash_cache` is the bytes of a serial flash's
-    cache; None if the flash is fast. The C of an `updatable` module depends only on the model's
-    architecture, and on the `capacity`: the bytes for each tree ensemble or SVM.
-    `earlier_layers` gives the layers that updatable modules of earlier releases have: no state is
-    split, no convolution is cropped, and every ONNX Loop is unrolled.
-    Without `saturate`, TFLite's floats overflow to infinity, as they do in such modules.
+    Attributes:
+        objective: What to minimise, unless `least_ram` is set.
+        off: The optimisations that do not run.
+        least_ram: Whether to minimise RAM.
+        winograd: Whether convolutions may use Winograd's method.
+        fma: Whether floats may use fused multiply-add. If None, the faster way for the core is
+            taken.
+        integer_onnx: Whether quantised ONNX operators may be computed in integers.
+        decompose: Whether an ONNX operator that has no kernel is computed by simpler ones.
+        stepwise: Whether the result of each of ONNX's roundings is whole and a value of its own.
+        packed: Whether weights may be stored in a Huffman code.
+        ram: The job's limit for arena, data and stack, in bytes.
+        resident: Whether setup copies weights into RAM.
+        esp_nn: Whether convolutions may call Espressif's esp-nn.
+        multiplier: Whether kernels may use the MSP430's hardware multiplier.
+        in_steps: Whether firmware can run the module one layer or strip at a time.
+        fast_ram: The bytes that the module may use in a second, faster memory.
+        unaligned: Whether the code may access memory at unaligned addresses.
+        turns: How many times the program runs in an inference, if it is the body of a loop.
+        flash_cache: The bytes of a serial flash's cache; None if the flash is fast.
+        updatable: Whether the C depends only on the model's architecture and the `capacity`.
+        capacity: The bytes for each tree ensemble or SVM of an updatable module.
+        earlier_layers: Whether to give the layers that updatable modules of earlier releases have:
+            no state is split, no convolution is cropped, and every ONNX Loop is unrolled.
+        saturate: If False, TFLite's floats overflow to infinity, as they do in such modules.
     """
 
     objective: Literal["latency", "flash"] = "latency"

@@ -30,7 +30,18 @@ from tinymlaas.samples.user_files.excerpts import (
 
 @dataclass(frozen=True)
 class ModelInput:
-    """A model file to quantise, with the user's options on its shapes, signature and input data."""
+    """A model file to quantise, with the user's options on its shapes, signature and input data.
+
+    Attributes:
+        model: The file's content.
+        name: The file's name.
+        shapes: The shapes that the user has fixed, by the name of the input.
+        signature: Which of the model's signatures to use.
+        features: The features that are computed before the model, if any.
+        classes: The user's class names.
+        stream: How the model is to be streamed, if at all.
+        sensor: The columns of a table that the model takes, and their sample rate.
+    """
 
     model: bytes
     name: str

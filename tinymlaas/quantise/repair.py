@@ -59,11 +59,19 @@ class EvaluatedModel:
     """A quantised model with its evaluation.
 
     Attributes:
+        model: The quantised model's file.
+        summary: The description of that file.
         outputs: Its dequantised outputs on the calibration samples.
+        reference: The name of the interpreter that computed them.
+        remarks: Notes for the user from that run.
+        evaluation: The comparison with the float model that is reported.
+        evaluator: The evaluator that made it.
         damaged: Whether it is clearly worse than the float model.
         only_on_data: Whether only ``--data`` shows the damage. Better calibration samples would
             then probably avoid it.
         suspicion: A warning of a possible loss that is not proved. None if the model is `damaged`.
+        layers: The type of each layer, if the model has mixed precision.
+        graph: The quantised graph, if the file was written from one.
     """
 
     model: bytes

@@ -28,12 +28,21 @@ from tinymlaas.models.summary import inspect
 
 @dataclass(frozen=True)
 class ModelInterface:
-    """A float model's static inputs and outputs, its class names, and `notes` for the user.
+    """A float model's static inputs and outputs, and what its file says about them.
 
-    Tensors are in the model's own order and layout. `export_mark` says what the model's export was
-    compared with; see `models.export_mark`. For `user_names`, see `models.user_names`, and for
-    `columns` `models.input_columns`. With a `decision`, a threshold decides its label. A model
-    of `train` has the `readings` that it was trained on. `is_onnx` tells the file's format.
+    Attributes:
+        inputs: The input tensors, in the model's own order and layout.
+        outputs: The output tensors, likewise.
+        notes: Remarks for the user.
+        classes: The class names.
+        export_mark: What the model's export was compared with; see `models.export_mark`.
+        head: The kind of layer that the model ends in.
+        user_names: The user's own names for tensors; see `models.user_names`.
+        columns: The input's columns; see `models.input_columns`.
+        decision: Set if a threshold decides the model's label.
+        readings: The sensor readings that a model of `train` was trained on.
+        is_onnx: Whether the file's format is ONNX.
+        has_variables: Whether it is a TFLite model that keeps its state in variables.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -47,7 +56,7 @@ class ModelInterface:
     decision: class_names.Decision | None = None
     readings: Readings | None = None
     is_onnx: bool = False
-    has_variables: bool = False  # in which a TFLite model keeps its state
+    has_variables: bool = False
 
     @property
     def marks(self) -> str:

@@ -88,14 +88,23 @@ class KeyEntry(Model):
     from `not_before` until `overlap_end` or `not_after`, whichever is set and comes first.
     """
 
+    # The SHA-256 of the public key in DER.
     fingerprint: _Sha256
+    # The public key in PEM.
     public_key: _Pem
+    # The ids of the builders that it may sign for.
     builders: Annotated[tuple[_Builder, ...], Field(min_length=1)]
+    # When it becomes valid.
     not_before: Moment
+    # When it expires, if ever.
     not_after: Moment | None = None
+    # Whether it is active, retiring or revoked.
     status: KeyStatus = KeyStatus.ACTIVE
+    # Until when the signatures of a retiring key are accepted.
     overlap_end: Moment | None = None
+    # When it was revoked.
     revoked_at: Moment | None = None
+    # Why it was revoked.
     reason: _Reason | None = None
 
     @validator(mode="after")

@@ -86,16 +86,27 @@ class ExternalParameters(BuildOptions):
     `normal_samples` is the SHA-256 of the file that an anomaly score's threshold was taken from.
     """
 
+    # The SHA-256 of the model's file.
     model: _Sha256
+    # The module's name.
     name: str
+    # What the module was compiled for.
     target: CapabilityClass
+    # The compiler that was asked for: "auto" or a name.
     compiler: str
+    # The shapes that the user has fixed, by the name of the input.
     shapes: dict[str, tuple[int, ...]] = {}
+    # The options for the compiler.
     options: dict[str, str] = {}
+    # Which of the model's signatures was chosen.
     signature: str | None = omittable(None)
+    # How the model is streamed, if at all.
     stream: StreamRequest | None = omittable(None)
+    # The user's class names.
     classes: tuple[str, ...] = omittable(())
+    # The features that the module computes before the model, if any.
     features: GivenFeatures | None = omittable(None)
+    # The SHA-256 of the file that an anomaly score's threshold was taken from.
     normal_samples: _Sha256 | None = omittable(None)
 
 

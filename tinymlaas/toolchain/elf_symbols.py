@@ -34,7 +34,20 @@ _RELOCATED = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
 
 
 class Section(NamedTuple):
-    """An ELF section header, with its fields in file order; `name` is a string table offset."""
+    """An ELF section header, with its fields in file order.
+
+    Attributes:
+        name: ``sh_name``, the offset of its name in the string table.
+        kind: ``sh_type``, such as a symbol table or relocations.
+        flags: ``sh_flags``, such as writable and allocated.
+        address: ``sh_addr``, its address in memory.
+        offset: ``sh_offset``, where its content begins in the file, in bytes.
+        size: ``sh_size``, in bytes.
+        link: ``sh_link``, the index of a related section, such as a symbol table's strings.
+        info: ``sh_info``: the section that relocations apply to, or the symbol that names a group.
+        alignment: ``sh_addralign``, in bytes.
+        entry_size: ``sh_entsize``, the bytes of an entry if the section is a table.
+    """
 
     name: int
     kind: int

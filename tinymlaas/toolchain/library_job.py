@@ -26,11 +26,19 @@ _TIMEOUT = 600.0
 
 @dataclass(frozen=True)
 class Recipe:
-    """The inputs for building a module's static library: `units` are the `files` to compile.
+    """The inputs for building a module's static library.
 
-    `objects` were compiled before. `given` came from the compiler, so their machine is checked.
-    `two_abis` means that firmware for the core may pass floats in two ways; `abi_mark` is then for
-    `float_abi.mark_neutral`. `entries` are the compiler's functions that the interface calls.
+    Attributes:
+        name: The module's name.
+        core: The core that the library is for.
+        files: The module's sources and headers, by path.
+        units: The files to compile, by their path below ``src/``.
+        flags: The C compiler's flags.
+        objects: The objects that were compiled before, by file name.
+        given: The objects that came from the model's compiler, by path. Their machine is checked.
+        two_abis: Whether firmware for the core may pass floats in two ways.
+        entries: The compiler's functions that the interface calls.
+        abi_mark: The object for `float_abi.mark_neutral`, if there are `two_abis`.
     """
 
     name: str

@@ -32,11 +32,19 @@ _INCLUDED = re.compile(rb'#\s*include\s*"([^"\n]+)"')
 
 @dataclass(frozen=True)
 class Library:
-    """A built module: ``lib<name>.a``, its header, and all files below ``src/`` by path.
+    """A built module.
 
-    `cflags` are the flags of its sources, `toolchain` is the compiler's version line. A `neutral`
-    library works with firmware of every float ABI of the core. `renamed` and `variables` are as in
-    `BuiltArchive`. `listed` is None if the sources are plain C, and all of the module.
+    Attributes:
+        library: The content of ``lib<name>.a``.
+        header: The content of its header.
+        sources: All files below ``src/``, by path.
+        cflags: The flags of its sources.
+        toolchain: The C compiler's version line.
+        neutral: Whether the library works with firmware of every float ABI of the core.
+        other: The library for the other float ABI, if it needed no compiling.
+        renamed: The new names of the symbols that lacked the module's prefix.
+        variables: The bytes of writable static data, by name.
+        listed: The list of its files; None if the sources are plain C, and all of the module.
     """
 
     library: bytes
@@ -45,7 +53,7 @@ class Library:
     cflags: tuple[str, ...]
     toolchain: str
     neutral: bool = True
-    other: bytes = b""  # the library for the other float ABI, if it needed no compiling
+    other: bytes = b""
     renamed: dict[str, str] = field(default_factory=dict)
     variables: dict[str, int] = field(default_factory=dict)
     listed: SourceList | None = None

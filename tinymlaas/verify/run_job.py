@@ -75,15 +75,26 @@ class StackUse:
 class RunResult:
     """The outputs and measurements from running a module on samples.
 
-    `outputs` has one array per sample and output. `instructions` is the largest count of all
-    samples (`instructions_by_sample`), without the cost of counting; None if they cannot be
-    counted. `stack_bytes` is the deepest stack of init and all samples. `level` is simulated for a
-    simulated machine, measured for the host itself. `work` is of the first sample, if counted; so
-    are the `milliseconds` on a board. `arena` is the module's after the last sample, if that was
-    asked for. See `Verification` for what else a board measures. `costs` are the instructions of
-    every sample, or its cycles if only these are counted. `sample_work` is set if all were traced.
-    `arenas` are the module's after those samples for which they were asked for.
-    `stack` covers all samples, also where `stack_bytes` covers only the golden ones.
+    Attributes:
+        outputs: One array for each sample and output.
+        instructions: The largest of `instructions_by_sample`; None if they cannot be counted.
+        instructions_by_sample: The instructions of each sample, without the cost of counting.
+        stack_bytes: The deepest stack of init and all samples.
+        machine: The name of what ran the module.
+        simulator: The name of its simulator; empty for a board.
+        level: Simulated for a simulated machine, measured for the host itself.
+        work: The work of the first sample, if it was counted.
+        milliseconds: The time of the first sample on a board.
+        arena: The module's arena after the last sample, if that was asked for.
+        cycles: The cycles of an inference on a board, with warm caches.
+        clock_hz: The clock of the board's core.
+        timed_by: The name of the clock that measured the time.
+        measurement: What a debug probe has measured.
+        costs: The instructions of every sample, or its cycles if only these are counted.
+        arenas: The module's arena after each sample for which it was asked for.
+        sample_work: The work of all samples, if all were traced.
+        stack: The use of the stack. It covers all samples, also where `stack_bytes` covers only the
+            golden ones.
     """
 
     outputs: tuple[tuple[Array, ...], ...]
@@ -139,9 +150,22 @@ class JobResult:
 
 @dataclass(frozen=True)
 class RunJob:
-    """A module, its samples, and the machines that could run it, closest to the target first.
+    """A module, its samples, and the machines that could run it.
 
-    `state_bytes` is the size of the arena if one sample passes state on to the next, else 0.
+    Attributes:
+        name: The module's name.
+        target: What the module was compiled for.
+        library: The content of ``lib<name>.a``.
+        header: The content of its header.
+        inputs: The module's input tensors.
+        outputs: The module's output tensors.
+        samples: The inputs of each inference.
+        places: The machines, closest to the target first.
+        timeout: The seconds that one run of the program may take.
+        tracing: What to trace for the cycle model, if anything.
+        script: Extra commands for the test harness.
+        state_bytes: The size of the arena if one sample passes state on to the next, else 0.
+        bounds_stack: Whether to derive a bound on the stack from the code.
     """
 
     name: str

@@ -55,11 +55,19 @@ static _Alignas(16) uint8_t {entry}_fast[{size}];
 class Module:
     """Everything that goes into a model's generated C file: program, kernels and memory layout.
 
-    `kept` lists the intermediate tensors that a tapped (debug) module copies out. `multiplier` is
-    the address of the MSP430's hardware multiplier, if kernels may use it. A module that is
-    `in_steps` also has a function that runs one layer or strip. An `updatable` one reads its
-    constants from a `block`; a loop's body from that of the module around it. `refusal_flag` is the
-    arena offset of the byte by which the first step tells the others of a bad input.
+    Attributes:
+        entry: The name of the C function that runs an inference.
+        program: The steps and their tensors.
+        codes: The kernel of each step.
+        layout: Where tensors and scratch lie in the arena.
+        kept: The intermediate tensors that a tapped (debug) module copies out.
+        multiplier: The address of the MSP430's hardware multiplier, if kernels may use it.
+        in_steps: Whether the module also has a function that runs one layer or strip.
+        updatable: Whether it reads its constants from a block. A loop's body reads them from the
+            block of the module around it.
+        block: The block of constants of an updatable module.
+        refusal_flag: The arena offset of the byte by which the first step tells the others of a bad
+            input.
     """
 
     entry: str

@@ -49,8 +49,15 @@ class Requantisation:
 class Convolution(Layer):
     """The base class of int8 convolutions: a window of `weights` that slides over an image.
 
-    `bias` is int32, one a channel (zeros where the model has none). `padding` is (top, left,
-    bottom, right), `stride` and `dilation` are (vertical, horizontal).
+    Attributes:
+        input_shape: The input's (images, height, width, channels).
+        output_shape: The same for the output.
+        weights: The filters. Their second and third axis are the window.
+        bias: One number for each output channel; zeros where the model has none.
+        quant: How the sums become int8.
+        stride: The window's step, in pixels: (vertical, horizontal).
+        dilation: The distance between its taps, in pixels: (vertical, horizontal).
+        padding: The pixels around the input: (top, left, bottom, right).
     """
 
     input_shape: Shape4
@@ -83,7 +90,18 @@ class DenseLayer(Layer):
 
 @dataclass(frozen=True)
 class PoolLayer(Layer):
-    """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither (as in TFLite)."""
+    """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither (as in TFLite).
+
+    Attributes:
+        kind: Which of the two it is.
+        input_shape: The input's (images, height, width, channels).
+        output_shape: The same for the output.
+        window: The window's (height, width), in pixels.
+        stride: Its step, in pixels: (vertical, horizontal).
+        padding: The pixels around the input: (top, left, bottom, right).
+        activation_min: The smallest quantised result.
+        activation_max: The largest quantised result.
+    """
 
     kind: Literal["average", "max"]
     input_shape: Shape4
@@ -97,10 +115,17 @@ class PoolLayer(Layer):
 
 @dataclass(frozen=True)
 class AddLayer(Layer):
-    """ADD of two int8 tensors of one shape, `size` elements each (TFLite's ArithmeticParams).
+    """ADD of two int8 tensors of one shape (TFLite's ArithmeticParams).
 
-    `multipliers` and `shifts` are those of input 1, input 2 and the output; `left_shift` is
-    TFLite's 20.
+    Attributes:
+        size: The elements of each tensor.
+        input_zero_points: The zero points of both inputs.
+        output_zero_point: The zero point of the output.
+        multipliers: The multipliers of input 1, input 2 and the output.
+        shifts: Their shifts in bits; more than 0 is to the left.
+        left_shift: The bits by which both inputs are shifted first: TFLite's 20.
+        activation_min: The smallest quantised result.
+        activation_max: The largest quantised result.
     """
 
     size: int
@@ -189,11 +214,23 @@ class ScatterLayer(Layer):
 class ElementwiseLayer(Layer):
     """An operation on two tensors, either of which may be broadcast.
 
-    `strides` are the inputs' element strides over the output's `shape`, 0 where broadcast.
     ``add`` and ``sub`` scale both inputs by 2^`left_shift` and their own multiplier, then the
-    result by the third, as ``squared_difference`` does its square; ``mul`` and ``div`` have one;
-    ``prelu`` one for positive inputs and one for the others; ``minimum`` and ``maximum`` compare as
-    they are. `dtypes` are the inputs', int8 or int16; the output is of the first.
+    result by the third, as ``squared_difference`` does its square. ``mul`` and ``div`` have one
+    multiplier. ``prelu`` has one for positive inputs and one for the others. ``minimum`` and
+    ``maximum`` compare the inputs as they are.
+
+    Attributes:
+        kind: One of the operations above.
+        shape: The output's shape.
+        strides: Each input's strides over that shape, in elements; 0 where it is broadcast.
+        input_zero_points: The zero points of both inputs.
+        output_zero_point: The zero point of the output.
+        multipliers: The multipliers that the operation needs.
+        shifts: Their shifts in bits; more than 0 is to the left.
+        left_shift: The bits by which both inputs are shifted first.
+        activation_min: The smallest quantised result.
+        activation_max: The largest quantised result.
+        dtypes: The inputs' types, int8 or int16. The output has the first.
     """
 
     kind: str
@@ -295,9 +332,17 @@ class BilinearLayer(Layer):
 
 @dataclass(frozen=True, eq=False)
 class SvdfLayer(Layer):
-    """SVDF: `features` int8 [filters, inputs], `times` int8 or int16 [filters, memory].
+    """SVDF: filters over the inputs, and then over time. The state is the step's second output.
 
-    `zero_points` are of input, state and output. The state is the step's second output.
+    Attributes:
+        batch: The number of input vectors.
+        rank: The filters that add up to one output.
+        features: The weights of the inputs, as [filters, inputs].
+        times: The weights of the state, as [filters, memory].
+        bias: One number for each output.
+        zero_points: The zero points of input, state and output.
+        feature_factor: The multiplier and shift from a sum over the inputs to the state.
+        time_factor: The multiplier and shift from a sum over the state to the output.
     """
 
     batch: int
@@ -328,10 +373,21 @@ class LstmGate:
 
 @dataclass(frozen=True, eq=False)
 class LstmLayer(Layer):
-    """An LSTM of int8 or int16 (`dtype`) with an int16 cell of scale 2^`cell_power`.
+    """An LSTM of int8 or int16, with an int16 cell.
 
-    Inputs are [steps, batch, depth]; the gates are input, forget, cell and output. Hidden state
-    and cell are the step's further outputs. If `clip` is 0 the cell has no limit.
+    Inputs are [steps, batch, depth]. Hidden state and cell are the step's further outputs.
+
+    Attributes:
+        batch: The number of sequences.
+        steps: The steps of time in a sequence.
+        gates: The input, forget, cell and output gate.
+        forget_factor: The multiplier and shift for the forget gate times the cell.
+        update_factor: The multiplier and shift for the input gate times the cell gate.
+        output_factor: The multiplier and shift for the output gate times the cell's tanh.
+        output_zero_point: The zero point of the hidden state.
+        cell_power: The cell's scale is 2 to this power.
+        clip: The largest magnitude of the quantised cell; 0 if it has no limit.
+        dtype: The type of inputs and outputs.
     """
 
     batch: int
@@ -451,10 +507,18 @@ class DelegatedLayer(Layer):
 
 @dataclass(frozen=True)
 class ExternalCallLayer(Layer):
-    """A call of a C `function` from another compiler; `definitions` are (name, text) of its C.
+    """A call of a C function from another compiler.
 
-    Each of the `arguments` is an element type, a parameter of a layer's function, and an offset in
-    bytes. For these parameters and the last three fields see `KernelCode`.
+    Attributes:
+        function: The function's name.
+        definitions: The (name, text) of each part of its C.
+        arguments: For each argument an element type, a parameter of a layer's function (see
+            `KernelCode`), and an offset in bytes.
+        inputs: The number of input tensors.
+        outputs: The number of output tensors.
+        scratch_bytes: The size of its scratch.
+        alignment: The bytes to which its tensors must be aligned.
+        preserved: The positions of the inputs that the output must not overwrite.
     """
 
     function: str

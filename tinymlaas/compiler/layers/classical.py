@@ -48,10 +48,22 @@ class DistanceLayer(FloatLayer):
 class SvmLayer(FloatLayer):
     """A support vector machine as libsvm stores it: one decision for each pair of classes.
 
-    `vectors` are ordered by class, and those of class c end at `ends[c]`. Each has a row of
-    `coefficients`, one for each other class. A ``linear`` machine has instead one vector a pair.
     Without `labels` the only output is the one decision, of a regressor. With them the outputs are
-    the class with the most votes, and the decisions or, with `sigmoids` [pairs, 2], probabilities.
+    the class with the most votes, and the decisions or, with `sigmoids`, probabilities.
+
+    Attributes:
+        rows: The number of input vectors.
+        kernel: The name of the kernel function, such as ``linear`` or ``sigmoid``.
+        gamma: The factor of the dot product or the squared distance in that function.
+        offset: What it adds to the scaled dot product (libsvm's ``coef0``).
+        degree: The exponent of a polynomial kernel.
+        vectors: The support vectors, ordered by class. A ``linear`` machine has instead one vector
+            for each pair.
+        ends: The vectors of class c end at ``ends[c]``.
+        coefficients: A row for each vector, with a number for each other class.
+        intercepts: The constant term of each decision.
+        labels: The label of each class.
+        sigmoids: The numbers that turn each decision into a probability, as [pairs, 2].
     """
 
     rows: int

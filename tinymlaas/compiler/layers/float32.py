@@ -32,18 +32,28 @@ class FloatLayer(Layer):
 
 @dataclass(frozen=True, eq=False)
 class ConvolutionF32(FloatLayer):
-    """The base class of float convolutions; `padding` is (top, left, bottom, right).
+    """The base class of float convolutions.
 
-    With `residual` the step's last input is added to the result, before the `bounds`.
-
-    With `scales`, one for each channel, the weights are int8 and the step's first two inputs come
-    from a `QuantizeRowsLayer`: TFLite's dynamic-range quantisation. A sum is multiplied by its
-    channel's scale and then by the input's if `in_turn`, else by their product.
-    ONNX's dynamic quantisation may add `zero_points`, to subtract from each channel's weights.
-
-    With `int8_weights` the float `weights` were int8 times a scale for each channel in the model,
-    and are stored so for any objective. With `int16_inputs` too, the kernel may round its inputs
-    to 16 bits and multiply in integers.
+    Attributes:
+        input_shape: The input's (images, height, width, channels).
+        output_shape: The same for the output.
+        weights: The filters. Their second and third axis are the window.
+        bias: One number for each output channel.
+        bounds: The smallest and the largest result.
+        stride: The window's step, in pixels: (vertical, horizontal).
+        dilation: The distance between its taps, in pixels: (vertical, horizontal).
+        padding: The pixels around the input: (top, left, bottom, right).
+        residual: Whether the step's last input is added to the result, before the `bounds`.
+        scales: One scale for each channel, in TFLite's dynamic-range quantisation. The weights are
+            then int8, and the step's first two inputs come from a `QuantizeRowsLayer`.
+        in_turn: Whether a sum is multiplied by its channel's scale and then by the input's, and not
+            by their product.
+        zero_points: What ONNX's dynamic quantisation subtracts from each channel's weights.
+        in_order: Whether terms are added one by one, as in TFLite's reference kernels.
+        int8_weights: Whether the float `weights` were int8 times a scale for each channel in the
+            model. They are then stored so for any objective.
+        int16_inputs: Whether a kernel with `int8_weights` may round its inputs to 16 bits and
+            multiply in integers.
     """
 
     input_shape: tuple[int, int, int, int]
@@ -115,7 +125,18 @@ class QuantizeRowsLayer(FloatLayer):
 
 @dataclass(frozen=True)
 class PoolF32Layer(FloatLayer):
-    """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither."""
+    """AVERAGE_POOL_2D or MAX_POOL_2D; padding counts in neither.
+
+    Attributes:
+        kind: Which of the two it is.
+        input_shape: The input's (images, height, width, channels).
+        output_shape: The same for the output.
+        window: The window's (height, width), in pixels.
+        stride: Its step, in pixels: (vertical, horizontal).
+        padding: The pixels around the input: (top, left, bottom, right).
+        bounds: The smallest and the largest result.
+        in_order: Whether terms are added one by one, as in TFLite's reference kernels.
+    """
 
     kind: Literal["average", "max"]
     input_shape: tuple[int, int, int, int]

@@ -31,9 +31,18 @@ class GatherLayer(Layer):
     """Copies blocks of `block` elements from the first input, at positions that the second holds.
 
     The first input is [`batch`, `outer`, *`sizes`, `block`], the second [`batch`, `count`, one
-    coordinate for each of `sizes`], and the output [`batch`, `outer`, `count`, `block`].
-    A coordinate outside its dimension, which TFLite refuses, reads the nearest block.
-    With `from_end` a negative coordinate counts from the end, as in ONNX.
+    coordinate for each of `sizes`], and the output [`batch`, `outer`, `count`, `block`]. A
+    coordinate outside its dimension, which TFLite refuses, reads the nearest block.
+
+    Attributes:
+        batch: The number of parts that each have positions of their own.
+        outer: The slices of a part, which all use the same positions.
+        sizes: The length of each dimension that a coordinate selects in.
+        count: The positions for each part.
+        block: The adjacent elements that are copied for a position.
+        itemsize: The bytes of an element.
+        index: The type of the coordinates.
+        from_end: Whether a negative coordinate counts from the end, as in ONNX.
     """
 
     batch: int

@@ -17,8 +17,16 @@ _MAX_PAIRWISE_OUTPUT_SIDE = 16
 class MatMulLayer(Layer):
     """BATCH_MATMUL: products of matrices [rows, depth] with transposed ones [columns, depth].
 
-    `strides` count each input's matrices over the output's `outer` axes. An input that is `turned`
-    has its depth first. `zero_points` are of both inputs and the output.
+    Attributes:
+        outer: The output's shape without its last two axes.
+        strides: Each input's strides over these axes, in matrices.
+        rows: The rows of a result.
+        columns: The columns of a result.
+        depth: The products in one sum.
+        turned: For each input, whether it has its depth first.
+        dtype: The type of the elements.
+        zero_points: The zero points of both inputs and the output.
+        factor: The multiplier and shift from an integer sum to the output.
     """
 
     outer: Shape

@@ -65,10 +65,19 @@ class DetectorInput:
 class DetectionLayer(FloatLayer):
     """TFLite's post-processing of an SSD: decodes boxes by their anchors, and suppresses overlaps.
 
-    The `operands` are encodings [boxes, `codes`], scores [boxes, `columns`] of which the last
-    `classes` count, and anchors. `scales` divide the encodings of y, x, height and width.
-    With `per_class`, that many boxes of each class compete; without, each box has its best class.
     The outputs are `most` boxes, classes and scores, and how many of them are not just zeros.
+
+    Attributes:
+        operands: The encodings [boxes, codes], the scores [boxes, columns], and the anchors.
+        boxes: The number of anchors.
+        codes: The numbers that encode a box.
+        columns: The scores of a box.
+        classes: How many of these scores count: the last ones.
+        most: The largest number of detections.
+        per_class: How many boxes of each class compete. If None, each box has its best class.
+        scales: What the encodings of y, x, height and width are divided by.
+        overlap: The intersection over union above which a box suppresses a weaker one.
+        threshold: The score that a detection needs.
     """
 
     operands: tuple[DetectorInput, ...]

@@ -15,15 +15,23 @@ from tinymlaas.models.arrays import Array
 
 @dataclass(frozen=True, eq=False)
 class Value:
-    """One tensor. A constant has `data`; one that persists between runs has `initial` content.
+    """One tensor.
 
-    If channels of the model's tensor were dropped, `channels` are the numbers of those left.
-    The input of a stream is taken to have been full of the byte `idle` before its first hop.
-    A `resident` one persists, but is no state: it is a constant that setup copies into RAM.
-    Values marked `last` lie at the end of the arena, in the order of their numbers. They are the
-    pointer to an external camera frame, and the frame, which firmware may leave out of its arena.
-    The initial content of a `uniform` one is one repeated byte, however the model was trained.
-    An input that `takes_missing` values may hold NaN.
+    Attributes:
+        name: The tensor's name.
+        shape: The length of each axis.
+        dtype: The type of its elements.
+        data: The content of a constant.
+        initial: The first content of a tensor that persists between runs.
+        channels: If channels of the model's tensor were dropped, the numbers of those left.
+        source: The tensor of the user's file that it corresponds to, if any.
+        idle: The byte that a stream's input is taken to have been full of before its first hop.
+        resident: Whether it is a constant that setup copies into RAM. It persists, but is no state.
+        last: Whether it lies at the end of the arena, where values are in the order of their
+            numbers. These are the pointer to an external camera frame, and the frame, which
+            firmware may leave out of its arena.
+        uniform: Whether its initial content is one repeated byte, however the model was trained.
+        takes_missing: Whether it is an input that may hold NaN.
     """
 
     name: str

@@ -14,8 +14,19 @@ from tinymlaas.compiler.layers import Layer, Pair, PoolLayer, Requantisation, Sh
 class NineBitWeightsLayer(Layer):
     """Computes the output `channels` of an int8 convolution whose weights are `weights` + `offset`.
 
-    `weights` are OHWI and `bias` one a channel, both of these channels alone. If it is `depthwise`,
-    I is 1. With `residual` the step's second input has the results of all other channels.
+    Attributes:
+        input_shape: The input's (images, height, width, channels).
+        output_shape: The same for the output.
+        channels: The indices of the output channels that it computes.
+        weights: The filters of these channels alone, as OHWI.
+        offset: What is added to each weight.
+        bias: One number for each of these channels.
+        quant: How the sums become int8.
+        depthwise: Whether a filter reads a single input channel, so that I is 1.
+        residual: Whether the step's second input has the results of all other channels.
+        stride: The window's step, in pixels: (vertical, horizontal).
+        dilation: The distance between its taps, in pixels: (vertical, horizontal).
+        padding: The pixels around the input: (top, left, bottom, right).
     """
 
     input_shape: Shape4

@@ -20,11 +20,19 @@ _HALF = 1 << 30  # a multiplier of one half
 
 @dataclass(frozen=True, eq=False)
 class FoldedLayer:
-    """An int8 layer's weights [channel, tap] and requantisation, with the zero point in the bias.
+    """An int8 layer's weights and requantisation, with the input's zero point in the bias.
 
-    `right` is the shift to the right (TFLite's shift negated). In a `narrow` layer every channel
-    has 0 < right < 32, and twice its accumulator fits 32 bits. Then the accumulator can be doubled
-    before the high multiply instead of after it.
+    Attributes:
+        weights: The weights, as [channel, tap].
+        bias: Each channel's bias, less the input's zero point times the sum of its weights.
+        multipliers: Each channel's multiplier.
+        right: Each channel's shift to the right, in bits (TFLite's shift negated).
+        narrow: Whether every channel has 0 < right < 32, and twice its accumulator fits 32 bits.
+            Then the accumulator can be doubled before the high multiply instead of after it.
+        input_zero: The input's zero point.
+        output_zero: The output's zero point.
+        low: The smallest quantised result.
+        high: The largest quantised result.
     """
 
     weights: NDArray[np.int8]

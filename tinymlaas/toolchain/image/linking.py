@@ -43,11 +43,18 @@ class NoImage(Rejection):
 
 @dataclass(frozen=True)
 class ImageRecipe:
-    """The inputs for linking a module's device image: `units` are the `files` to compile.
+    """The inputs for linking a module's device image.
 
-    `address` is the image's fixed load address, or None for position-independent code.
-    `runtime` has the objects of `zig_runtime`, if zig links. `own` has objects of our own
-    functions, by their source's name; any other that is needed is compiled.
+    Attributes:
+        core: The core that the image is for.
+        files: The module's sources and headers, by path.
+        units: The paths of the files to compile.
+        flags: The C compiler's flags.
+        entries: The functions that a device calls. The first is the linker's entry point.
+        address: The image's fixed load address, or None for position-independent code.
+        runtime: The objects of `zig_runtime`, if zig links.
+        own: Objects of our own functions, by their source's name. Any other that is needed is
+            compiled.
     """
 
     core: Core

@@ -35,14 +35,18 @@ _CORES = {CoreFamily.CORTEX_M: CortexM, CoreFamily.RV32: RiscV}
 class ProbeSetup:
     """The settings for reaching a board and running modules on it.
 
-    `gdb` is the ``HOST:PORT`` of a GDB server that is already running. Without it, pyOCD or OpenOCD
-    is started for the probe with the serial number `probe_id`. `targets` then holds either one
-    pyOCD target name or OpenOCD's scripts. With `flash`, images run from free flash, otherwise
-    from RAM. `ram` is the address of the RAM to borrow. An inference may take `timeout` seconds, or
-    ten times its modelled time if that is more.
-
-    `flash_range` and the layout of the `firmware` say which memory is free. `warn` is called if the
-    rest of the flash changes during a run, also one that fails.
+    Attributes:
+        gdb: The ``HOST:PORT`` of a GDB server that is already running. Without it, pyOCD or OpenOCD
+            is started.
+        probe_id: The serial number of the probe that it is started for.
+        targets: Either one pyOCD target name or OpenOCD's scripts.
+        flash: Whether images run from free flash, and not from RAM.
+        ram: The address of the RAM to borrow.
+        timeout: The seconds that an inference may take. It may take ten times its modelled time if
+            that is more.
+        flash_range: The addresses of flash that the user says are free.
+        firmware: The layout of the board's firmware, which shows what memory is free.
+        warn: Is called if the rest of the flash changes during a run, also one that fails.
     """
 
     gdb: str | None = None

@@ -32,12 +32,19 @@ _MAX_VALUE = 1e12
 class Hints:
     """What a model's first operators reveal about the likely values of each input element.
 
-    Real inputs lie about `spread` around `centre`. `low` and `high` are NaN, or the range that
-    the model quantises; for an element that is an `index`, they are its only valid values. `real`
-    marks integers that are read as real numbers. `thresholds` has places, and values that they
-    are compared with. `middle` is the centre and spread at which the first dense layer is near 0.
-    `leaves` are inputs that reach leaves of trees; `all_leaves` says that none was left out.
-    `borders` has, for each ensemble, further inputs next to its thresholds, made on demand.
+    Attributes:
+        centre: The value around which each element's real inputs lie.
+        spread: About how far from it they lie.
+        low: The lower end of the range that the model quantises, or NaN. For an element that is an
+            `index`, the range holds its only valid values.
+        high: The upper end of that range, or NaN.
+        index: Marks the elements that are indices.
+        real: Marks the integers that are read as real numbers.
+        thresholds: Places of elements, and the values that they are compared with.
+        middle: The centre and spread at which the first dense layer is near 0.
+        leaves: Inputs that reach leaves of trees.
+        all_leaves: Whether no leaf was left out.
+        borders: For each ensemble, further inputs next to its thresholds, made on demand.
     """
 
     centre: Array

@@ -76,11 +76,18 @@ class ReferenceOutputs:
 
 @dataclass(frozen=True)
 class GoldenVectors:
-    """Test inputs, each as (samples, …), and the expected outputs (`answers`) for a module.
+    """The test inputs and the expected outputs for a module.
 
-    `second` has the other reference's answers for the first few, and `remark` says if they differ.
-    The first `needed` inputs reach all leaves of trees and rows of tables; there may be fewer.
-    `inner` are the tensors of an exact reference. It took `searched` calls to find the inputs.
+    Attributes:
+        inputs: An array for each input tensor, as (samples, …).
+        answers: The expected outputs.
+        second: The other reference's answers for the first few samples.
+        as_given: Whether the reference ran the user's own file, and not only its static form.
+        needed: How many of the first inputs it takes to reach all leaves of trees and rows of
+            tables. There may be fewer inputs.
+        remark: A note for the user, for example if the references differ.
+        inner: The intermediate tensors of an exact reference.
+        searched: The calls of the model that it took to find the inputs.
     """
 
     inputs: list[Array]

@@ -24,13 +24,20 @@ _ALIGNMENT = 16
 class Stage:
     """The buffer and timing of one tensor in a chain of layers that runs strip by strip.
 
-    The tensor has `height` rows of `line` bytes, and step `index` computes it. It grows every
-    `period` ticks from `start` on. `held` rows lie at `offset` of the chain's scratch, and padding
-    rows hold `fill`. `reads` gives each input's stage, and how many rows before its end the window
-    begins. The kernel's own scratch begins at `scratch`.
+    Attributes:
+        index: The step that computes the tensor; None for the chain's input.
+        height: The tensor's rows.
+        line: The bytes of a row.
+        period: The ticks from one new strip to the next.
+        start: The tick of the first strip.
+        held: How many rows the buffer holds.
+        fill: What the rows of padding hold.
+        offset: Where the buffer begins in the chain's scratch, in bytes.
+        scratch: Where the kernel's own scratch begins there, in bytes.
+        reads: Each input's stage, and how many rows before its end the window begins.
     """
 
-    index: int | None  # None for the chain's input
+    index: int | None
     height: int
     line: int
     period: int = 0

@@ -32,15 +32,22 @@ class Packing:
 
 @dataclass(frozen=True, eq=False)
 class Constant:
-    """A read-only C array: ``static const <ctype> <name>[<data.size>]``, with this `alignment`.
+    """A read-only C array: ``static const <ctype> <name>[<data.size>]``.
 
-    - A `far` array stays in an AVR's flash, and is read through pointers to ``NN_FLASH``.
-    - A `lined` array begins at a cache line, where the kernel's header asks for it (``NN_LINED``).
-    - A `paired` array is read two words at a time. It is aligned to 8 bytes, so that no pair
-      straddles two lines of the flash.
+    In an updatable module it either has a `packing` or is `fixed`.
 
-    In an updatable module it either has a `packing` and lies in the block of constants, or is
-    `fixed`: the architecture alone decides it, and it is a part of the code.
+    Attributes:
+        name: The array's name in C.
+        data: Its elements.
+        far: Whether it stays in an AVR's flash, and is read through pointers to ``NN_FLASH``.
+        lined: Whether it begins at a cache line, where the kernel's header asks for that
+            (``NN_LINED``).
+        paired: Whether it is read two words at a time. It is then aligned to 8 bytes, so that no
+            pair straddles two lines of the flash.
+        alignment: Its alignment in bytes.
+        packing: How it is made from a layer, if it lies in an updatable module's block of
+            constants.
+        fixed: Whether the architecture alone decides it, so that it is a part of the code.
     """
 
     name: str
@@ -83,18 +90,32 @@ class Body:
 
 @dataclass(frozen=True, eq=False)
 class KernelCode:
-    """The generated C11 of one layer: the static `function`, its `body`, and its dependencies.
+    """The generated C11 of one layer: a static function and its dependencies.
 
-    Before it the module needs the `includes` (``<stdint.h>`` …), the files of the kernel `library`,
-    the `snippets` in this order, and the `constants`. All names begin with the caller's prefix,
-    except those of the snippets.
+    Before the function the module needs the `includes`, the `library`, the `snippets` and the
+    `constants`. All names begin with the caller's prefix, except those of the snippets.
 
-    `in` and `out` must be aligned to `alignment` bytes and `scratch` to 16. With `in_place`, `out`
-    may be the very buffer of an input, unless its position is among `preserved`; otherwise they
-    must not overlap.
-
-    If `ticks` is not 0, the function takes a last parameter ``tick``, and must be called with each
-    value from 0 to ``ticks - 1`` in turn.
+    Attributes:
+        function: The function's name.
+        body: Its statements and helpers.
+        constants: The read-only arrays that it reads.
+        scratch_bytes: The size of ``scratch``, which must be aligned to 16 bytes.
+        includes: The headers that it needs, such as ``<stdint.h>``.
+        snippets: The shared C that it needs, in this order.
+        alignment: The bytes to which ``in`` and ``out`` must be aligned.
+        in_place: Whether ``out`` may be the very buffer of an input. Otherwise they must not
+            overlap.
+        preserved: The positions of the inputs that ``out`` must not overlap, even with `in_place`.
+        fetched: The positions of constant inputs that the kernel holds itself. It is passed null
+            for them.
+        library: The files of the kernel library that it needs.
+        external: The functions that it calls in other files.
+        ticks: If not 0, the function takes a last parameter ``tick``, and must be called with each
+            value from 0 to ``ticks - 1`` in turn.
+        code_bytes: Estimated flash for the code. If None, it is estimated from the length of the C
+            source.
+        tier: The group of about equally fast kernels that it belongs to.
+        notes: Remarks for the user.
     """
 
     function: str
@@ -106,15 +127,13 @@ class KernelCode:
     alignment: int = 4
     in_place: bool = False
     preserved: tuple[int, ...] = ()
-    # The positions of constant inputs that the kernel holds itself. It is passed null for them.
     fetched: tuple[int, ...] = ()
     library: tuple[str, ...] = ()
-    external: tuple[str, ...] = ()  # functions that it calls in other files
+    external: tuple[str, ...] = ()
     ticks: int = 0
-    # Estimated flash for the code. If None, it is estimated from the length of the C source.
     code_bytes: int | None = None
     tier: Tier = Tier.GENERIC
-    notes: tuple[str, ...] = ()  # for the user
+    notes: tuple[str, ...] = ()
 
     @property
     def constant_bytes(self) -> int:

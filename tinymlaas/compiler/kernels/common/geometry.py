@@ -11,7 +11,25 @@ from tinymlaas.compiler.layers.float32 import ConvolutionF32
 
 @dataclass(frozen=True)
 class Geometry:
-    """The sizes of a convolution's input, output and window, with its strides and padding."""
+    """The sizes of a convolution's input, output and window, with its strides and padding.
+
+    Attributes:
+        batch: The number of images.
+        height: The rows of an input image.
+        width: The pixels of an input row.
+        channels: The elements of an input pixel.
+        out_height: The rows of an output image.
+        out_width: The pixels of an output row.
+        out_channels: The elements of an output pixel.
+        window_height: The window's taps from top to bottom.
+        window_width: The window's taps from left to right.
+        step_y: The vertical stride, in input rows.
+        step_x: The horizontal stride, in input pixels.
+        dilation_y: The input rows from one tap to the one below it.
+        dilation_x: The input pixels from one tap to the one beside it.
+        top: The rows of padding above the input.
+        left: The pixels of padding to its left.
+    """
 
     batch: int
     height: int

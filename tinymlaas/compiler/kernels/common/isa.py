@@ -23,17 +23,30 @@ class Family(StrEnum):
 
 @dataclass(frozen=True)
 class Isa:
-    """What kernels need to know about an instruction set; `CoreRecord` explains the fields."""
+    """What kernels need to know about an instruction set.
+
+    Attributes:
+        family: Whether it has Helium, Arm's DSP extension, or neither.
+        long_multiply: Whether 32 × 32 → 64 bits takes one or two instructions.
+        registers: How many registers an inner loop may use.
+        signed_loads: Whether a signed byte loads in one instruction at any offset.
+        dual_issue: Whether a load and a multiplication run in the same cycle; set only in the DSP
+            family.
+        mac16: Whether it has Xtensa's MAC16 unit; set only if this machine can verify its assembly.
+        rv32: Whether it is 32-bit RISC-V, which has many registers but no multiply-accumulate.
+        pie: Whether it has the ESP32-S3's vector unit; set only together with `mac16`.
+        p4_pie: Whether it has the ESP32-P4's vector unit; set only if this machine can verify it.
+    """
 
     family: Family
     long_multiply: bool
     registers: int
     signed_loads: bool
     dual_issue: bool
-    mac16: bool = False  # Xtensa's MAC16 unit; set only if this machine can verify its assembly
-    rv32: bool = False  # 32-bit RISC-V, which has many registers but no multiply-accumulate
-    pie: bool = False  # the ESP32-S3's vector unit; set only together with `mac16`
-    p4_pie: bool = False  # the ESP32-P4's vector unit; set only if this machine can verify it
+    mac16: bool = False
+    rv32: bool = False
+    pie: bool = False
+    p4_pie: bool = False
 
     @property
     def has_vector_unit(self) -> bool:

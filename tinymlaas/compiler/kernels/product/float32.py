@@ -28,17 +28,27 @@ MAX_XTENSA_SUMS = 8
 class Matmul:
     """The parameters of a float matrix product function in ``product_f32.c.j2``, shared by layers.
 
-    It computes a tile of `pixels` by `channels` results. `ending` is the activation, as
-    `activation_for_bounds` names it. `scaling` is set if integer sums are scaled to floats.
-    `unroll` taps are one turn of its loop; `odd` taps are left after the last turn. An `indirect`
-    product reads its windows where they lie, through a pointer to each of their pixels.
-    For `int8`, `half` and `sparse` weights see `compact`; a sparse product has a tile of one
-    result.
-    A product with `pairwise_taps` sums that many taps pairwise, one pixel and one tap at a time.
-    An indirect product with `columns` slides a window of that width; see `convolution.sliding`.
-    An `in_order` product stays plain C, so that compiler flags can forbid fused multiply-add.
-    One with `vectors` uses Helium, and has a multiple of four channels.
-    One for `xtensa` is always assembly, which fuses nothing if it is `in_order`.
+    Attributes:
+        pixels: The pixels of the tile of results that it computes.
+        channels: The output channels of that tile.
+        unroll: The taps in one turn of its loop.
+        odd: The taps that are left after the last turn.
+        ending: The activation, as `activation_for_bounds` names it.
+        residual: Whether another tensor is added to the results.
+        scaling: Set if integer sums are scaled to floats: "scaled" or "scaled_twice".
+        indirect: Whether it reads its windows where they lie, through a pointer to each of their
+            pixels.
+        int8: Whether the weights are int8 with a scale; see `compact`.
+        half: Whether the weights are float16; see `compact`.
+        sparse: Whether the zero weights are left out; see `compact`. The tile then has one result.
+        zero_points: Whether each channel's weights have a zero point.
+        pairwise_taps: If not 0, it sums so many taps pairwise, one pixel and one tap at a time.
+        columns: If not 0, an indirect product slides a window of this width; see
+            `convolution.sliding`.
+        in_order: Whether it stays plain C, so that compiler flags can forbid fused multiply-add.
+        vectors: Whether it uses Helium. It then has a multiple of four channels.
+        xtensa: Whether it is for Xtensa. It is then always assembly, which fuses nothing if it is
+            `in_order`.
     """
 
     pixels: int
