@@ -3,6 +3,12 @@
 A layer's cost is linear in a few counts of its work (`LayerCounts`). ``kernel_prices.tsv`` has the
 coefficients for each core, kind of layer and tier of kernel. ``benchmarks/kernel_prices.py`` fits
 them to traced modules; run it again after a change to a kernel's speed.
+
+    layer's cycles = Σ price × count
+    layer's waits = bytes of weights that miss the cache / bytes of a line × wait for a line
+    total = (Σ cycles + Σ waits + waits for code) × the board's correction
+
+The waits for weights count only if these outgrow the board's cache, and likewise those for code.
 """
 
 from __future__ import annotations

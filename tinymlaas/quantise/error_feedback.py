@@ -27,7 +27,8 @@ def error_feedback_factors(moments: Array) -> tuple[Array, Array]:
 def round_by_columns(weights: Array, feedback: Array, fixed: Array | None = None) -> Array:
     """Round `weights` [group, output, input] to int8's range; `feedback` passes errors on.
 
-    Those that are marked as `fixed` take no errors of others.
+    With U = `feedback`, column j becomes q[j] = round(w[j] + Σ (w[i] − q[i]) × U[i, j]), summed
+    over i < j. Weights that are marked as `fixed` take no errors of others.
     """
     errors = np.zeros_like(weights)
     rounded = np.empty_like(weights)

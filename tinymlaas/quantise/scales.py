@@ -1,4 +1,14 @@
-"""Chooses the scale of every tensor from its range, and rounds the constants."""
+"""Chooses the scale of every tensor from its range, and rounds the constants.
+
+This is min-max affine quantisation (Jacob et al., "Quantization and Training of Neural Networks for
+Efficient Integer-Arithmetic-Only Inference", 2018): real = scale × (integer − zero point). For a
+range [low, high] that includes 0:
+
+    int8 activations:  scale = (high − low) / 255, zero point = round(−128 − low / scale)
+    int16 activations: scale = max(−low, high) / 32767, zero point = 0
+    weights:           scale = max(abs(w)) / 127 for each output channel, zero point = 0
+    biases:            scale = the input's scale × the weights' scale, zero point = 0
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
 """Gives each buffer an offset in the arena. Buffers that are needed at the same time never overlap.
 
-Each buffer goes into the gap that leaves the least room (best fit). The result depends on the order
-in which buffers are placed, so several orders are tried and the smallest arena wins. The plan is
-deterministic.
+This is offline dynamic storage allocation, which is NP-hard, so the planner is greedy. Each buffer
+goes into the gap that leaves the least room (best fit). The result depends on the order in which
+buffers are placed. The first order, largest buffer first, is "greedy by size" of Pisarchyk and Lee,
+"Efficient Memory Management for Deep Neural Net Inference" (2020). Further orders are tried until
+one reaches the lower bound, and the smallest arena wins. The plan is deterministic.
 
 The caller may write inputs while it still needs the outputs. That is one more moment, at which
 only these buffers are needed.

@@ -2,7 +2,11 @@
 
 The steps are cut into runs (`_ScheduledUnit`). A run is one whole step with one of its kernels, or
 a chain of steps that take turns in strips of rows. The bytes and cycles of a run do not depend on
-the other runs. So dynamic programming finds the best cuts, step by step.
+the other runs. So dynamic programming finds the best cuts, step by step. For the first n steps,
+over all runs r that end with the last of them:
+
+    cycles[n] = min(cycles[r.start] + cycles of r), among the runs that fit the RAM
+    peak[n] = min(max(peak[r.start], least bytes of r))
 """
 
 from __future__ import annotations

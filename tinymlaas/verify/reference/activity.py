@@ -98,7 +98,9 @@ class Watch:
 def pick_by_coverage(features: Array, count: int) -> list[int]:
     """Greedily pick the `count` rows of `features` that add the most coverage.
 
-    A covered feature keeps part of its weight, since one input seldom shows a small fault.
+    This is the greedy heuristic for weighted maximum coverage: each turn takes the row with the
+    largest ``row @ weights``. A covered feature keeps a quarter of its weight, since one input
+    seldom shows a small fault.
     """
     weights = np.ones(features.shape[1])
     picked = list[int]()

@@ -1,4 +1,10 @@
-"""Searches for informative test inputs: those that give new outputs, or use new channels."""
+"""Searches for informative test inputs: those that give new outputs, or use new channels.
+
+1. Random inputs form a pool of candidates.
+2. Stochastic hill climbing on a class's margin seeks each class that wins nowhere in the pool.
+3. Bisection between two inputs of different classes finds inputs near their boundary.
+4. The greedy heuristic for maximum coverage picks from the pool; see `pick_by_coverage`.
+"""
 
 from __future__ import annotations
 
