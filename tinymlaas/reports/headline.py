@@ -7,30 +7,34 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.reports.report_text import describe_compiler
 
 
-def describe_outcome(chosen: CandidateReport, *, is_trained: bool, has_reasons: bool) -> str:
-    """Return the headline of a job whose module is `chosen`.
+def describe_outcome(winner: CandidateReport, *, is_trained: bool, has_reasons: bool) -> str:
+    """Return the headline of a job whose module is `winner`.
 
     A training that has a module and `has_reasons` has learnt nothing, or misses its accuracy.
     """
     model = "The trained model" if is_trained else "The model"
     if is_trained and has_reasons:
         return f"{model} is not accurate enough."
-    code = f"{_describe_verification(chosen)} The compiler was {describe_compiler(chosen)}."
+    code = f"{_describe_verification(winner)} The compiler was {describe_compiler(winner)}."
     # A computer with an operating system has no memory map, so nothing was shown to fit.
-    if not chosen.regions or any(region.free < 0 for region in chosen.regions):
+    if not winner.regions or any(region.free < 0 for region in winner.regions):
         return f"{model} was compiled. {code}"
-    basis = "" if chosen.size_level is Level.LINKED else ", going by estimated sizes"
+    basis = "" if winner.size_level is Level.LINKED else ", going by estimated sizes"
     return f"{model} fits the board{basis}. {code}"
 
 
-def _describe_verification(chosen: CandidateReport) -> str:
-    if (own := chosen.own_arithmetic) is not None:
-        judged = "Its loss of accuracy was measured." if own.loss else "Add samples to judge it."
-        return f"Its code cannot be verified, since the chip rounds in its own way. {judged}"
-    if chosen.status is not CandidateStatus.VERIFIED:
+def _describe_verification(winner: CandidateReport) -> str:
+    if (own_arithmetic := winner.own_arithmetic) is not None:
+        loss_note = (
+            "Its loss of accuracy was measured."
+            if own_arithmetic.loss
+            else "Add samples to judge it."
+        )
+        return f"Its code cannot be verified, since the chip rounds in its own way. {loss_note}"
+    if winner.status is not CandidateStatus.VERIFIED:
         return "Its code is not verified, since it was not run on this kind of processor."
-    is_weak = chosen.coverage is not None and chosen.coverage.weak
+    is_weak = winner.coverage is not None and winner.coverage.weak
     verified = f"Its code was {'only weakly ' if is_weak else ''}verified against the model"
-    if not chosen.equal:
+    if not winner.equal:
         return f"{verified}: the outputs are close, but not equal."
     return f"{verified}."

@@ -31,17 +31,17 @@ def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
     """Yield hints for a farm job that failed or was rejected, without reading its model."""
     from tinymlaas.contract.job.client_messages import JobState
 
-    found = {report.cause for report in job.candidates}
-    if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in found:
+    causes = {report.cause for report in job.candidates}
+    if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in causes:
         yield Code.RUN_DOCTOR()
-    if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in found:
+    if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in causes:
         on_fpga = _exceeds_fpga(job.candidates)
         yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(Path("MODEL"))
 
 
 def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
     """Return whether a candidate was too large for an FPGA; `tinymlaas fit` does not list FPGAs."""
-    chips = (each.chip for each in reports if each.cause is ReasonCode.TOO_LARGE)
+    chips = (report.chip for report in reports if report.cause is ReasonCode.TOO_LARGE)
     return any(chip is not None and chip.name == FPGA for chip in chips)
 
 

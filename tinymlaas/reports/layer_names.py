@@ -36,26 +36,29 @@ _KIND_OF_OPERATOR = {name: kind for kind, names in _KINDS.items() for name in na
 
 
 def rename_layers(
-    profile: ModuleProfile, result: CompileResult, own: Mapping[str, str], manifest: ModuleManifest
+    profile: ModuleProfile,
+    result: CompileResult,
+    user_names: Mapping[str, str],
+    manifest: ModuleManifest,
 ) -> ModuleProfile:
     """Return the chosen candidate's `profile`, with layers named as in the user's own model.
 
-    `own` maps the converted file's names to the user's. Successive operators of one layer become
-    one row. The layers of a compressed model do not get the user's names.
+    `user_names` maps the converted file's names to the user's. Successive operators of one layer
+    become one row. The layers of a compressed model do not get the user's names.
     """
-    chosen = result.candidates[result.chosen or 0]
+    winner = result.candidates[result.chosen or 0]
     layers = profile.layers
-    if chosen.compression is None:  # else another network, whose operators have other numbers
-        layers = _apply_user_names(layers, result, own, manifest)
-    is_rewritten = chosen.quantised or chosen.compression
-    users = set(own.values())
+    if winner.compression is None:  # else another network, whose operators have other numbers
+        layers = _apply_user_names(layers, result, user_names, manifest)
+    is_rewritten = winner.quantised or winner.compression
+    users = set(user_names.values())
 
     def is_generated(name: str) -> bool:
         is_numbered = is_rewritten and _NUMBERED_TENSOR.fullmatch(name)
         is_ours = result.training or is_numbered or _GENERATED_NAME.fullmatch(name)
         return bool(is_ours) and name not in users
 
-    layers = tuple(_replace_generated_name(each, is_generated) for each in layers)
+    layers = tuple(_replace_generated_name(layer, is_generated) for layer in layers)
     return profile.model_copy(update={"layers": layers})
 
 
@@ -63,7 +66,7 @@ def _replace_generated_name(
     layer: LayerProfile, is_generated: Callable[[str], bool]
 ) -> LayerProfile:
     """Drop the names that we generated; if no other is left, call the layer by its kind."""
-    names = [each for each in layer.name.split(_THROUGH) if each and not is_generated(each)]
+    names = [name for name in layer.name.split(_THROUGH) if name and not is_generated(name)]
     kinds = dict.fromkeys(map(_describe_kind, layer.operator.split(_THROUGH)))
     return layer.model_copy(update={"name": _THROUGH.join(names or kinds)})
 
@@ -84,11 +87,11 @@ def _apply_user_names(
 
     `user_names` is a `Conversion.layer_names`, in which the key "" names all other layers.
     """
-    chosen = result.candidates[result.chosen or 0]
+    winner = result.candidates[result.chosen or 0]
     names = user_names
     default_name = user_names.get("")
     origins = (result.quantisation.origins if result.quantisation else None) or {}
-    if chosen.quantised and ((origins and user_names) or not chosen.int8_weights):
+    if winner.quantised and ((origins and user_names) or not winner.int8_weights):
         # The quantiser has renumbered the operators. `origins` has their names in the float model.
         names = {
             operator: user_names.get(node, default_name or node)
@@ -96,17 +99,17 @@ def _apply_user_names(
         }
 
     def rename(layer: LayerProfile) -> LayerProfile:
-        renamed = (names.get(each, default_name) for each in layer.operator.split(_THROUGH))
+        renamed = (names.get(operator, default_name) for operator in layer.operator.split(_THROUGH))
         tensors = _THROUGH.join(filter(None, renamed)) or layer.name
         of_keras = (
-            find_layer(each, user_names, outputs) or each for each in tensors.split(_THROUGH)
+            find_layer(tensor, user_names, outputs) or tensor for tensor in tensors.split(_THROUGH)
         )
         return layer.model_copy(update={"name": _THROUGH.join(dict.fromkeys(of_keras))})
 
-    outputs = [each.spec.name for each in manifest.outputs]  # used by `rename`
+    outputs = [output.spec.name for output in manifest.outputs]  # used by `rename`
     layers = tuple(map(rename, layers))
     if user_names and default_name is None:  # with a default name, unrelated layers would be merged
-        layers = tuple(_join(list(each)) for _, each in groupby(layers, lambda x: x.name))
+        layers = tuple(_join(list(parts)) for _, parts in groupby(layers, lambda x: x.name))
     return layers
 
 
@@ -115,9 +118,9 @@ def _join(parts: Sequence[LayerProfile]) -> LayerProfile:
     if len(parts) == 1:
         return parts[0]
     first, last = parts[0].operator.split(_THROUGH)[0], parts[-1].operator.split(_THROUGH)[-1]
-    cycles = sum(each.cycles for each in parts)
-    macs = sum(each.macs for each in parts)
-    counts = [each.instructions for each in parts]
+    cycles = sum(part.cycles for part in parts)
+    macs = sum(part.macs for part in parts)
+    counts = [part.instructions for part in parts]
     return LayerProfile(
         operator=f"{first}{_THROUGH}{last}",
         name=parts[0].name,
@@ -125,7 +128,7 @@ def _join(parts: Sequence[LayerProfile]) -> LayerProfile:
         instructions=None if None in counts else sum(filter(None, counts)),
         macs=macs,
         macs_per_cycle=round(macs / max(cycles, 1), 3),
-        flash_bytes=sum(each.flash_bytes for each in parts),
-        ram_bytes=max(each.ram_bytes for each in parts),
-        why_slow="; ".join(dict.fromkeys(each.why_slow for each in parts if each.why_slow)),
+        flash_bytes=sum(part.flash_bytes for part in parts),
+        ram_bytes=max(part.ram_bytes for part in parts),
+        why_slow="; ".join(dict.fromkeys(part.why_slow for part in parts if part.why_slow)),
     )

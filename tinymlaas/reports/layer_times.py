@@ -15,39 +15,39 @@ from tinymlaas.contract.results.report import CandidateReport
 _MIN_OTHER_SHARE = 0.005
 
 
-def scale_to_stated_time(profile: ModuleProfile, chosen: CandidateReport) -> ModuleProfile:
-    """Return `profile` with the time of `chosen`, divided among the layers in the traced shares."""
+def scale_to_stated_time(profile: ModuleProfile, winner: CandidateReport) -> ModuleProfile:
+    """Return `profile` with the time of `winner`, divided among the layers in the traced shares."""
     if not (profile.layers and profile.cycles):
         return profile
-    total = chosen.cycles or profile.cycles
+    total = winner.cycles or profile.cycles
     layers = (*profile.layers, *_list_other_work(profile))
     traced = max(sum(layer.cycles for layer in layers), 1)
     # Rounding the running sum, and not each layer, keeps the total exact.
     ends = (round(total * end / traced) for end in accumulate(layer.cycles for layer in layers))
     cycles = (end - start for start, end in pairwise((0, *ends)))
-    stated: dict[str, object] = {
+    scaled_fields: dict[str, object] = {
         "cycles": total,
         "wait_cycles": round(profile.wait_cycles * total / profile.cycles),
         "layers": tuple(map(_with_cycles, layers, cycles)),
     }
-    if chosen.cycles:
-        stated["milliseconds"] = chosen.milliseconds
-        stated["microjoules"] = chosen.microjoules
-    return profile.model_copy(update=stated)
+    if winner.cycles:
+        scaled_fields["milliseconds"] = winner.milliseconds
+        scaled_fields["microjoules"] = winner.microjoules
+    return profile.model_copy(update=scaled_fields)
 
 
-def describe_scaling(profile: ModuleProfile, chosen: CandidateReport) -> str:
+def describe_scaling(profile: ModuleProfile, winner: CandidateReport) -> str:
     """Return what `scale_to_stated_time` does to `profile`; empty if the totals are equal."""
-    if not profile.layers or chosen.cycles in (None, profile.cycles):
+    if not profile.layers or winner.cycles in (None, profile.cycles):
         return ""
-    stated = "the stated time"
-    if chosen.on_board is not None:
-        stated = "the time that was measured on the board"
-    elif chosen.worst_case is not None:
-        stated = f"the mean time of {chosen.worst_case.samples:,} inputs"
+    time_basis = "the stated time"
+    if winner.on_board is not None:
+        time_basis = "the time that was measured on the board"
+    elif winner.worst_case is not None:
+        time_basis = f"the mean time of {winner.worst_case.samples:,} inputs"
     return (
         f"The layers' shares are those of one test input ({profile.cycles:,} cycles), "
-        f"scaled to {stated}."
+        f"scaled to {time_basis}."
     )
 
 

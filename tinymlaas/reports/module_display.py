@@ -76,28 +76,32 @@ def describe_module(
         if has_job or result.training or label != "accuracy"
     ]
     input_row_index = next(
-        (at for at, (label, _) in enumerate(facts) if label == "precision"), len(facts)
+        (index for index, (label, _) in enumerate(facts) if label == "precision"), len(facts)
     )
     facts.insert(input_row_index, ("input", summary.describe_inputs(archive.manifest)))
-    facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
+    facts += [("note", note) for note in summary.notes_to_show(remarks, details=False)]
     profile = board and profile_of(archive, board)
     profile = profile and rename_layers(profile, result, layer_names, archive.manifest)
-    chosen = result.candidates[result.chosen or 0]
-    title = describe_scaling(profile, chosen) if profile else ""
-    profile = profile and scale_to_stated_time(profile, chosen)
+    winner = result.candidates[result.chosen or 0]
+    title = describe_scaling(profile, winner) if profile else ""
+    profile = profile and scale_to_stated_time(profile, winner)
     layers = _list_slowest_layers(profile) if profile else []
     omitted = len(profile.layers) - len(layers) if profile else 0
     tables = list_training_tables(result.training, board) if result.training else []
     tables += [Table(title, _HEADINGS, layers, _NAME_COLUMNS)] if layers else []
-    return ModuleDisplay(str(path), chosen.verdict, facts, tables, omitted)
+    return ModuleDisplay(str(path), winner.verdict, facts, tables, omitted)
 
 
 def _list_slowest_layers(profile: ModuleProfile) -> list[tuple[str, ...]]:
     """Return a row for each of the layers with the most cycles, in the model's order."""
-    by_cycles = sorted(enumerate(profile.layers), key=lambda each: -each[1].cycles)
+    by_cycles = sorted(
+        enumerate(profile.layers), key=lambda numbered_layer: -numbered_layer[1].cycles
+    )
     return [
         (layer.name, _describe_operator(layer), *layer_profile_cells(layer, profile))
-        for _, layer in sorted(by_cycles[:_MAX_LAYERS], key=lambda each: each[0])
+        for _, layer in sorted(
+            by_cycles[:_MAX_LAYERS], key=lambda numbered_layer: numbered_layer[0]
+        )
     ]
 
 

@@ -8,8 +8,8 @@ from tinymlaas.contract.codes import Code, code_of
 
 # These say that the module or its figures may be wrong or misleading.
 _WARNINGS = frozenset(
-    each.code
-    for each in (
+    warning.code
+    for warning in (
         # The module
         Code.WEAK_CHECK,
         Code.SUMS_OVERFLOW,

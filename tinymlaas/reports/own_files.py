@@ -45,27 +45,32 @@ def describe_module_file(path: Path) -> tuple[Model, _Facts]:
 
 def describe_image_file(path: Path) -> tuple[Model, _Facts]:
     """Read a device image's file; return its header, and (label, text) rows to print."""
-    found = image.decode(read_input(path, "an image", MAX_ARCHIVE_BYTES))
-    tensors = tuple(image.decode_tensors(found))
+    header = image.decode(read_input(path, "an image", MAX_ARCHIVE_BYTES))
+    tensors = tuple(image.decode_tensors(header))
     summary = ImageSummary(
-        name=found.name,
-        version=found.version,
-        core=str(found.target.core),
-        code_id=found.code_id,
-        model_digest=found.model_digest,
-        inputs=tensors[: found.inputs],
-        outputs=tensors[found.inputs :],
-        arena_bytes=found.arena_bytes,
+        name=header.name,
+        version=header.version,
+        core=str(header.target.core),
+        code_id=header.code_id,
+        model_digest=header.model_digest,
+        inputs=tensors[: header.inputs],
+        outputs=tensors[header.inputs :],
+        arena_bytes=header.arena_bytes,
     )
     return summary, [
-        ("image", f"{found.name}, version {found.version}, for {summary.core}"),
-        ("holds", f"weights for the code {found.code_id}" if found.code_id else "code and weights"),
+        ("image", f"{header.name}, version {header.version}, for {summary.core}"),
+        (
+            "holds",
+            f"weights for the code {header.code_id}" if header.code_id else "code and weights",
+        ),
         *_list_tensors(summary.inputs, summary.outputs),
-        ("arena", f"{found.arena_bytes:,} bytes"),
-        ("model", found.model_digest),
+        ("arena", f"{header.arena_bytes:,} bytes"),
+        ("model", header.model_digest),
     ]
 
 
 def _list_tensors(inputs: Sequence[ArenaTensor], outputs: Sequence[ArenaTensor]) -> _Facts:
     sides = {"input": inputs, "output": outputs}
-    return [(side, describe_tensor(each.spec).strip()) for side in sides for each in sides[side]]
+    return [
+        (side, describe_tensor(tensor.spec).strip()) for side in sides for tensor in sides[side]
+    ]

@@ -65,19 +65,19 @@ def render_report(
     Raises:
         StoreError: the store cannot be read.
     """
-    chosen = None if result.chosen is None else result.candidates[result.chosen]
+    winner = None if result.chosen is None else result.candidates[result.chosen]
     board = _find_board_profile(order)
     facts: dict[str, Any] = dict.fromkeys(("manifest", "profile", "matrix", "signers", "training"))
     names: Sequence[str] = order.classes or ()
     outputs: Sequence[TensorSpec] = ()
-    if chosen is not None and (digest := chosen.module_digest) is not None:
+    if winner is not None and (digest := winner.module_digest) is not None:
         with contextlib.suppress(ObjectNotFound):
             archive = archive or read_archive(store.get(keys.module_archive(digest)))
             facts["manifest"] = archive.manifest
             if profile := board and profile_of(archive, board):
                 profile = rename_layers(profile, result, layer_names or {}, archive.manifest)
-                facts["profile"] = scale_to_stated_time(profile, chosen)
-                facts["scaling"] = describe_scaling(profile, chosen)
+                facts["profile"] = scale_to_stated_time(profile, winner)
+                facts["scaling"] = describe_scaling(profile, winner)
             record = read_record(archive)
             names = class_names_of(record) or names
             if record.training is not None:
@@ -91,31 +91,31 @@ def render_report(
                 }
                 if training.confusion:
                     facts["matrix"] = _training_matrix(training)
-            outputs = [each.spec for each in archive.manifest.outputs]
+            outputs = [output.spec for output in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
             service = service_digest()
-            pools = (pool,) if pool else pools_of(chosen.compiler)
+            pools = (pool,) if pool else pools_of(winner.compiler)
             criteria = order.criteria
             stored_accuracies = (
                 read_stored_accuracy(
-                    module=chosen.built_digest or digest,
+                    module=winner.built_digest or digest,
                     data=order.data.digest,
                     store=store,
                     service=service,
-                    pool=each,
+                    pool=worker_pool,
                     sequence=order.sequence,
                     meanings=criteria.meanings,
                     limits=criteria.limits,
                 )
-                for each in pools
+                for worker_pool in pools
             )
             accuracy = next(filter(None, stored_accuracies), None)
             facts["matrix"] = accuracy and _sample_matrix(accuracy, names, outputs)
-    if chosen is not None:
+    if winner is not None:
         facts["headline"] = describe_outcome(
-            chosen, is_trained=result.training is not None, has_reasons=bool(result.reasons)
+            winner, is_trained=result.training is not None, has_reasons=bool(result.reasons)
         )
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     command, files = reproduce_order(order, typed or {})
@@ -126,7 +126,7 @@ def render_report(
         version=__version__,
         result=result,
         order=order,
-        chosen=chosen,
+        chosen=winner,
         device=board,
         board=board.name if board else order.board,
         command=command,
@@ -146,12 +146,12 @@ def _find_board_profile(order: CompileOrder) -> DeviceProfile | None:
 
 
 def _sample_matrix(
-    found: Accuracy, names: Sequence[str], outputs: Sequence[TensorSpec]
+    accuracy: Accuracy, names: Sequence[str], outputs: Sequence[TensorSpec]
 ) -> dict[str, Any]:
-    counts = Counter({(label, predicted): count for label, predicted, count in found.confusion})
-    classes = sorted({each for pair in counts for each in pair})
+    counts = Counter({(label, predicted): count for label, predicted, count in accuracy.confusion})
+    classes = sorted({class_number for pair in counts for class_number in pair})
     return _lay_out_matrix(
-        counts, class_names.display_names(names, outputs, classes), found.samples
+        counts, class_names.display_names(names, outputs, classes), accuracy.samples
     )
 
 
@@ -166,12 +166,15 @@ def _lay_out_matrix(
     counts: Counter[tuple[int, int]], names: Mapping[int, str], samples: int
 ) -> dict[str, Any]:
     """Return the template's values for `counts` by true and predicted class."""
-    shown = sorted(names) if len(names) <= _MAX_CLASSES else []
+    matrix_classes = sorted(names) if len(names) <= _MAX_CLASSES else []
     mistakes = [(*pair, count) for pair, count in counts.most_common() if pair[0] != pair[1]]
     return {
         "samples": samples,
         "names": names,
         "has_long_names": any(len(name) > _MAX_HORIZONTAL_CHARS for name in names.values()),
-        "rows": {label: [counts[label, predicted] for predicted in shown] for label in shown},
+        "rows": {
+            label: [counts[label, predicted] for predicted in matrix_classes]
+            for label in matrix_classes
+        },
         "mistakes": mistakes[:_MAX_CLASSES],
     }

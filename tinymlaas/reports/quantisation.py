@@ -62,14 +62,14 @@ def assumed_rows(evaluation: Evaluation | None) -> Iterator[tuple[str, str]]:
 
 def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     """Yield a labelled line on the layers that mixed precision keeps in a wider type, if any."""
-    if not (wider := [each for each in report.layers or () if each.reason]):
+    if not (wider := [layer for layer in report.layers or () if layer.reason]):
         return
-    names = ", ".join(f"{each.operator} in {each.dtype}" for each in wider[:_MAX_LISTED_LAYERS])
-    more = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
+    names = ", ".join(f"{layer.operator} in {layer.dtype}" for layer in wider[:_MAX_LISTED_LAYERS])
+    ellipsis = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
-    has_fft = any(each.operator == "RFFT2D" for each in wider)  # its layers were never tried
+    has_fft = any(layer.operator == "RFFT2D" for layer in wider)  # its layers were never tried
     verdict = "does not suit" if has_fft else "would damage"
-    yield "mixed", f"{report.activations} {verdict} {count}: {names}{more}"
+    yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}"
 
 
 def layer_types(report: QuantisationReport) -> Iterator[str]:

@@ -115,14 +115,14 @@ def candidate_markers(result: CompileResult, index: int) -> str:
 
 def describe_coverage(coverage: Coverage) -> str:
     """Say on how many inputs a module was verified, and against which reference runtimes."""
-    own = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
-    first, *others = (name.split()[0] for name in coverage.references)
-    if "float64" in others:  # it decided where the first reference is inexact
-        others.remove("float64")
+    samples_suffix = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
+    first, *other_references = (name.split()[0] for name in coverage.references)
+    if "float64" in other_references:  # it decided where the first reference is inexact
+        other_references.remove("float64")
         first += " and float64"
-    second = f"; {others[0]} is the second reference" if others else ""
+    second = f"; {other_references[0]} is the second reference" if other_references else ""
     weakly = "weakly, " if coverage.weak else ""
-    parts = [f"{weakly}on {coverage.inputs:,} inputs{own} against {first}{second}"]
+    parts = [f"{weakly}on {coverage.inputs:,} inputs{samples_suffix} against {first}{second}"]
     if coverage.rms_error:
         parts.append(f"an RMS error of {format_error(coverage.rms_error, None)}")
     if coverage.tensors:
@@ -140,9 +140,11 @@ def describe_coverage(coverage: Coverage) -> str:
 
 def best_candidate(result: CompileResult) -> CandidateReport | None:
     """Return the compressed candidate that was chosen, or came closest to the limits, or None."""
-    run = [each for each in result.candidates if each.compression and each.compression.layers]
-    chosen = None if result.chosen is None else result.candidates[result.chosen]
-    return next((each for each in run if chosen is None or each is chosen), None)
+    run = [
+        report for report in result.candidates if report.compression and report.compression.layers
+    ]
+    winner = None if result.chosen is None else result.candidates[result.chosen]
+    return next((report for report in run if winner is None or report is winner), None)
 
 
 def layer_cells(layer: LayerChange) -> tuple[str, ...]:
@@ -180,10 +182,12 @@ def compression_text(report: CandidateReport) -> str:
     """Summarise a compressed candidate in one line: weights kept, their bits, and distillation."""
     layers = report.compression.layers if report.compression else ()
     before, after = (
-        sum(getattr(each, n) for each in layers) for n in ("weights_before", "weights")
+        sum(getattr(layer, n) for layer in layers) for n in ("weights_before", "weights")
     )
-    bits = sum(each.weights * (each.coded_bits or each.bits or 8) for each in layers)
-    kept = f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"
+    bits = sum(layer.weights * (layer.coded_bits or layer.bits or 8) for layer in layers)
+    weight_count = (
+        f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"
+    )
     of_bits = (
         f" of {bits / max(after, 1):.1f} bits" if PACKED.items() <= report.options.items() else ""
     )
@@ -191,8 +195,8 @@ def compression_text(report: CandidateReport) -> str:
         return (
             f"a new network of {after:,} weights{of_bits}, learnt from {student.samples:,} samples"
         )
-    distilled = ", distilled" if any(each.distilled for each in layers) else ""
-    return f"{kept}{of_bits}{distilled}"
+    distilled = ", distilled" if any(layer.distilled for layer in layers) else ""
+    return f"{weight_count}{of_bits}{distilled}"
 
 
 def has_labels(reports: Sequence[CandidateReport]) -> bool:
@@ -203,15 +207,19 @@ def has_labels(reports: Sequence[CandidateReport]) -> bool:
 def _evidence_level_lines(reports: Sequence[CandidateReport]) -> list[str]:
     """Return a line on how the candidates' figures were obtained, such as linked or simulated."""
     sized = [r for r in reports if r.size_level and r.flash_bytes is not None]
-    ran = [r for r in reports if r.level and r.max_rel_error is not None]
+    run_reports = [r for r in reports if r.level and r.max_rel_error is not None]
     parts = [f"flash and RAM {_most_common_level(sized, 'size_level')}"] if sized else []
     columns = "instructions, error, accuracy" if has_labels(reports) else "instructions, error"
-    parts += [f"{columns} and the stack in RAM {_most_common_level(ran, 'level')}"] if ran else []
+    parts += (
+        [f"{columns} and the stack in RAM {_most_common_level(run_reports, 'level')}"]
+        if run_reports
+        else []
+    )
     timed = [r for r in reports if r.cycle_level]
     unit = "cycles" if any(r.cycles for r in timed) else "time"
     parts += [f"{unit} {_most_common_level(timed, 'cycle_level')}"] if timed else []
-    if found := next((r.on_board for r in reports if r.on_board), None):
-        parts.append(f"measured {found.text}")
+    if board_run := next((r.on_board for r in reports if r.on_board), None):
+        parts.append(f"measured {board_run.text}")
     chips = [r.chip for r in reports if r.chip and r.chip.run_by]
     if vendors := sorted({chip.run_by for chip in chips}):
         did = "ran and timed" if any(chip.cycles for chip in chips) else "ran"
@@ -225,10 +233,10 @@ def _most_common_level(reports: Sequence[CandidateReport], field: str) -> str:
     Candidates with another level are listed in brackets.
     """
     levels = [str(getattr(report, field)) for report in reports]
-    most = max(dict.fromkeys(levels), key=levels.count)
+    common_level = max(dict.fromkeys(levels), key=levels.count)
     pairs = zip(reports, levels, strict=True)
-    others = [f"{name_of(r)}: {level}" for r, level in pairs if level != most]
-    return f"{most} ({', '.join(others)})" if others else most
+    exceptions = [f"{name_of(r)}: {level}" for r, level in pairs if level != common_level]
+    return f"{common_level} ({', '.join(exceptions)})" if exceptions else common_level
 
 
 def explanations(result: CompileResult) -> list[str]:
@@ -240,7 +248,7 @@ def explanations(result: CompileResult) -> list[str]:
             lines.append(f"{name}: {_describe_winner(report)}")
         elif report.lost:
             lines.append(f"{name}: not chosen: {report.lost}")
-        lines += (f"{name}: {each}" for each in accelerator_resource_lines(report))
+        lines += (f"{name}: {line}" for line in accelerator_resource_lines(report))
         if report.loss is not None and (index == result.chosen or report is best_candidate(result)):
             lines.append(f"{name}: loss: {loss_text(report.loss)}")
         if (threshold := report.anomaly_threshold) is not None and index == result.chosen:
@@ -281,30 +289,32 @@ def _legend(reports: Sequence[CandidateReport]) -> Iterator[str]:
 
 
 def _describe_winner(report: CandidateReport) -> str:
-    why = f"chosen: {report.won}; " if report.won else "chosen, "
-    how = f"{why}{'found in the store' if report.cached else 'built now'}"
+    lead_in = f"chosen: {report.won}; " if report.won else "chosen, "
+    summary = f"{lead_in}{'found in the store' if report.cached else 'built now'}"
     if report.machine == GPU_STAND_IN:
-        return f"{how}; its kernels were checked on the CPU"
+        return f"{summary}; its kernels were checked on the CPU"
     if calls_users_cmsis_nn(report):
-        return f"{how}; its calls were run on the host, with stand-ins for CMSIS-NN"
+        return f"{summary}; its calls were run on the host, with stand-ins for CMSIS-NN"
     if report.level is Level.HOST:
-        return f"{how}; its model was run by the interpreter on the host"
+        return f"{summary}; its model was run by the interpreter on the host"
     if report.status is CandidateStatus.BUILT and not report.checked:
-        return f"{how}; not run, so its outputs are not verified"
+        return f"{summary}; not run, so its outputs are not verified"
     if report.own_arithmetic is not None:
-        return f"{how}; {describe_own_arithmetic(report)}"
-    return f"{how}; outputs checked on {describe_run_machine(report)}"
+        return f"{summary}; {describe_own_arithmetic(report)}"
+    return f"{summary}; outputs checked on {describe_run_machine(report)}"
 
 
 def describe_own_arithmetic(report: CandidateReport) -> str:
     """Return the verdict on a module that is judged by its loss, and what ran where."""
-    own = report.own_arithmetic
-    assert own is not None  # noqa: S101 - for the type checker: the caller has asked
-    start = f"{own.verdict}, not verified: the chip has its own arithmetic"
-    ran = f"run on {describe_run_machine(report)}, the model by {own.reference.split()[0]}"
-    if own.loss is None:
-        return f"{start}; the loss cannot be measured without samples: add --data FILE; {ran}"
-    return f"{start}; its loss: {loss_text(own.loss)}; {ran}"
+    arithmetic = report.own_arithmetic
+    assert arithmetic is not None  # noqa: S101 - for the type checker: the caller has asked
+    start = f"{arithmetic.verdict}, not verified: the chip has its own arithmetic"
+    run_text = (
+        f"run on {describe_run_machine(report)}, the model by {arithmetic.reference.split()[0]}"
+    )
+    if arithmetic.loss is None:
+        return f"{start}; the loss cannot be measured without samples: add --data FILE; {run_text}"
+    return f"{start}; its loss: {loss_text(arithmetic.loss)}; {run_text}"
 
 
 def describe_run_machine(report: CandidateReport) -> str:
@@ -317,22 +327,26 @@ def accelerator_resource_lines(report: CandidateReport) -> Iterator[str]:
     """Yield a line on the accelerator or FPGA resources that a candidate uses, if reported."""
     if report.chip is not None and report.chip.resources:
         parts = (
-            " of ".join(f"{n:,}" for n in (each.used, each.available) if n is not None)
-            + f" {each.name}"
-            for each in report.chip.resources
+            " of ".join(f"{n:,}" for n in (resource.used, resource.available) if n is not None)
+            + f" {resource.name}"
+            for resource in report.chip.resources
         )
         yield f"{', '.join(parts)}; as {report.compiler} says"
 
 
 def unused_accelerator(result: CompileResult) -> Iterator[tuple[str, str]]:
     """Yield "NPU" or "FPGA" and the reason if the chosen module does not use that accelerator."""
-    own = [r for r in result.candidates if r.compiler in COMPILER_OF.values()]
-    if own and result.chosen is not None and result.candidates[result.chosen] not in own:
+    accelerated_reports = [r for r in result.candidates if r.compiler in COMPILER_OF.values()]
+    if (
+        accelerated_reports
+        and result.chosen is not None
+        and result.candidates[result.chosen] not in accelerated_reports
+    ):
         # Prefer a candidate that says why it lost, and then a quantised one.
-        best = min(own, key=lambda r: (not r.lost, not r.quantised))
-        why = best.lost or next(iter(best.reasons), best.status.value)
+        best = min(accelerated_reports, key=lambda r: (not r.lost, not r.quantised))
+        reason = best.lost or next(iter(best.reasons), best.status.value)
         kind = "FPGA" if best.compiler == COMPILER_OF[FPGA] else "NPU"
-        yield kind, f"not used; {best.compiler}: {why}"
+        yield kind, f"not used; {best.compiler}: {reason}"
 
 
 def candidates_with_memory_map(result: CompileResult) -> Iterator[CandidateReport]:
@@ -350,8 +364,8 @@ def estimate_error_lines(report: CandidateReport) -> Iterator[str]:
         ("RAM", report.estimated_ram_bytes, report.ram_bytes),
     )
     parts = [
-        f"{what} {estimated:,} B ({estimated / actual - 1:+.1%})"
-        for what, estimated, actual in pairs
+        f"{memory} {estimated:,} B ({estimated / actual - 1:+.1%})"
+        for memory, estimated, actual in pairs
         if estimated and actual
     ]
     if parts:

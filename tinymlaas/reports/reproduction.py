@@ -31,10 +31,10 @@ def find_typed_values(
 
     A model, samples or an example that were objects in memory are marked with ``...``.
     """
-    named = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES))
-    files = {"model": model, "board": board} | {name: options[name] for name in named}
+    file_options = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES))
+    files = {"model": model, "board": board} | {name: options[name] for name in file_options}
     # --probe sets an order's `measure` too, but --measure itself needs a farm.
-    others = (*(n for n, o in OPTIONS.items() if o.group == BOARD), "measure")
+    board_options = (*(n for n, o in OPTIONS.items() if o.group == BOARD), "measure")
     typed = {
         name: (find_address(file) or file) if isinstance(file, str | PathLike | None) else ...
         for name, file in files.items()
@@ -43,7 +43,7 @@ def find_typed_values(
         del typed["features"]
     if example is not None:
         typed["example"] = ...
-    return typed | {name: options[name] for name in others}
+    return typed | {name: options[name] for name in board_options}
 
 
 def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str, dict[str, str]]:
@@ -76,7 +76,7 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
             training_options["background"] = ",".join(order.training.background)
         if index := values.pop("index", order.index and order.index.filename):
             training_options["index"] = str(index)
-    if any(each is ... for each in typed.values()):
+    if any(argument is ... for argument in typed.values()):
         return _write_call(verb, values, training_options), files
     model = str(values.pop("model"))
     board = values.pop("board")
@@ -132,8 +132,11 @@ def _write_call(verb: str, values: Mapping[str, Any], training_options: Mapping[
         if value is ... or (name in OPTIONS and any(to_arguments({name: value})))
         if name != "model"
     )
-    more = (f"{name}={value!r}" for name, value in training_options.items())
-    return f"tinymlaas.{verb}({', '.join((write('model'), write('board'), *keywords, *more))})"
+    training_args = (f"{name}={value!r}" for name, value in training_options.items())
+    return (
+        f"tinymlaas.{verb}("
+        f"{', '.join((write('model'), write('board'), *keywords, *training_args))})"
+    )
 
 
 def _option_values(order: CompileOrder) -> dict[str, Any]:
@@ -155,6 +158,6 @@ def _option_values(order: CompileOrder) -> dict[str, Any]:
         "data": order.data and order.data.filename,
         "student": order.student and order.student.filename,
         "objective": order.race.weights or order.objective,
-        "limits": {each.subject: each.bound for each in order.criteria.limits},
+        "limits": {limit.subject: limit.bound for limit in order.criteria.limits},
         "accept_loss": order.criteria.accept_loss,
     }

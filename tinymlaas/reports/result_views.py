@@ -79,36 +79,36 @@ def candidate_table_values(result: CompileResult) -> dict[str, Any]:
 
 def evaluation_values(result: CompileResult) -> dict[str, Any] | None:
     """Return the template values for the result's most relevant quality evaluation, if any."""
-    found, subject = _choose_evaluation(result)
-    rows = [] if found is None else list(text.metric_rows(found))
-    if found is None or not rows:
+    evaluation, subject = _choose_evaluation(result)
+    rows = [] if evaluation is None else list(text.metric_rows(evaluation))
+    if evaluation is None or not rows:
         return None
-    assumed = text.describe_assumed_meanings(found)
-    measured = (each for each in found.all_metrics if each.samples)
-    part_rows = [row for row, each in zip(rows, measured, strict=True) if each.part is not None]
+    assumed = text.describe_assumed_meanings(evaluation)
+    measured = (metric for metric in evaluation.all_metrics if metric.samples)
+    part_rows = [row for row, metric in zip(rows, measured, strict=True) if metric.part is not None]
     return {
         "subject": subject,
         "rows": rows,
         "part_rows": part_rows if _MAX_UNFOLDED_ROWS < len(part_rows) < len(rows) else [],
         "compared": any(row.original for row in rows),
-        "footnotes": [*([f"Assumed: {assumed}."] if assumed else []), *text.footnotes(found)],
+        "footnotes": [*([f"Assumed: {assumed}."] if assumed else []), *text.footnotes(evaluation)],
     }
 
 
 def _choose_evaluation(result: CompileResult) -> tuple[Evaluation | None, str]:
     """Choose the evaluation to show and its label, preferring a comparison with the original."""
-    chosen = None if result.chosen is None else result.candidates[result.chosen]
-    measured = chosen or report_text.best_candidate(result)
+    winner = None if result.chosen is None else result.candidates[result.chosen]
+    measured = winner or report_text.best_candidate(result)
     if measured and measured.loss and measured.loss.evaluation:
-        return measured.loss.evaluation, "module" if chosen else "compressed, not chosen"
-    if chosen and chosen.anomaly_threshold and chosen.evaluation:
-        return chosen.evaluation, "module"  # only that is at the header's threshold
+        return measured.loss.evaluation, "module" if winner else "compressed, not chosen"
+    if winner and winner.anomaly_threshold and winner.evaluation:
+        return winner.evaluation, "module"  # only that is at the header's threshold
     if (quantised := result.quantisation) and quantised.evaluation:
-        if chosen and chosen.quantised:
+        if winner and winner.quantised:
             return quantised.evaluation, quantised.activations.value
-        if any(each.quantised and each.shortfalls for each in result.candidates):
+        if any(candidate.quantised and candidate.shortfalls for candidate in result.candidates):
             return quantised.evaluation, f"{quantised.activations}, not chosen"
-    return chosen.evaluation if chosen else None, "module"
+    return winner.evaluation if winner else None, "module"
 
 
 def _compression_changes(result: CompileResult) -> dict[str, Any] | None:

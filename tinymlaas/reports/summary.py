@@ -62,31 +62,31 @@ def brief(
     """
     if result.chosen is None:
         return
-    chosen = result.candidates[result.chosen]
+    winner = result.candidates[result.chosen]
     if result.training is not None:
         yield from list_training_facts(result.training)
-    yield "compiler", report_text.describe_compiler(chosen)
-    yield from _memory_rows(chosen, board, misfits)
-    yield from _accelerator_rows(result, chosen, board)
-    yield from _speed_rows(chosen, board)
-    if chosen.real_time and manifest is not None and not manifest.is_streaming:
-        yield "rate", report_text.describe_real_time_load(chosen.real_time, "inferences")
-    elif chosen.real_time:
-        yield "stream", report_text.describe_real_time_load(chosen.real_time)
-    if precision := _precision(result, chosen, manifest):
+    yield "compiler", report_text.describe_compiler(winner)
+    yield from _memory_rows(winner, board, misfits)
+    yield from _accelerator_rows(result, winner, board)
+    yield from _speed_rows(winner, board)
+    if winner.real_time and manifest is not None and not manifest.is_streaming:
+        yield "rate", report_text.describe_real_time_load(winner.real_time, "inferences")
+    elif winner.real_time:
+        yield "stream", report_text.describe_real_time_load(winner.real_time)
+    if precision := _precision(result, winner, manifest):
         yield "precision", precision
-    yield from _accuracy_rows(result, chosen)
-    if (threshold := chosen.anomaly_threshold) is not None:
+    yield from _accuracy_rows(result, winner)
+    if (threshold := winner.anomaly_threshold) is not None:
         yield "threshold", threshold.text
-        if alarms := describe_alarms(chosen.loss.evaluation if chosen.loss else chosen.evaluation):
+        if alarms := describe_alarms(winner.loss.evaluation if winner.loss else winner.evaluation):
             yield "alarms", f"for {alarms}"
         if threshold.doubt:
             yield "note", threshold.doubt
-    if chosen.coverage is not None and chosen.coverage.export is not None and not result.training:
-        yield _export_row(chosen.coverage.export)
-    yield "checked", _describe_verification(chosen)
-    if chosen.checked or report_text.calls_users_cmsis_nn(chosen):
-        yield from (("note", remark) for remark in chosen.reasons)
+    if winner.coverage is not None and winner.coverage.export is not None and not result.training:
+        yield _export_row(winner.coverage.export)
+    yield "checked", _describe_verification(winner)
+    if winner.checked or report_text.calls_users_cmsis_nn(winner):
+        yield from (("note", remark) for remark in winner.reasons)
     if manifest is not None and (batch := _find_batch_size(manifest)) > 1:
         yield "note", Code.BATCH_ABOVE_ONE(batch=batch)
     if manifest is not None and differing_steps(manifest.front_end):
@@ -95,7 +95,7 @@ def brief(
 
 def describe_inputs(manifest: ModuleManifest) -> str:
     """Return the shape of each of a module's inputs, and their names if it has several."""
-    specs = [each.spec for each in manifest.inputs]
+    specs = [tensor.spec for tensor in manifest.inputs]
     shapes = [" × ".join(map(str, spec.shape)) or "one number" for spec in specs]
     if len(specs) == 1:
         return shapes[0]
@@ -104,9 +104,9 @@ def describe_inputs(manifest: ModuleManifest) -> str:
 
 def _find_batch_size(manifest: ModuleManifest) -> int:
     """Return the first dimension that all inputs and outputs share, or else 1."""
-    if any(len(each.spec.shape) < 2 for each in manifest.inputs):
+    if any(len(tensor.spec.shape) < 2 for tensor in manifest.inputs):
         return 1
-    firsts = {each.spec.shape[:1] for each in (*manifest.inputs, *manifest.outputs)}
+    firsts = {tensor.spec.shape[:1] for tensor in (*manifest.inputs, *manifest.outputs)}
     return max(firsts.pop(), default=1) if len(firsts) == 1 else 1
 
 
@@ -114,14 +114,16 @@ def winner_rows(result: CompileResult) -> Iterator[tuple[str, str]]:
     """Yield the lines that ``--details`` adds to the summary: which candidate won, and why."""
     if result.chosen is None:
         return
-    chosen = result.candidates[result.chosen]
-    where = f"; run on {report_text.describe_run_machine(chosen)}" if chosen.machine else ""
-    yield "chosen", f"{name_of(chosen)}: {_describe_run_and_error(chosen)}{where}"
-    yield "why", chosen.won or "the only candidate that can be used"
-    if chosen.coverage is not None:
-        yield "compared", report_text.describe_coverage(chosen.coverage)
-    if chosen.milliseconds is not None:  # otherwise the summary has the instructions
-        yield from _instruction_count_rows(chosen)
+    winner = result.candidates[result.chosen]
+    machine_suffix = (
+        f"; run on {report_text.describe_run_machine(winner)}" if winner.machine else ""
+    )
+    yield "chosen", f"{name_of(winner)}: {_describe_run_and_error(winner)}{machine_suffix}"
+    yield "why", winner.won or "the only candidate that can be used"
+    if winner.coverage is not None:
+        yield "compared", report_text.describe_coverage(winner.coverage)
+    if winner.milliseconds is not None:  # otherwise the summary has the instructions
+        yield from _instruction_count_rows(winner)
 
 
 def notes_to_show(notes: Iterable[str], *, details: bool) -> list[str]:
@@ -130,18 +132,18 @@ def notes_to_show(notes: Iterable[str], *, details: bool) -> list[str]:
 
 
 def _memory_rows(
-    chosen: CandidateReport, board: DeviceProfile | None, misfits: Sequence[str]
+    winner: CandidateReport, board: DeviceProfile | None, misfits: Sequence[str]
 ) -> Iterator[tuple[str, str]]:
-    if chosen.regions and all(region.free >= 0 for region in chosen.regions):
+    if winner.regions and all(region.free >= 0 for region in winner.regions):
         on = f", on {board.name}" if board else ""
-        basis = "" if chosen.size_level is Level.LINKED else ", going by estimated sizes"
+        basis = "" if winner.size_level is Level.LINKED else ", going by estimated sizes"
         misfit = f"not with {' or '.join(misfits)}{on}; the next two lines are for plain C"
         yield "fits", misfit if misfits else f"yes{on}{basis}"
-    level = "" if chosen.size_level is None else f", {chosen.size_level}"
-    regions = {region.region: region for region in chosen.regions}
+    level = "" if winner.size_level is None else f", {winner.size_level}"
+    regions = {region.region: region for region in winner.regions}
     for label, used, external in (
-        ("flash", chosen.flash_bytes, regions.get(EXTERNAL_FLASH)),
-        ("RAM", chosen.ram_bytes, regions.get(EXTERNAL_RAM)),
+        ("flash", winner.flash_bytes, regions.get(EXTERNAL_FLASH)),
+        ("RAM", winner.ram_bytes, regions.get(EXTERNAL_RAM)),
     ):
         if used is not None and external is not None:
             outside = f"{external.used:,} of {external.length:,} outside"
@@ -153,50 +155,50 @@ def _memory_rows(
 
 
 def _accelerator_rows(
-    result: CompileResult, chosen: CandidateReport, board: DeviceProfile | None
+    result: CompileResult, winner: CandidateReport, board: DeviceProfile | None
 ) -> Iterator[tuple[str, str]]:
     yield from (unused := list(report_text.unused_accelerator(result)))
     idle = board.capability_class().vendor_chip if board else ""
-    if idle and chosen.chip is None and not unused:
+    if idle and winner.chip is None and not unused:
         yield "NPU", f"{idle} is not used; --details says why"
-    yield from (("chip", used) for used in report_text.accelerator_resource_lines(chosen))
+    yield from (("chip", used) for used in report_text.accelerator_resource_lines(winner))
 
 
-def _speed_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
-    if chosen.milliseconds is None:
-        yield from _instruction_count_rows(chosen)
-    yield from _time_rows(chosen, board)
-    if (first := chosen.first_call) is not None and first.milliseconds is not None:
+def _speed_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    if winner.milliseconds is None:
+        yield from _instruction_count_rows(winner)
+    yield from _time_rows(winner, board)
+    if (first := winner.first_call) is not None and first.milliseconds is not None:
         took = report_text.format_3_digits(first.milliseconds)
         yield "first call", f"{took} ms: {first.cycles:,} cycles, with empty caches"
-    if chosen.time_error is not None and (chosen.milliseconds is not None or chosen.chip):
-        yield "time error", chosen.time_error.text
-    if chosen.options.get(STEPS) == INTERFACE_OPTIONS[STEPS]:
-        yield "steps", _describe_longest_step(chosen)
-    if chosen.microjoules is not None:
+    if winner.time_error is not None and (winner.milliseconds is not None or winner.chip):
+        yield "time error", winner.time_error.text
+    if winner.options.get(STEPS) == INTERFACE_OPTIONS[STEPS]:
+        yield "steps", _describe_longest_step(winner)
+    if winner.microjoules is not None:
         power = board.timing.milliwatts if board and board.timing else None
-        at = f" at {power:g} mW" if power else ""
-        how = "estimated" if chosen.cycles is None else "modelled"
-        microjoules = report_text.format_3_digits(chosen.microjoules)
-        yield "energy", f"{microjoules} µJ per inference{at}, {how}"
+        power_suffix = f" at {power:g} mW" if power else ""
+        basis = "estimated" if winner.cycles is None else "modelled"
+        microjoules = report_text.format_3_digits(winner.microjoules)
+        yield "energy", f"{microjoules} µJ per inference{power_suffix}, {basis}"
 
 
-def _instruction_count_rows(chosen: CandidateReport) -> Iterator[tuple[str, str]]:
-    if chosen.instructions is not None:
-        yield "work", f"{chosen.instructions:,} instructions per inference, {chosen.level}"
+def _instruction_count_rows(winner: CandidateReport) -> Iterator[tuple[str, str]]:
+    if winner.instructions is not None:
+        yield "work", f"{winner.instructions:,} instructions per inference, {winner.level}"
 
 
 def _precision(
-    result: CompileResult, chosen: CandidateReport, manifest: ModuleManifest | None
+    result: CompileResult, winner: CandidateReport, manifest: ModuleManifest | None
 ) -> str:
     """Return the module's number type, such as int8 or float32; empty if it is not known.
 
     For a model that the job did not quantise, only the types of inputs and outputs are known. A
     model file with float32 inputs and outputs may still have int8 layers.
     """
-    if chosen.int8_weights:
+    if winner.int8_weights:
         return "int8 weights, rounded from the float model; activations and state stay float32"
-    if chosen.quantised and result.quantisation:
+    if winner.quantised and result.quantisation:
         mostly = "mostly " if result.quantisation.mixed else ""
         return f"{mostly}{result.quantisation.activations.value}, quantised from the float model"
     if manifest is None:
@@ -208,99 +210,107 @@ def _precision(
     types = f"{inputs} inputs, {outputs} outputs"
     if inputs == outputs:
         types = f"{inputs} inputs and outputs"
-    if (own := chosen.own_arithmetic) is not None and own.calibration_samples:
-        return f"{types}; quantised by {chosen.compiler} with {own.calibration_samples:,} samples"
-    changed = chosen.quantised or chosen.compression is not None
+    if (arithmetic := winner.own_arithmetic) is not None and arithmetic.calibration_samples:
+        return (
+            f"{types}; quantised by {winner.compiler} "
+            f"with {arithmetic.calibration_samples:,} samples"
+        )
+    changed = winner.quantised or winner.compression is not None
     return types if changed else f"{types}; it computes in the number types of your model file"
 
 
-def _time_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
-    if chosen.milliseconds is not None:
-        hertz = (chosen.chip and chosen.chip.clock_hz) or (board and board.clock_hz)
+def _time_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    if winner.milliseconds is not None:
+        hertz = (winner.chip and winner.chip.clock_hz) or (board and board.clock_hz)
         clock = f" at {hertz / 1e6:g} MHz" if hertz else ""
-        if chosen.on_board is not None:
-            clock = f" {chosen.on_board.text}"
-        elif chosen.cycle_level is Level.MEASURED:
+        if winner.on_board is not None:
+            clock = f" {winner.on_board.text}"
+        elif winner.cycle_level is Level.MEASURED:
             clock = " on the machine that compiled"
-        took = report_text.format_3_digits(chosen.milliseconds)
-        cycles = "" if chosen.cycles is None else f": {chosen.cycles:,} cycles"
-        yield "time", f"{took} ms{clock}{cycles}, {chosen.cycle_level}"
-        if chosen.worst_case is not None:
-            yield "worst case", _describe_worst_case(chosen.worst_case, chosen)
-        if chosen.on_board is not None and (modelled := chosen.on_board.modelled_cycles):
-            error = modelled / chosen.on_board.cycles - 1
-            is_comparable = chosen.on_board.place == "flash"  # modelled cycles assume flash
+        took = report_text.format_3_digits(winner.milliseconds)
+        cycles = "" if winner.cycles is None else f": {winner.cycles:,} cycles"
+        yield "time", f"{took} ms{clock}{cycles}, {winner.cycle_level}"
+        if winner.worst_case is not None:
+            yield "worst case", _describe_worst_case(winner.worst_case, winner)
+        if winner.on_board is not None and (modelled := winner.on_board.modelled_cycles):
+            error = modelled / winner.on_board.cycles - 1
+            is_comparable = winner.on_board.place == "flash"  # modelled cycles assume flash
             yield (
                 "modelled",
                 f"{modelled:,} cycles {f'({error:+.1%})' if is_comparable else 'from flash'}",
             )
-    elif chosen.chip and chosen.cycles is not None:  # no clock is known
-        yield "time", f"{chosen.cycles:,} cycles, {chosen.cycle_level}"
+    elif winner.chip and winner.cycles is not None:  # no clock is known
+        yield "time", f"{winner.cycles:,} cycles, {winner.cycle_level}"
 
 
-def _describe_worst_case(worst: WorstCase, chosen: CandidateReport) -> str:
+def _describe_worst_case(worst: WorstCase, winner: CandidateReport) -> str:
     took = report_text.format_3_digits(worst.milliseconds)
     inputs = "of your samples" if worst.given else "generated inputs"
-    rest = "modelled" if chosen.on_board else "the time above is their mean"
+    rest = "modelled" if winner.on_board else "the time above is their mean"
     return f"{took} ms: {worst.cycles:,} cycles, the slowest of {worst.samples:,} {inputs}; {rest}"
 
 
-def _describe_longest_step(chosen: CandidateReport) -> str:
-    longest = chosen.longest_step_cycles
+def _describe_longest_step(winner: CandidateReport) -> str:
+    longest = winner.longest_step_cycles
     if longest is None:
         return "the longest step is not known, since this core's run was not traced"
     took = ""
-    if chosen.milliseconds and chosen.cycles:
-        took = f"{report_text.format_3_digits(chosen.milliseconds * longest / chosen.cycles)} ms: "
-    return f"the longest takes {took}{longest:,} cycles, {chosen.cycle_level}"
+    if winner.milliseconds and winner.cycles:
+        took = f"{report_text.format_3_digits(winner.milliseconds * longest / winner.cycles)} ms: "
+    return f"the longest takes {took}{longest:,} cycles, {winner.cycle_level}"
 
 
-def _accuracy_rows(result: CompileResult, chosen: CandidateReport) -> Iterator[tuple[str, str]]:
+def _accuracy_rows(result: CompileResult, winner: CandidateReport) -> Iterator[tuple[str, str]]:
     if result.training is not None:  # its figures begin the summary
         return
-    if chosen.accuracy is not None:
-        yield "accuracy", f"{chosen.accuracy:.2%} of the labelled samples"
-    elif labelled := _labelled_evaluations(result, chosen):
+    if winner.accuracy is not None:
+        yield "accuracy", f"{winner.accuracy:.2%} of the labelled samples"
+    elif labelled := _labelled_evaluations(result, winner):
         if figures := describe_main_figures(labelled[0]):
             yield "accuracy", figures
-    elif chosen.checked:
+    elif winner.checked:
         yield "accuracy", "not measured: add --data FILE with labelled samples"
-    elif report_text.calls_users_cmsis_nn(chosen):
+    elif report_text.calls_users_cmsis_nn(winner):
         yield "accuracy", "not measured, since the module cannot run here"
     evaluation = None
-    if chosen.loss is not None:
-        yield "loss", _compression_loss(chosen.loss)
-        yield from worst_class_rows(chosen.loss.evaluation)
-    if chosen.compression is not None:
-        yield "compressed", report_text.compression_text(chosen)
+    if winner.loss is not None:
+        yield "loss", _compression_loss(winner.loss)
+        yield from worst_class_rows(winner.loss.evaluation)
+    if winner.compression is not None:
+        yield "compressed", report_text.compression_text(winner)
     elif result.quantisation and (
-        lines := [*_quantisation_rows(result, result.quantisation, chosen)]
+        lines := [*_quantisation_rows(result, result.quantisation, winner)]
     ):
         yield from lines
         evaluation = result.quantisation.evaluation
-    elif not chosen.quantised and (why := _explain_float_module(result, chosen)):
-        yield (result.quantisation.activations.value if result.quantisation else "int8"), why
-    yield from assumed_rows(chosen.loss.evaluation if chosen.loss else evaluation)
+    elif not winner.quantised and (explanation := _explain_float_module(result, winner)):
+        yield (
+            (result.quantisation.activations.value if result.quantisation else "int8"),
+            explanation,
+        )
+    yield from assumed_rows(winner.loss.evaluation if winner.loss else evaluation)
 
 
-def _explain_float_module(result: CompileResult, chosen: CandidateReport) -> str:
+def _explain_float_module(result: CompileResult, winner: CandidateReport) -> str:
     """Return why no quantised candidate won; empty if the job had no calibration samples."""
-    quantised = [each for each in result.candidates if each.quantised]
-    if not quantised or chosen.own_arithmetic is not None:
+    quantised = [candidate for candidate in result.candidates if candidate.quantised]
+    if not quantised or winner.own_arithmetic is not None:
         return ""
     if result.quantisation is None:
         return f"not made: {next(iter(quantised[0].reasons), 'the model cannot be quantised')}"
     # The candidate that came nearest: one that was built, or else one of the winner's compiler.
-    nearest = min(quantised, key=lambda x: (not x.module_digest, x.compiler != chosen.compiler))
-    why = nearest.lost or next(iter(nearest.reasons), nearest.verdict)
-    return f"not chosen: {why}; --int8 builds only the quantised model"
+    nearest = min(quantised, key=lambda x: (not x.module_digest, x.compiler != winner.compiler))
+    reason = nearest.lost or next(iter(nearest.reasons), nearest.verdict)
+    return f"not chosen: {reason}; --int8 builds only the quantised model"
 
 
-def _labelled_evaluations(result: CompileResult, chosen: CandidateReport) -> list[Evaluation]:
+def _labelled_evaluations(result: CompileResult, winner: CandidateReport) -> list[Evaluation]:
     """Return the evaluations of the module, or of its quantised model, against the truth."""
-    quantisation = result.quantisation if chosen.quantised and not chosen.compression else None
-    found = (each.evaluation for each in (chosen, chosen.loss, quantisation) if each)
-    return [each for each in found if each and each.labelled]
+    quantisation = result.quantisation if winner.quantised and not winner.compression else None
+    evaluations = (
+        measurement.evaluation for measurement in (winner, winner.loss, quantisation) if measurement
+    )
+    return [evaluation for evaluation in evaluations if evaluation and evaluation.labelled]
 
 
 def _compression_loss(loss: Loss) -> str:
@@ -310,12 +320,14 @@ def _compression_loss(loss: Loss) -> str:
 
 
 def _quantisation_rows(
-    result: CompileResult, quantisation: QuantisationReport, chosen: CandidateReport
+    result: CompileResult, quantisation: QuantisationReport, winner: CandidateReport
 ) -> Iterator[tuple[str, str]]:
     """Yield the accuracy that quantising has cost, or why the quantised model was not chosen."""
-    shortfalls_of_each = (each.shortfalls for each in result.candidates if each.quantised)
-    if chosen.quantised:
-        if chosen.loss is None:  # otherwise the summary has the loss of the module itself
+    shortfalls_of_each = (
+        candidate.shortfalls for candidate in result.candidates if candidate.quantised
+    )
+    if winner.quantised:
+        if winner.loss is None:  # otherwise the summary has the loss of the module itself
             yield "loss", loss_line(quantisation)
         yield from mixed_rows(quantisation)
     elif shortfalls := next(filter(None, shortfalls_of_each), None):
@@ -327,8 +339,11 @@ def _export_row(export: ExportCheck) -> tuple[str, str]:
     """Return a line on whether the graph that was compiled agrees with the model's framework."""
     if not export.checked:
         return "model file", "used as given, not compared with the framework that trained it"
-    own = f" and {export.samples:,} of your samples" if export.samples else ""
-    return "conversion", f"agrees with {export.framework} on {export.inputs:,} test inputs{own}"
+    samples_suffix = f" and {export.samples:,} of your samples" if export.samples else ""
+    return (
+        "conversion",
+        f"agrees with {export.framework} on {export.inputs:,} test inputs{samples_suffix}",
+    )
 
 
 def _describe_verification(report: CandidateReport) -> str:
@@ -371,17 +386,19 @@ def _name_changed_model(report: CandidateReport) -> str:
 def _coverage_text(coverage: Coverage | None) -> str:
     if coverage is None:
         return ""
-    own = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
+    samples_suffix = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
     weakly = "weakly, " if coverage.weak else ""
-    return f", {weakly}on {coverage.inputs:,} test inputs{own}"
+    return f", {weakly}on {coverage.inputs:,} test inputs{samples_suffix}"
 
 
 def _describe_run_and_error(report: CandidateReport) -> str:
     """Return whether a candidate was run, and how far its outputs are from the reference's."""
     if report.machine in (GPU_STAND_IN, OTHER_CORE):
         error = report_text.format_error(report.max_rel_error or 0.0, report.bit_exact)
-        what = "built as source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
-        return f"{what}; {error}{'' if report.bit_exact else ' off'}"
+        build_text = (
+            "built as source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
+        )
+        return f"{build_text}; {error}{'' if report.bit_exact else ' off'}"
     if report.own_arithmetic is not None:
         return report.verdict
     if report.status is not CandidateStatus.VERIFIED:

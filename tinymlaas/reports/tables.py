@@ -21,7 +21,9 @@ class Table(NamedTuple):
         rows = [self.headings, *self.rows]
         rows = [[*map(sanitise, row)] for row in rows]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        pads = [str.ljust if at < self.name_columns else str.rjust for at in range(len(widths))]
+        pads = [
+            str.ljust if index < self.name_columns else str.rjust for index in range(len(widths))
+        ]
         cells = (zip(pads, row, widths, strict=True) for row in rows)
         lines = ["  ".join(pad(cell, width) for pad, cell, width in row) for row in cells]
         return [self.title, *lines] if self.title else lines

@@ -31,8 +31,10 @@ def live_console() -> Console | None:
     forced = os.environ.get("FORCE_COLOR") or os.environ.get("TTY_COMPATIBLE") == "1"
     if not forced and not _is_terminal(sys.stderr):
         return None
-    found = console(stderr=True)
-    return found if found.is_terminal and not found.is_dumb_terminal else None
+    error_console = console(stderr=True)
+    return (
+        error_console if error_console.is_terminal and not error_console.is_dumb_terminal else None
+    )
 
 
 def terminal_width() -> int:

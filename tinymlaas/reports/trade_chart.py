@@ -22,9 +22,9 @@ def lay_out_chart(report: CandidateReport) -> dict[str, Any] | None:
     compression = report.compression
     if compression is None or len(compression.variants) < 2:
         return None
-    variants = sorted(compression.variants, key=lambda each: each.cycles)
+    variants = sorted(compression.variants, key=lambda variant: variant.cycles)
     low, high = max(variants[0].cycles, 1) / _MARGIN, max(variants[-1].cycles, 1) * _MARGIN
-    loss_at_top = 1.1 * max(_MIN_LOSS_SPAN, *(each.expected_loss for each in variants))
+    loss_at_top = 1.1 * max(_MIN_LOSS_SPAN, *(variant.expected_loss for variant in variants))
 
     def x(cycles: float) -> int:
         return round(_LEFT + (_RIGHT - _LEFT) * log10(max(cycles, 1) / low) / log10(high / low))
@@ -35,11 +35,11 @@ def lay_out_chart(report: CandidateReport) -> dict[str, Any] | None:
     ticks = (first * 10**power for power in range(int(log10(high)) + 1) for first in (1, 2, 5))
     points = [
         {
-            **{"x": x(each.cycles), "y": y(each.expected_loss), "name": each.name},
-            **{"cycles": f"{each.cycles:,}", "loss": f"{each.expected_loss:.2%}"},
-            **{"student": each.student, "chosen": each.name == compression.name},
+            **{"x": x(variant.cycles), "y": y(variant.expected_loss), "name": variant.name},
+            **{"cycles": f"{variant.cycles:,}", "loss": f"{variant.expected_loss:.2%}"},
+            **{"student": variant.student, "chosen": variant.name == compression.name},
         }
-        for each in variants
+        for variant in variants
     ]
     return {
         "box": (_LEFT, _RIGHT, _TOP, _BOTTOM),

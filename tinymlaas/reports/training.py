@@ -73,8 +73,8 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     if lacks_background:
         yield "live use", _NO_BACKGROUND
     if report.known_groups is not None:
-        known = "later recordings of the people or machines that it was trained on"
-        yield "known", f"{_describe(report.known_groups)} on {known}"
+        test_material = "later recordings of the people or machines that it was trained on"
+        yield "known", f"{_describe(report.known_groups)} on {test_material}"
     yield from figures[1:]
     # `weakest_class` is the lowest recall and the name of its class.
     if not report.false_alarms and (weakest := report.weakest_class) and weakest[0] < 1:
@@ -101,7 +101,9 @@ def hide_detail_lines(
 
 def _describe_model(report: TrainingReport) -> str:
     window, axes = (int(str(report.design[name])) for name in ("window", "axes"))
-    name = next((each.name for each in report.candidates if each.chosen), "the kept design")
+    name = next(
+        (candidate.name for candidate in report.candidates if candidate.chosen), "the kept design"
+    )
     if report.is_table:
         return f"{name}, on rows of {_format_count(axes, 'column')}"
     span = (
@@ -142,7 +144,7 @@ def _list_figures(report: TrainingReport) -> Iterator[tuple[str, str]]:
         versus = "" if guess is None else f"; guessing the most common class gives {guess:.1%}"
         yield "accuracy", f"{_describe_with_confidence(report.accuracy)}{versus}"
     if report.balanced_accuracy is not None:
-        chance = 1 / max(sum(each is not None for each in report.recalls), 1)
+        chance = 1 / max(sum(recall is not None for recall in report.recalls), 1)
         balanced = _describe(report.balanced_accuracy)
         yield "balanced", f"{balanced} if all classes count equally; guessing gives {chance:.1%}"
     if report.mae is not None:
@@ -153,18 +155,18 @@ def _list_figures(report: TrainingReport) -> Iterator[tuple[str, str]]:
         yield "R²", _describe(report.r2, ".3f")
     if report.false_alarms is not None:
         yield "alarms", f"for {_describe(report.false_alarms)} of the normal windows"
-        found = (
+        unmeasured_text = (
             "not measured without anomalies: add recordings of faults, and name the good class "
             "with --normal"
         )
-        yield "AUC", found if report.auc is None else _describe(report.auc, ".3f")
+        yield "AUC", unmeasured_text if report.auc is None else _describe(report.auc, ".3f")
 
 
 def _list_stream_figures(stream: StreamReport) -> Iterator[tuple[str, str]]:
-    found = sum(each.found for each in stream.classes)
-    events = _format_count(sum(each.events for each in stream.classes), "event")
-    yield "found", f"{found:,} of {events}: {_describe(stream.found)}"
-    alarms = _format_count(sum(each.false_alarms for each in stream.classes), "false alarm")
+    found_count = sum(counts.found for counts in stream.classes)
+    events = _format_count(sum(counts.events for counts in stream.classes), "event")
+    yield "found", f"{found_count:,} of {events}: {_describe(stream.found)}"
+    alarms = _format_count(sum(counts.false_alarms for counts in stream.classes), "false alarm")
     if (rate := stream.false_alarms_per_hour) is None:
         alarms += "; to measure them per hour, add recordings of background"
     else:
@@ -195,13 +197,13 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced"
     rows = [
         (
-            f"{'*' if each.chosen else ' '} {each.name}",
-            f"{each.window:,}",
-            _describe_score(each, ".3f" if report.mae else ".1%"),
-            format_3_digits(1e3 * each.cycles / hertz) if hertz else "–",
-            *(f"{n:,}" for n in (each.cycles, each.flash_bytes, each.ram_bytes)),
+            f"{'*' if candidate.chosen else ' '} {candidate.name}",
+            f"{candidate.window:,}",
+            _describe_score(candidate, ".3f" if report.mae else ".1%"),
+            format_3_digits(1e3 * candidate.cycles / hertz) if hertz else "–",
+            *(f"{n:,}" for n in (candidate.cycles, candidate.flash_bytes, candidate.ram_bytes)),
         )
-        for each in report.candidates
+        for candidate in report.candidates
     ]
     title = "Candidates: cross-validated scores and estimated needs; * was chosen"
     by_class = _make_confusion_table(report)
@@ -211,7 +213,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
         by_class = _make_event_table(report.stream)
     headings = ("candidate", "window", score, "ms", "cycles", "flash B", "RAM B")
     tables = [Table(title, headings, rows), by_class]
-    return [each for each in tables if each.rows]
+    return [table for table in tables if table.rows]
 
 
 def list_sketch_lines(sketch: str) -> Iterator[str]:
@@ -219,7 +221,7 @@ def list_sketch_lines(sketch: str) -> Iterator[str]:
     # Each byte is a height from 0 to 255, and the y axis of SVG points down.
     for heights in map(bytes.fromhex, sketch.split()):
         step = _SKETCH_WIDTH / max(len(heights) - 1, 1)
-        yield " ".join(f"{at * step:.0f},{255 - each}" for at, each in enumerate(heights))
+        yield " ".join(f"{index * step:.0f},{255 - height}" for index, height in enumerate(heights))
 
 
 def _describe_score(candidate: TrainingCandidate, form: str) -> str:
@@ -232,9 +234,9 @@ def _make_confusion_table(report: TrainingReport) -> Table:
     width = len(report.classes) if len(report.classes) <= _MAX_MATRIX_CLASSES else 0
     names = list(report.classes)
     answers = names[:width]
-    if any(len(each) > _MAX_HEADING_CHARS for each in answers):
-        answers = [f"#{at}" for at in range(width)]
-        names = [f"#{at} {name}" for at, name in enumerate(names)]
+    if any(len(answer) > _MAX_HEADING_CHARS for answer in answers):
+        answers = [f"#{index}" for index in range(width)]
+        names = [f"#{index} {name}" for index, name in enumerate(names)]
     rows = [
         (
             name,
@@ -263,12 +265,14 @@ def _describe_input(report: TrainingReport) -> str:
     keys = report.design.get("features")
     if not isinstance(keys, dict):
         return "float, in the units of your recordings"
-    if (given := keys.get("resolution")) is None:
+    if (resolution := keys.get("resolution")) is None:
         return "int16 samples of sound"
-    steps = [float(str(each)) for each in (given if isinstance(given, list) else [given])]
-    shown = (f"1/{1 / x:.0f}" if x < 1 and (1 / x).is_integer() else f"{x:.6g}" for x in steps)
-    ranges = ", ".join(f"±{each * _INT16_STEPS:.4g}" for each in steps)
-    return f"int16, in steps of {', '.join(shown)} of your recordings' unit, up to {ranges}"
+    steps = [
+        float(str(step)) for step in (resolution if isinstance(resolution, list) else [resolution])
+    ]
+    step_texts = (f"1/{1 / x:.0f}" if x < 1 and (1 / x).is_integer() else f"{x:.6g}" for x in steps)
+    ranges = ", ".join(f"±{step * _INT16_STEPS:.4g}" for step in steps)
+    return f"int16, in steps of {', '.join(step_texts)} of your recordings' unit, up to {ranges}"
 
 
 def _format_count(count: int, unit: str) -> str:

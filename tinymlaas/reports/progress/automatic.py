@@ -12,17 +12,17 @@ from tinymlaas.reports.progress.condensed import CondensedProgress
 
 
 @contextlib.contextmanager
-def open_progress(wanted: Progress | bool | None) -> Iterator[Progress]:
-    """Yield the caller's `wanted` progress; for None or True, a display if somebody watches."""
-    if wanted is not None and wanted is not True:
-        yield Silent() if wanted is False else wanted
+def open_progress(progress: Progress | bool | None) -> Iterator[Progress]:
+    """Yield the caller's `progress`; for None or True, a display if somebody watches."""
+    if progress is not None and progress is not True:
+        yield Silent() if progress is False else progress
         return
     display = _choose_display()
     if display is None:
         yield Silent()
         return
-    with display as shown:
-        yield CondensedProgress(shown, repeat=True)
+    with display as live_display:
+        yield CondensedProgress(live_display, repeat=True)
 
 
 def _choose_display() -> contextlib.AbstractContextManager[Progress] | None:

@@ -26,12 +26,12 @@ class CandidateCount:
         """Add the candidates called `names` to the expected total."""
         self._expected.update(names)
 
-    def end(self, who: str) -> bool:
-        """Count `who` as finished if it is an expected candidate, and return whether it is one."""
+    def end(self, step_name: str) -> bool:
+        """Count a step as finished if it is an expected candidate; return whether it is one."""
         with self._lock:
-            if who in self._expected:
-                self._ended.add(who)
-            return who in self._expected
+            if step_name in self._expected:
+                self._ended.add(step_name)
+            return step_name in self._expected
 
     @property
     def is_complete(self) -> bool:
@@ -91,7 +91,7 @@ class CondensedProgress:
                 show(item, f"{count} done")
 
 
-def _condensed_item_name(who: str) -> str:
-    """Return the name that `CondensedProgress` shows for `who`, keeping any board prefix."""
-    board, separator, name = who.rpartition(": ")
-    return who if name in _JOB_STEPS else f"{board}{separator}candidates"
+def _condensed_item_name(step_name: str) -> str:
+    """Return the name that `CondensedProgress` shows for `step_name`, keeping any board prefix."""
+    board, separator, name = step_name.rpartition(": ")
+    return step_name if name in _JOB_STEPS else f"{board}{separator}candidates"

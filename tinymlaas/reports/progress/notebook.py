@@ -67,11 +67,11 @@ class _ProgressLine(Silent):
 
     def describe(self) -> str:
         stages = self._stages.copy()  # other threads change it
-        parts = (f"{who}: {what}" for who, what in stages.items())
+        parts = (f"{step_name}: {stage_text}" for step_name, stage_text in stages.items())
         return one_line(" · ".join((f"Compiling, {self.elapsed}", *parts)))
 
     def refresh(self, show: Callable[[str], None], ended: threading.Event) -> None:
-        shown = self.describe()
+        last_text = self.describe()
         while not ended.wait(_REFRESH_SECONDS):
-            if (text := self.describe()) != shown:
-                show(shown := text)
+            if (text := self.describe()) != last_text:
+                show(last_text := text)

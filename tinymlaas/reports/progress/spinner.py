@@ -84,9 +84,9 @@ class _SpinnerProgress:
             self._bar.update(self._header, description=f"{self._count} candidates")
 
 
-def _result_symbol(how: str) -> str:
+def _result_symbol(outcome: str) -> str:
     """Return the tick, cross or dash for a finished step, given the text of how it ended."""
     from tinymlaas.contract.results.report import NOT_APPLICABLE, CandidateStatus
 
     bad = (CandidateStatus.REJECTED, CandidateStatus.FAILED, CandidateStatus.SKIPPED)
-    return "–" if how == NOT_APPLICABLE else "✗" if how.startswith(bad) else "✓"
+    return "–" if outcome == NOT_APPLICABLE else "✗" if outcome.startswith(bad) else "✓"

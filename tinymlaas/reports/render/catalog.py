@@ -45,8 +45,8 @@ def boards_table(profiles: Iterable[DeviceProfile]) -> Table:
 
 def unused_npu_lines(profiles: Iterable[DeviceProfile]) -> list[str]:
     """Return a line for each board whose modules leave its NPU idle."""
-    found = ((each.name, find_unused_npu(each)) for each in profiles)
-    return [f"NPU not used: {name} ({npu})" for name, npu in found if npu]
+    board_npus = ((profile.name, find_unused_npu(profile)) for profile in profiles)
+    return [f"NPU not used: {name} ({npu})" for name, npu in board_npus if npu]
 
 
 def board_details_table(profile: DeviceProfile) -> Table:
@@ -95,13 +95,13 @@ def board_details_table(profile: DeviceProfile) -> Table:
 
 
 def compilers_table(
-    found: Iterable[tuple[CompilerDescription, str]],
+    compilers: Iterable[tuple[CompilerDescription, str]],
     missing: dict[str, str],
     sources: dict[str, tuple[str, ...]] | None = None,
 ) -> RenderableType:
     """Lay out each compiler's kernels, cores and operators, and why some cannot be used."""
     parts: list[RenderableType] = []
-    for description, origin in found:
+    for description, origin in compilers:
         facts = label_value_table("")
         facts.add_row(description.name, f"{description.version}, {origin}")
         for line in (sources or {}).get(description.name, ()):

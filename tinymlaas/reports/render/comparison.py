@@ -28,21 +28,21 @@ def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[Rende
             table.add_row(board, Text(result.status, style="red"), *"–" * 5)
             notes += _first_reason_lines(board, result.reasons)
             continue
-        chosen = result.candidates[result.chosen]
+        winner = result.candidates[result.chosen]
         table.add_row(
             board,
-            chosen.verdict,
-            number(chosen.flash_bytes),
-            number(chosen.ram_bytes),
-            format_3_digits(chosen.milliseconds),
-            format_3_digits(chosen.microjoules),
-            str(chosen.cycle_level or "–"),
+            winner.verdict,
+            number(winner.flash_bytes),
+            number(winner.ram_bytes),
+            format_3_digits(winner.milliseconds),
+            format_3_digits(winner.microjoules),
+            str(winner.cycle_level or "–"),
         )
-        notes += _first_reason_lines(board, chosen.reasons)
-        notes += (f"{board}: {kind} {why}" for kind, why in unused_accelerator(result))
-        if chosen.time_error is not None and chosen.milliseconds is not None:
-            notes.append(f"{board}: time error: {chosen.time_error.text}")
-        estimated |= chosen.cycle_level is Level.ESTIMATED
+        notes += _first_reason_lines(board, winner.reasons)
+        notes += (f"{board}: {kind} {reason}" for kind, reason in unused_accelerator(result))
+        if winner.time_error is not None and winner.milliseconds is not None:
+            notes.append(f"{board}: time error: {winner.time_error.text}")
+        estimated |= winner.cycle_level is Level.ESTIMATED
     yield table
     yield from map(Text, notes)
     if estimated:
@@ -50,5 +50,5 @@ def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[Rende
 
 
 def _first_reason_lines(board: str, reasons: Sequence[str]) -> list[str]:
-    more = f" (--json has {len(reasons) - 1} more)" if len(reasons) > 1 else ""
-    return [f"{board}: {reason}{more}" for reason in reasons[:1]]
+    json_hint = f" (--json has {len(reasons) - 1} more)" if len(reasons) > 1 else ""
+    return [f"{board}: {reason}{json_hint}" for reason in reasons[:1]]

@@ -76,9 +76,9 @@ def report_tables(report: DetectionReport) -> Iterator[RenderableType]:
     for heading in headings:
         table.add_column(heading, justify="right")
     for point in _pick_thresholds_to_show(report):
-        own = point.threshold == report.detector.threshold
+        is_in_use = point.threshold == report.detector.threshold
         table.add_row(
-            f"{'* ' if own else ''}{point.threshold:g}",
+            f"{'* ' if is_in_use else ''}{point.threshold:g}",
             f"{point.misses:,} ({percent(point.misses / report.events)})" if report.events else "-",
             f"{point.false_accepts:,}",
             *(
@@ -86,13 +86,13 @@ def report_tables(report: DetectionReport) -> Iterator[RenderableType]:
                 for n in (point.per_hour, point.per_hour_at_most)
             ),
             *("-" if s is None else f"{s:.2f} s" for s in (point.delay, point.delay_after_end)),
-            style="bold" if own else None,
+            style="bold" if is_in_use else None,
         )
     yield table
     # The misses of the only class are those of all classes.
     metrics = report.evaluation.metrics
-    if sum(each.part is not None for each in metrics) == 1:
-        metrics = tuple(each for each in metrics if each.part is None)
+    if sum(metric.part is not None for metric in metrics) == 1:
+        metrics = tuple(metric for metric in metrics if metric.part is None)
     if metrics:
         yield evaluation_table(report.evaluation.model_copy(update={"metrics": metrics}))
 
@@ -101,10 +101,12 @@ def _pick_thresholds_to_show(report: DetectionReport) -> list[OperatingPoint]:
     """Pick the detector thresholds to list: evenly spaced ones, the one in use, and some near 1."""
     points = report.thresholds
     if 0 < points[0].threshold < points[-1].threshold < 1:
-        wanted = {*(step / _ROWS for step in range(1, _ROWS)), 0.95, 0.99}
+        thresholds = {*(step / _ROWS for step in range(1, _ROWS)), 0.95, 0.99}
     else:
-        wanted = {point.threshold for point in points[:: max(len(points) // _ROWS, 1)]}
-    return [point for point in points if point.threshold in {*wanted, report.detector.threshold}]
+        thresholds = {point.threshold for point in points[:: max(len(points) // _ROWS, 1)]}
+    return [
+        point for point in points if point.threshold in {*thresholds, report.detector.threshold}
+    ]
 
 
 def list_detection_errors(report: DetectionReport) -> Iterator[str]:
@@ -116,13 +118,15 @@ def list_detection_errors(report: DetectionReport) -> Iterator[str]:
 def _list_findings(title: str, findings: Sequence[Finding], count: int) -> Iterator[str]:
     if findings:
         yield f"{title}:"
-    for each in findings[:_LISTED]:
-        minutes, seconds = divmod(round(each.seconds, 2), 60)
-        name = printable(each.name or f"class {each.class_number}")
-        score = "no score" if each.score is None else f"{each.score:.3g}"
-        what = (
-            f"at best {score}" if each.kind is Mistake.MISSED else f"{score}, {_KINDS[each.kind]}"
+    for finding in findings[:_LISTED]:
+        minutes, seconds = divmod(round(finding.seconds, 2), 60)
+        name = printable(finding.name or f"class {finding.class_number}")
+        score = "no score" if finding.score is None else f"{finding.score:.3g}"
+        score_text = (
+            f"at best {score}"
+            if finding.kind is Mistake.MISSED
+            else f"{score}, {_KINDS[finding.kind]}"
         )
-        yield f"  {printable(each.file)}  {minutes:02.0f}:{seconds:05.2f}  {name}: {what}"
+        yield f"  {printable(finding.file)}  {minutes:02.0f}:{seconds:05.2f}  {name}: {score_text}"
     if count > _LISTED:
         yield f"  and {count - _LISTED:,} more; --json lists up to 10,000"

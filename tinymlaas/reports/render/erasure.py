@@ -19,26 +19,26 @@ _TITLES = {
 }
 
 
-def make_erasure_report(store: str, found: ErasurePlan, *, erased: bool) -> ErasureReport:
+def make_erasure_report(store: str, plan: ErasurePlan, *, erased: bool) -> ErasureReport:
     """Count the objects of an erasure by their kinds."""
 
     def part(sizes: list[int]) -> ErasedPart:
         return ErasedPart(objects=len(sizes), bytes=sum(sizes))
 
     kinds: dict[str, list[int]] = defaultdict(list)
-    for path, size in found.own.items():
+    for path, size in plan.own.items():
         # The kind is a key's first part, or the third in tenants/TENANT/KIND/….
         top, _, below, *_ = path.split("/")
         kinds[below if top == "tenants" else top].append(size)
-    for info in found.shared:
+    for info in plan.shared:
         kinds[_SHARED].append(info.size)
     return ErasureReport(
         store=store,
-        tenant=found.tenant,
+        tenant=plan.tenant,
         erased=erased,
         parts={kind: part(sizes) for kind, sizes in kinds.items()},
-        kept=part([info.size for info in found.kept]),
-        keys=tuple(sorted([*found.own, *(info.key.path for info in found.shared)])),
+        kept=part([info.size for info in plan.kept]),
+        keys=tuple(sorted([*plan.own, *(info.key.path for info in plan.shared)])),
     )
 
 
@@ -48,8 +48,8 @@ def outcome_lines(report: ErasureReport) -> Iterator[str]:
         yield f"erased      {len(report.keys):,} objects"
     if report.compacted:
         yield "compacted   SeaweedFS has removed the bytes of all deleted objects from its files"
-    for each in report.remains:
-        yield f"remains     {each}"
+    for remnant in report.remains:
+        yield f"remains     {remnant}"
 
 
 def plan_lines(report: ErasureReport) -> Iterator[str]:
@@ -59,5 +59,7 @@ def plan_lines(report: ErasureReport) -> Iterator[str]:
         yield f"it has nothing of the tenant {report.tenant}"
     for kind, part in report.parts.items():
         yield f"to erase    {_TITLES.get(kind, kind)}: {part.objects:,}, {part.bytes:,} B"
-    if (kept := report.kept).objects:
-        yield f"to keep     what other tenants use too: {kept.objects:,}, {kept.bytes:,} B"
+    if (kept_part := report.kept).objects:
+        yield (
+            f"to keep     what other tenants use too: {kept_part.objects:,}, {kept_part.bytes:,} B"
+        )

@@ -28,15 +28,15 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     for heading in ("board", "verdict", "compiler", "known"):
         table.add_column(heading, no_wrap=heading != "compiler", overflow="fold")
-    ran = any(board.instructions is not None for board in able)
-    for heading in ("flash B", "used", "RAM B", "used", *(["instr."] if ran else [])):
+    has_instructions = any(board.instructions is not None for board in able)
+    for heading in ("flash B", "used", "RAM B", "used", *(["instr."] if has_instructions else [])):
         table.add_column(heading, justify="right", no_wrap=True)
     timed = any(board.time_level is Level.ESTIMATED for board in able)
     if timed:
         table.add_column("ms", justify="right", no_wrap=True)
     for board in able:
         took = [format_3_digits(board.milliseconds)] if timed else []
-        instructions = [format_in_millions(board.instructions)] if ran else []
+        instructions = [format_in_millions(board.instructions)] if has_instructions else []
         table.add_row(*_board_row_cells(board), *instructions, *took)
     yield table if able else Text(f"no known board is likely to run {report.model}")
     for board in able:

@@ -46,8 +46,8 @@ def state_and_work(status: JobStatus) -> tuple[str, str]:
 
 def _worker_prefix(status: JobStatus) -> str:
     """Return the name of the candidate or worker pool that is at work on a job, as a prefix."""
-    who = status.candidate or status.pool
-    return f"{who}: " if who else ""
+    worker_name = status.candidate or status.pool
+    return f"{worker_name}: " if worker_name else ""
 
 
 def _format_finished_count(status: JobStatus) -> str:
@@ -66,8 +66,8 @@ def status_lines(status: JobStatus) -> Iterator[str]:
     if done := _format_finished_count(status):
         yield f"candidates  {done}"
     if not status.stage:  # else it is being done
-        for what in status.waits_for:
-            yield f"waits for   {what}"
+        for prerequisite in status.waits_for:
+            yield f"waits for   {prerequisite}"
         if status.position is not None:
             yield f"position    {status.position}"
     if status.estimate_seconds is not None:
@@ -100,28 +100,30 @@ def module_and_log_lines(status: JobStatus) -> Iterator[str]:
         yield f"log         blob {status.log}; 'tinymlaas log {status.job_id}' prints it"
 
 
-def fetched_module_lines(found: FetchedModule) -> Iterator[str]:
+def fetched_module_lines(download: FetchedModule) -> Iterator[str]:
     """Yield the lines with a downloaded module's path, provenance file and signer."""
-    yield f"module      {found.module}"
-    yield f"provenance  {found.provenance}"
-    yield f"signer      {found.signer}"
+    yield f"module      {download.module}"
+    yield f"provenance  {download.provenance}"
+    yield f"signer      {download.signer}"
 
 
-def jobs_table(found: JobList) -> RenderableType:
+def jobs_table(job_list: JobList) -> RenderableType:
     """Return the table of a tenant's jobs, the unfinished ones first."""
-    if not (found.jobs or found.ended):
-        return Text(f"tenant {found.tenant} has no job to list")
+    if not (job_list.jobs or job_list.ended):
+        return Text(f"tenant {job_list.tenant} has no job to list")
     table = Table("job", "module", "board", "state", "since", box=box.SIMPLE_HEAD, pad_edge=False)
     table.add_column("", overflow="fold")
-    for each in found.jobs:
-        more = _append_labels(each.waits_for or _format_job_progress(each), each.labels)
-        since = f"{each.seconds:,.0f} s"
-        table.add_row(each.job_id, each.name, each.board or "", str(each.state), since, Text(more))
-    for end in found.ended:
+    for job in job_list.jobs:
+        remark = _append_labels(job.waits_for or _format_job_progress(job), job.labels)
+        since = f"{job.seconds:,.0f} s"
+        table.add_row(job.job_id, job.name, job.board or "", str(job.state), since, Text(remark))
+    for end in job_list.ended:
         local = end.time.astimezone()
-        at = f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M}"
-        more = _append_labels(end.candidate or end.reason, end.labels)
-        table.add_row(end.job_id, end.name, end.board or "", str(end.state), at, Text(more))
+        end_time = (
+            f"{local:%H:%M:%S}" if local.date() == date.today() else f"{local:%Y-%m-%d %H:%M}"
+        )
+        remark = _append_labels(end.candidate or end.reason, end.labels)
+        table.add_row(end.job_id, end.name, end.board or "", str(end.state), end_time, Text(remark))
     return table
 
 
@@ -129,13 +131,13 @@ def _append_labels(text: str, labels: dict[str, str]) -> str:
     return one_line(" ".join([text, *(f"{name}={value}" for name, value in labels.items())]))
 
 
-def usage_table(found: Usage) -> RenderableType:
+def usage_table(usage: Usage) -> RenderableType:
     """Return the table of a tenant's monthly jobs, build seconds and bytes, with any limits."""
-    table = Table(found.tenant, box=box.SIMPLE_HEAD, pad_edge=False)
+    table = Table(usage.tenant, box=box.SIMPLE_HEAD, pad_edge=False)
     for heading in ("jobs", "build seconds", "bytes"):
         table.add_column(heading, justify="right")
-    limits = [("limit", found.limits)] if found.limits.model_dump(exclude_none=True) else []
-    for name, row in (*limits, *found.months.items()):
+    limits = [("limit", usage.limits)] if usage.limits.model_dump(exclude_none=True) else []
+    for name, row in (*limits, *usage.months.items()):
         table.add_row(name, *("–" if value is None else f"{value:,.0f}" for _, value in row))
     return table
 
@@ -164,8 +166,10 @@ def _tenants_table(report: QueueReport) -> RenderableType:
     table = Table("tenant", box=box.SIMPLE_HEAD, pad_edge=False)
     for state in _UNFINISHED:
         table.add_column(str(state), justify="right")
-    for each in report.tenants:
-        table.add_row(each.tenant, *(f"{each.jobs.get(state, 0):,}" for state in _UNFINISHED))
+    for tenant_load in report.tenants:
+        table.add_row(
+            tenant_load.tenant, *(f"{tenant_load.jobs.get(state, 0):,}" for state in _UNFINISHED)
+        )
     return table
 
 

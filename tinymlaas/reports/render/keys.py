@@ -18,10 +18,12 @@ def keys_table(report: KeysReport) -> Table:
     table.add_column("since", no_wrap=True)
     table.add_column("status")
     for row in report.keys:
-        builders = [each.removeprefix(_BUILDER).removesuffix(":v1") for each in row.builders]
-        here = " (key is here)" if row.signs_here else ""
+        builders = [builder.removeprefix(_BUILDER).removesuffix(":v1") for builder in row.builders]
+        location_note = " (key is here)" if row.signs_here else ""
         since = "–" if row.since is None else row.since[:10]
-        table.add_row(row.fingerprint[:16], ", ".join(builders), since, row.standing + here)
+        table.add_row(
+            row.fingerprint[:16], ", ".join(builders), since, row.standing + location_note
+        )
     return table
 
 

@@ -13,7 +13,7 @@ from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_error
 
 
-def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:
+def layer_table(rows: Iterable[LayerNumerics], comparison: Layers) -> RenderableType:
     """Return a table of each layer's error against the reference, in red if above tolerance."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", justify="right")
@@ -22,18 +22,25 @@ def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:
     table.add_column("error", justify="right", no_wrap=True)
     for row in rows:
         numerics = row.numerics
-        far = numerics.max_rel_error > numerics.tolerance
-        shown = format_error(numerics.max_rel_error, numerics.bit_exact)
+        exceeds_tolerance = numerics.max_rel_error > numerics.tolerance
+        error_text = format_error(numerics.max_rel_error, numerics.bit_exact)
         table.add_row(
-            str(row.layer), row.operator, row.tensor, shown, style="bold red" if far else ""
+            str(row.layer),
+            row.operator,
+            row.tensor,
+            error_text,
+            style="bold red" if exceeds_tolerance else "",
         )
-    of = f"{found.compared} of the model's {found.tensors} tensors can be compared in the module"
-    return Group(table, Text(f"{of}; {found.exact} match the reference bit for bit"))
+    of = (
+        f"{comparison.compared} of the model's {comparison.tensors} tensors "
+        "can be compared in the module"
+    )
+    return Group(table, Text(f"{of}; {comparison.exact} match the reference bit for bit"))
 
 
-def first_difference(found: Layers) -> str:
+def first_difference(comparison: Layers) -> str:
     """Name the first layer whose output differs from the reference, with its error."""
-    blamed = found.beyond or found.first
+    blamed = comparison.beyond or comparison.first
     if blamed is None:
         return "no layer differs"
     error = blamed.numerics.max_rel_error

@@ -17,39 +17,42 @@ _PLACES = {
 }
 
 
-def measurement_rows(found: Measurement, cycles: int | None) -> Iterator[tuple[str, str]]:
+def measurement_rows(measurement: Measurement, cycles: int | None) -> Iterator[tuple[str, str]]:
     """Yield (label, text) rows for the details of a measurement of `cycles` per inference."""
-    if found.min_cycles != found.max_cycles:
-        doubt = " (unsteady)" if found.unsteady else ""
-        yield "all samples", f"{found.min_cycles:,} to {found.max_cycles:,} cycles{doubt}"
-    if found.first_run_cycles is not None:
-        yield "first run", f"{found.first_run_cycles:,} cycles, with cold caches"
-    yield "ran from", _PLACES[found.place].format(found.address or 0)
-    if found.unsteady:
+    if measurement.min_cycles != measurement.max_cycles:
+        doubt = " (unsteady)" if measurement.unsteady else ""
+        yield (
+            "all samples",
+            f"{measurement.min_cycles:,} to {measurement.max_cycles:,} cycles{doubt}",
+        )
+    if measurement.first_run_cycles is not None:
+        yield "first run", f"{measurement.first_run_cycles:,} cycles, with cold caches"
+    yield "ran from", _PLACES[measurement.place].format(measurement.address or 0)
+    if measurement.unsteady:
         yield "model", "modelled cycles are not compared, since repeated runs took different times"
-    elif found.modelled_cycles is not None and cycles:
-        error = _format_prediction_error(found.modelled_cycles, cycles)
+    elif measurement.modelled_cycles is not None and cycles:
+        error = _format_prediction_error(measurement.modelled_cycles, cycles)
         caveat = "; only a run from flash can calibrate the modelled time" * (
-            found.place is CodePlace.RAM
+            measurement.place is CodePlace.RAM
         )
         yield (
             "model",
-            f"{found.modelled_cycles:,} cycles ({error} against the measured ones){caveat}",
+            f"{measurement.modelled_cycles:,} cycles ({error} against the measured ones){caveat}",
         )
     elif cycles:
         yield "model", "not compared: name the board with --board"
 
 
-def layer_cycles_table(found: Measurement, cycles: int | None) -> Iterator[RenderableType]:
+def layer_cycles_table(measurement: Measurement, cycles: int | None) -> Iterator[RenderableType]:
     """Yield a table of each layer's cycles measured on a board, and their sum, if timed."""
-    if not found.layers:
+    if not measurement.layers:
         return
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
     for heading in ("measured", "share", "modelled", "model's error"):
         table.add_column(heading, justify="right", no_wrap=True)
-    total = sum(layer.cycles for layer in found.layers)
-    for layer in found.layers:
+    total = sum(layer.cycles for layer in measurement.layers)
+    for layer in measurement.layers:
         modelled = layer.modelled_cycles
         table.add_row(
             Text(layer.operator),

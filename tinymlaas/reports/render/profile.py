@@ -15,14 +15,14 @@ from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 
 
-def layer_profile_table(traced: ModuleProfile, chosen: CandidateReport) -> Iterator[RenderableType]:
+def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Iterator[RenderableType]:
     """Yield a table of each layer's cycles, flash and RAM, and a line with the total cycles."""
-    profile = scale_to_stated_time(traced, chosen)
+    profile = scale_to_stated_time(traced, winner)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
     for heading in LAYER_PROFILE_COLUMNS:
         table.add_column(heading, justify="right", no_wrap=True)
-    whole = max(profile.cycles, 1)
+    total_cycles = max(profile.cycles, 1)
     for layer in profile.layers:
         label = Text(layer.operator)
         if layer.why_slow:
@@ -31,7 +31,7 @@ def layer_profile_table(traced: ModuleProfile, chosen: CandidateReport) -> Itera
     yield table
     yield Text(
         f"{profile.cycles:,} cycles on {profile.board}, {profile.level}; "
-        f"{profile.wait_cycles / whole:.0%} of them wait for memory"
+        f"{profile.wait_cycles / total_cycles:.0%} of them wait for memory"
     )
-    if scaling := describe_scaling(traced, chosen):
+    if scaling := describe_scaling(traced, winner):
         yield Text(scaling)

@@ -87,8 +87,8 @@ def candidates_table(result: CompileResult) -> Table:
     table = _make_empty_table("Candidates", "", "candidate")
     table.padding = (0, 0)  # one space between columns leaves room for the longest word of a name
     table.add_column("status", no_wrap=True)
-    judged = report_text.has_labels(result.candidates)
-    for heading in ("flash B", "RAM B", "instr.", "error", *(["right"] if judged else [])):
+    has_accuracy = report_text.has_labels(result.candidates)
+    for heading in ("flash B", "RAM B", "instr.", "error", *(["right"] if has_accuracy else [])):
         table.add_column(heading, justify="right", no_wrap=True)
     for index, report in enumerate(result.candidates):
         right = "–" if report.accuracy is None else f"{report.accuracy:.1%}"
@@ -100,7 +100,7 @@ def candidates_table(result: CompileResult) -> Table:
             number(report.ram_bytes),
             format_in_millions(report.instructions),
             report_text.format_output_error(report),
-            *([right] if judged else []),
+            *([right] if has_accuracy else []),
         )
     return table
 
@@ -163,13 +163,13 @@ def compile_result(result: CompileResult, board: str) -> RenderableType:
         parts += timing_tables(result)
         parts += best_variant_layer_table(result)
     if result.chosen is not None:
-        chosen = result.candidates[result.chosen]
+        winner = result.candidates[result.chosen]
         compared = (
-            chosen.quantised and result.quantisation and result.quantisation.evaluated_on_data
+            winner.quantised and result.quantisation and result.quantisation.evaluated_on_data
         )
         # The quantisation's table has the module's figures, but not at the header's threshold.
-        own = None if compared and not chosen.anomaly_threshold else chosen.evaluation
-        if (evaluation := chosen.loss.evaluation if chosen.loss else own) is not None:
+        module_evaluation = None if compared and not winner.anomaly_threshold else winner.evaluation
+        if (evaluation := winner.loss.evaluation if winner.loss else module_evaluation) is not None:
             parts.append(evaluation_table(evaluation))
     for report in report_text.candidates_with_memory_map(result):
         title = f"Fit on {board} ({report.compiler}, {report.size_level})"
@@ -178,27 +178,29 @@ def compile_result(result: CompileResult, board: str) -> RenderableType:
     return Group(*parts)
 
 
-def render_model_summary(name: str, found: ModelSummary) -> RenderableType:
+def render_model_summary(name: str, summary: ModelSummary) -> RenderableType:
     """Return what `tinymlaas inspect` shows of a model."""
     facts = label_value_table(name)
-    opset = f", opset {found.opset}" if found.opset else ""
-    facts.add_row("format", f"{found.format}{opset}")
-    facts.add_row("activations", str(found.dtype))
-    for label, tensors in (("input", found.inputs), ("output", found.outputs)):
+    opset = f", opset {summary.opset}" if summary.opset else ""
+    facts.add_row("format", f"{summary.format}{opset}")
+    facts.add_row("activations", str(summary.dtype))
+    for label, tensors in (("input", summary.inputs), ("output", summary.outputs)):
         for tensor in tensors:
             facts.add_row(label, describe_tensor(tensor))
-    if trees := found.trees:
+    if trees := summary.trees:
         missing = ", trained for missing values" if trees.missing_values else ""
         size = f"{trees.nodes:,} nodes and a depth of up to {trees.depth}"
         facts.add_row("trees", f"{trees.count:,}, with {size}{missing}")
-    facts.add_row("MACs", number(found.macs))
-    facts.add_row("weights", f"{found.weight_bytes:,} B in {found.parameters:,} parameters")
-    facts.add_row("flash", f"{found.estimated_flash_bytes:,} B (estimated, whatever the compiler)")
-    facts.add_row("RAM", f"{found.estimated_ram_bytes:,} B (estimated, whatever the compiler)")
-    facts.add_row("SHA-256", found.digest)
+    facts.add_row("MACs", number(summary.macs))
+    facts.add_row("weights", f"{summary.weight_bytes:,} B in {summary.parameters:,} parameters")
+    facts.add_row(
+        "flash", f"{summary.estimated_flash_bytes:,} B (estimated, whatever the compiler)"
+    )
+    facts.add_row("RAM", f"{summary.estimated_ram_bytes:,} B (estimated, whatever the compiler)")
+    facts.add_row("SHA-256", summary.digest)
     operators = _make_empty_table("", "operator", "dtype")
     operators.add_column("count", justify="right")
-    for use in found.operators:
+    for use in summary.operators:
         operators.add_row(use.name, str(use.dtype), number(len(use.indices)))
     return Group(facts, operators)
 
@@ -229,7 +231,7 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     for error in report.errors:
         parts = [m for m in metrics if m.output == error.name and m.part and m.largest is not None]
         if parts:  # pooled figures would hide the values with the smaller units
-            largest = max(each.largest or 0.0 for each in parts)
+            largest = max(metric.largest or 0.0 for metric in parts)
             yield f"error       {error.name}: max {largest:.2%} of a value's own range; see below"
             continue
         sqnr = "exact" if error.sqnr_db is None else f"SQNR {error.sqnr_db:.1f} dB"
@@ -247,43 +249,50 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     yield from comparison_lines(report)
 
 
-def verification_table(found: Verification) -> Table:
+def verification_table(verification: Verification) -> Table:
     """Return a table of a module's verification: its errors, instructions, stack and time."""
     table = label_value_table("")
-    numerics = found.numerics
-    simulator = found.simulator.partition(" (")[0]  # without the distribution's package version
+    numerics = verification.numerics
+    simulator = verification.simulator.partition(" (")[
+        0
+    ]  # without the distribution's package version
     # We have only the user's word that it ran on a real board.
-    table.add_row("ran on", f"{found.machine} ({simulator or 'as stated by its user'})")
-    reference = report_text.describe_reference(found.reference)
-    table.add_row("reference", f"{reference}, {found.samples} golden samples")
+    table.add_row("ran on", f"{verification.machine} ({simulator or 'as stated by its user'})")
+    reference = report_text.describe_reference(verification.reference)
+    table.add_row("reference", f"{reference}, {verification.samples} golden samples")
     table.add_row("max abs error", f"{numerics.max_abs_error:.3g}")
-    stepwise = found.reference.endswith(
+    stepwise = verification.reference.endswith(
         (STEPWISE, PARTLY_STEPWISE, IN_STRETCHES, PARTLY_IN_STRETCHES)
     )
     allowed = "these steps added up" if stepwise else f"allowed {numerics.tolerance:g}"
-    if found.reference.endswith(NOT_VERIFIED):
+    if verification.reference.endswith(NOT_VERIFIED):
         allowed = "no limit"
     bound = f"{numerics.max_rel_error:.3g} of the output's range ({allowed})"
     table.add_row("max rel error", bound)
     table.add_row("bit-exact", "yes" if numerics.bit_exact else "no")
-    if found.measurement is None:  # a probe counts neither
-        table.add_row("instructions", f"{number(found.instructions)} per inference ({found.level})")
-        table.add_row("stack", f"{number(found.stack_bytes)} B ({found.level})")
-    _add_timing_rows(table, found)
+    if verification.measurement is None:  # a probe counts neither
+        table.add_row(
+            "instructions",
+            f"{number(verification.instructions)} per inference ({verification.level})",
+        )
+        table.add_row("stack", f"{number(verification.stack_bytes)} B ({verification.level})")
+    _add_timing_rows(table, verification)
     return table
 
 
-def _add_timing_rows(table: Table, found: Verification | RunReport) -> None:
-    level = "unsteady" if found.measurement and found.measurement.unsteady else found.level
-    if found.milliseconds is not None:
-        took = report_text.format_3_digits(found.milliseconds)
-        by = f" by {found.timed_by}" if found.timed_by else ""
+def _add_timing_rows(table: Table, timed_run: Verification | RunReport) -> None:
+    level = (
+        "unsteady" if timed_run.measurement and timed_run.measurement.unsteady else timed_run.level
+    )
+    if timed_run.milliseconds is not None:
+        took = report_text.format_3_digits(timed_run.milliseconds)
+        by = f" by {timed_run.timed_by}" if timed_run.timed_by else ""
         table.add_row("time", f"{took} ms per inference ({level}{by})")
-    if found.cycles is not None:
-        clock = f" at {found.clock_hz / 1e6:g} MHz" if found.clock_hz else ""
-        table.add_row("cycles", f"{found.cycles:,} per inference{clock} ({level})")
-    if found.measurement is not None:
-        for label, text in measurement.measurement_rows(found.measurement, found.cycles):
+    if timed_run.cycles is not None:
+        clock = f" at {timed_run.clock_hz / 1e6:g} MHz" if timed_run.clock_hz else ""
+        table.add_row("cycles", f"{timed_run.cycles:,} per inference{clock} ({level})")
+    if timed_run.measurement is not None:
+        for label, text in measurement.measurement_rows(timed_run.measurement, timed_run.cycles):
             table.add_row(label, text)
 
 
@@ -320,21 +329,21 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
     """Return the table of `tinymlaas run`: accuracy, cost per inference, and the first outputs."""
     table = label_value_table("")
     files = report.files
-    ran = "1 sample" if report.samples == 1 else f"{report.samples} samples"
+    sample_text = "1 sample" if report.samples == 1 else f"{report.samples} samples"
     if files:
-        ran = "1 file" if len(files) == 1 else f"{len(files):,} files"
-        ran += f" in {report.samples:,} hops" if report.samples > len(files) else ""
-    table.add_row("ran on", f"{report.machine}, {ran} ({report.level})")
+        sample_text = "1 file" if len(files) == 1 else f"{len(files):,} files"
+        sample_text += f" in {report.samples:,} hops" if report.samples > len(files) else ""
+    table.add_row("ran on", f"{report.machine}, {sample_text} ({report.level})")
     if report.accuracy is not None:
-        judged = report.labelled or report.samples
-        right = round(report.accuracy * judged)
-        table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {judged})")
-    if wrong := [each for each in files if each.label != each.predicted]:
+        labelled_count = report.labelled or report.samples
+        right = round(report.accuracy * labelled_count)
+        table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {labelled_count})")
+    if wrong := [file for file in files if file.label != file.predicted]:
         lines = [
-            printable(f"{each.file}: taken for {each.predicted}") for each in wrong[:_WRONG_SHOWN]
+            printable(f"{file.file}: taken for {file.predicted}") for file in wrong[:_WRONG_SHOWN]
         ]
-        if more := len(wrong) - len(lines):
-            lines.append(f"and {more:,} more; --json has the class of every file")
+        if omitted_count := len(wrong) - len(lines):
+            lines.append(f"and {omitted_count:,} more; --json has the class of every file")
         table.add_row("wrong", Text("\n".join(lines)))
     if report.evaluation is not None and (assumed := describe_assumed_meanings(report.evaluation)):
         table.add_row("assumed", Text(assumed))
@@ -347,9 +356,11 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
             "hits", Text("\n".join(_format_hit(hit, files) for hit in report.hits) or "none")
         )
     elif files:
-        for each in files[:_SAMPLES_SHOWN]:
-            values = map(_format_output, outputs, report.outputs[each.first + each.samples - 1])
-            name = printable(each.file) + (", last hop" if each.samples > 1 else "")
+        for file_run in files[:_SAMPLES_SHOWN]:
+            values = map(
+                _format_output, outputs, report.outputs[file_run.first + file_run.samples - 1]
+            )
+            name = printable(file_run.file) + (", last hop" if file_run.samples > 1 else "")
             table.add_row("file", Text("\n".join((name, *values))))
     else:
         for index, sample in enumerate(report.outputs[:_SAMPLES_SHOWN]):
@@ -364,7 +375,7 @@ def _format_hit(hit: Hit, files: Sequence[FileRun]) -> str:
     hop = hit.hop
     when = ""
     if files:
-        file = files[bisect_right(files, hop, key=lambda each: each.first) - 1]
+        file = files[bisect_right(files, hop, key=lambda file_run: file_run.first) - 1]
         hop = hop - file.first
         when = f"{printable(file.file)}, "
     when += f"hop {hop:,}"
@@ -382,9 +393,9 @@ def _format_output(spec: TensorSpec, values: Sequence[float]) -> str:
     digits = 4 if scaled else 6 if spec.dtype.startswith("float") else 19
     text = "  ".join(f"{value:.{digits}g}" for value in values[:_VALUES_SHOWN])
     if len(values) > _VALUES_SHOWN:
-        found = f"{sum(map(isnan, values)):,} of them NaN"
+        range_text = f"{sum(map(isnan, values)):,} of them NaN"
         if not any(map(isnan, values)):
             low, high = min(values), max(values)
-            found = f"{low:.4g} to {high:.4g}, the largest at index {values.index(high)}"
-        text = f"{len(values):,} values, {found}"
+            range_text = f"{low:.4g} to {high:.4g}, the largest at index {values.index(high)}"
+        text = f"{len(values):,} values, {range_text}"
     return f"{printable(spec.name)}: {text}"

@@ -42,11 +42,11 @@ def next_steps(
         yield from _suggest_command(result, board, module)
     if any(report.machine == GPU_STAND_IN for report in result.candidates):
         yield f"            tinymlaas verify {command_line([str(module)])} --gpu cuda  # or webgpu"
-    others = len(result.candidates) - 1
+    loser_count = len(result.candidates) - 1
     if result.training is not None:
         yield "            with --details, train shows the model, its input and results by class"
-    elif others > 0:
-        rest = "1 build that was" if others == 1 else f"{others} builds that were"
+    elif loser_count > 0:
+        rest = "1 build that was" if loser_count == 1 else f"{loser_count} builds that were"
         yield f"            with --details, compile shows the memory map, and {rest} not chosen"
 
 
@@ -83,6 +83,6 @@ def _exports_to_cmake(result: CompileResult, board: DeviceProfile) -> bool:
     """Return whether the module is plain C for a Cortex-M or RV32 core, which is safe to export."""
     if result.chosen is None:
         return False
-    chosen = result.candidates[result.chosen]
+    winner = result.candidates[result.chosen]
     cores = (*cores_in_families(CoreFamily.CORTEX_M), *cores_in_families(CoreFamily.RV32))
-    return (chosen.compiler == NATIVE or calls_users_cmsis_nn(chosen)) and board.core in cores
+    return (winner.compiler == NATIVE or calls_users_cmsis_nn(winner)) and board.core in cores
