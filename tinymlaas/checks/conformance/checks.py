@@ -77,35 +77,41 @@ def check(
         compiler: Compiler = external_compiler.load(folder.resolve())
     else:
         compiler = registry.load_single_compiler(named, settings.compilers)
-    given = [catalog.get(board) for board in boards]
-    own = [(path.name, read_input(path, "model", DEFAULT_LIMITS.file_bytes)) for path in models]
+    board_profiles = [catalog.get(board) for board in boards]
+    user_models = [
+        (path.name, read_input(path, "model", DEFAULT_LIMITS.file_bytes)) for path in models
+    ]
     with guardian.scratch_folder("check") as scratch:
         tests = _ConformanceSuite(compiler, settings.toolchain_cache, scratch / "log", progress)
         if tests.run_test("describe", tests.test_description):
-            tests.run(given or _boards_for(compiler, tests.described), own)
+            tests.run(board_profiles or _boards_for(compiler, tests.described), user_models)
     return CompilerCheck(compiler=named, tests=tuple(tests.done))
 
 
-def _boards_for(compiler: Compiler, described: CompilerDescription) -> list[DeviceProfile]:
+def _boards_for(compiler: Compiler, description: CompilerDescription) -> list[DeviceProfile]:
     """Return the boards to test a compiler on: those in its folder, or one MCU and the host."""
 
     def served(board: DeviceProfile) -> bool:
-        wanted = described.accelerators or ("",)
-        return board.accelerator in wanted and described.has_core(board.capability_class())
+        accelerators = description.accelerators or ("",)
+        return board.accelerator in accelerators and description.has_core(board.capability_class())
 
     in_folder = []
     for path in sorted(Path(compiler.origin).glob("*.toml")):
         with contextlib.suppress(Rejection):  # not every TOML file is a profile
             in_folder.append(load_file(path))
-    known = sorted(catalog.all_boards(), key=lambda b: (b.name != _USUAL_BOARD, not b.simulator))
-    microcontrollers = [board for board in known if served(board) and board.core is not Core.HOST]
-    hosts = [board for board in known if served(board) and board.core is Core.HOST]
-    found = [*filter(served, in_folder)] or [*microcontrollers[:1], *hosts[:1]]
-    if not found:
+    catalog_boards = sorted(
+        catalog.all_boards(), key=lambda b: (b.name != _USUAL_BOARD, not b.simulator)
+    )
+    microcontrollers = [
+        board for board in catalog_boards if served(board) and board.core is not Core.HOST
+    ]
+    hosts = [board for board in catalog_boards if served(board) and board.core is Core.HOST]
+    test_boards = [*filter(served, in_folder)] or [*microcontrollers[:1], *hosts[:1]]
+    if not test_boards:
         raise UsageError(
-            f"no known board suits the compiler {described.name}: give a profile with --board"
+            f"no known board suits the compiler {description.name}: give a profile with --board"
         )
-    return found
+    return test_boards
 
 
 @dataclass(frozen=True)
@@ -153,19 +159,21 @@ class _ConformanceSuite:
         self.done.append(CompilerTest(name=name, mark=mark, reasons=reasons, log=log))
         return mark in (Mark.PASSED, Mark.NOTE)
 
-    def run(self, boards: Sequence[DeviceProfile], own: Sequence[tuple[str, bytes]]) -> None:
+    def run(
+        self, boards: Sequence[DeviceProfile], user_models: Sequence[tuple[str, bytes]]
+    ) -> None:
         """Build each test model for the first board, then vary the first successful build."""
-        described = self.described
-        usable = [k for k in described.kernels if k not in described.unavailable]
+        description = self.described
+        usable = [k for k in description.kernels if k not in description.unavailable]
         if not usable:
-            why = "; ".join(dict.fromkeys(described.unavailable.values()))
-            raise UsageError(f"compiler {described.name} cannot be used: {why}")
-        only = described.model_copy(update={"kernels": tuple(usable)})
-        usual, *others = list_candidates([only], race=True)
+            obstacles = "; ".join(dict.fromkeys(description.unavailable.values()))
+            raise UsageError(f"compiler {description.name} cannot be used: {obstacles}")
+        only = description.model_copy(update={"kernels": tuple(usable)})
+        default_candidate, *variants = list_candidates([only], race=True)
         first = None
-        for file, model in own or [(file, make(0)) for file, make in MODELS.items()]:
-            case = _TestBuild(file, model, usual, boards[0])
-            if own or self._is_model_supported(case):
+        for file, model in user_models or [(file, make(0)) for file, make in MODELS.items()]:
+            case = _TestBuild(file, model, default_candidate, boards[0])
+            if user_models or self._is_model_supported(case):
                 built = self._run_and_record_build(f"{file} on {case.board.name}", case)
                 first = first or (self._last if built else None)
         if first is None:
@@ -184,30 +192,34 @@ class _ConformanceSuite:
         self.run_test(
             "supports refuses an unknown operator", lambda: self._test_unknown_operator(job)
         )
-        if described.estimates:
+        if description.estimates:
             self.run_test("estimate", lambda: self._test_size_estimate(job, report))
         # The seed 1 gives the same test model with other weights.
-        twin = case.model if own else MODELS[case.file](1)
-        what = "another name" if twin == case.model else "another name and other weights"
-        self._run_and_record_build(what, replace(case, model=twin, name="second_2"))
-        for other in others:
-            differing = dict(other.options.items() - usual.options.items())
-            name = candidate_name(described.name, other.kernels, differing, whole=True)
+        twin = case.model if user_models else MODELS[case.file](1)
+        test_name = "another name" if twin == case.model else "another name and other weights"
+        self._run_and_record_build(test_name, replace(case, model=twin, name="second_2"))
+        for other in variants:
+            differing = dict(other.options.items() - default_candidate.options.items())
+            name = candidate_name(description.name, other.kernels, differing, whole=True)
             self._run_and_record_build(f"variant {name}", replace(case, candidate=other))
         for board in boards[1:]:
             self._run_and_record_build(f"{case.file} on {board.name}", replace(case, board=board))
 
     def test_description(self) -> Result:
-        found = self.described
+        description = self.described
         problems = {
-            f"interface is not {INTERFACE_VERSION}": found.interface != INTERFACE_VERSION,
-            "it names no core": not found.all_cores and not found.custom_cores,
-            "it names no operator": not any(each.operators for each in found.operators),
-            "it names no kernels": not found.kernels,
+            f"interface is not {INTERFACE_VERSION}": description.interface != INTERFACE_VERSION,
+            "it names no core": not description.all_cores and not description.custom_cores,
+            "it names no operator": not any(support.operators for support in description.operators),
+            "it names no kernels": not description.kernels,
         }
         wrong = [
             *(problem for problem, present in problems.items() if present),
-            *(f"option {name} has no value" for name, all in found.options.items() if not all),
+            *(
+                f"option {name} has no value"
+                for name, all in description.options.items()
+                if not all
+            ),
         ]
         return Mark.FAILED if wrong else Mark.PASSED, tuple(wrong)
 
@@ -258,8 +270,8 @@ class _ConformanceSuite:
         report = outcome.report
         if outcome.archive_digest is None:
             declined = report.status is CandidateStatus.REJECTED
-            lacking = report.reason_code is ReasonCode.NOT_INSTALLED
-            return Mark.SKIPPED if declined or lacking else Mark.FAILED, report.reasons
+            is_not_installed = report.reason_code is ReasonCode.NOT_INSTALLED
+            return Mark.SKIPPED if declined or is_not_installed else Mark.FAILED, report.reasons
         archive = read_archive(self._store.get(keys.module_archive(outcome.archive_digest)))
         self._last = case, job, report, archive
         return Mark.NOTE if report.reasons else Mark.PASSED, report.reasons
@@ -291,21 +303,21 @@ class _ConformanceSuite:
         return Mark.PASSED, ()
 
     def _test_size_estimate(self, job: CandidateJob, report: CandidateReport) -> Result:
-        found = self._compiler.estimate(*self._compile_task_and_model(job))
-        if found is None or report.flash_bytes is None or report.ram_bytes is None:
+        estimate = self._compiler.estimate(*self._compile_task_and_model(job))
+        if estimate is None or report.flash_bytes is None or report.ram_bytes is None:
             return Mark.SKIPPED, ("there is nothing to compare",)
         notes = []
-        for what, estimated, lower_bound, measured in (
-            ("flash", found.flash_bytes, found.flash_at_least, report.flash_bytes),
-            ("RAM", found.ram_bytes, found.ram_at_least, report.ram_bytes),
+        for memory, estimated, lower_bound, measured in (
+            ("flash", estimate.flash_bytes, estimate.flash_at_least, report.flash_bytes),
+            ("RAM", estimate.ram_bytes, estimate.ram_at_least, report.ram_bytes),
         ):
             if lower_bound > measured:  # a module that fits would be rejected
                 raise Failure(
-                    f"the compiler's estimate promises at least {lower_bound:,} B of {what}; "
+                    f"the compiler's estimate promises at least {lower_bound:,} B of {memory}; "
                     f"it takes {measured:,} B"
                 )
             if abs(estimated - measured) > ESTIMATE_ERROR * measured:
-                notes.append(f"{what}: {estimated:,} B estimated, {measured:,} B taken")
+                notes.append(f"{memory}: {estimated:,} B estimated, {measured:,} B taken")
         return Mark.NOTE if notes else Mark.PASSED, tuple(notes)
 
 
@@ -317,8 +329,10 @@ def _test_symbol_prefixes(archive: Archive) -> Result:
     header = archive.members.get(f"src/{symbols_header(archive.manifest.name)}")
     if header is None:
         return Mark.PASSED, ()
-    names = [each.decode() for each in _RENAMED_SYMBOL.findall(header)]
-    listed = ", ".join(names[:_MAX_LISTED_NAMES]) + (
+    names = [symbol.decode() for symbol in _RENAMED_SYMBOL.findall(header)]
+    name_list = ", ".join(names[:_MAX_LISTED_NAMES]) + (
         ", …" if len(names) > _MAX_LISTED_NAMES else ""
     )
-    return Mark.NOTE, (f"tinymlaas has to add the module's prefix to {listed or 'those of C++'}",)
+    return Mark.NOTE, (
+        f"tinymlaas has to add the module's prefix to {name_list or 'those of C++'}",
+    )

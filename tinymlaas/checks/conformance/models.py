@@ -22,7 +22,7 @@ def _make_onnx_model(
     from onnx import TensorProto, helper, numpy_helper
 
     random = np.random.default_rng(seed)
-    given = [
+    graph_inputs = [
         helper.make_tensor_value_info(f"x{number}", TensorProto.FLOAT, shape)
         for number, shape in enumerate(inputs)
     ]
@@ -30,18 +30,20 @@ def _make_onnx_model(
         numpy_helper.from_array(random.normal(size=shape).astype("f4"), f"w{number}")
         for number, shape in enumerate(weights)
     ]
-    node = helper.make_node(operator, [each.name for each in (*given, *constants)], ["y"])
+    node = helper.make_node(
+        operator, [tensor.name for tensor in (*graph_inputs, *constants)], ["y"]
+    )
     result = helper.make_tensor_value_info("y", TensorProto.FLOAT, output)
-    graph = helper.make_graph([node], operator, given, [result], constants)
+    graph = helper.make_graph([node], operator, graph_inputs, [result], constants)
     model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
     return bytes(model.SerializeToString())
 
 
 def _new(kind: Any, **fields: object) -> Any:
     """Return an object of a class of TFLite's schema, with the given `fields`."""
-    made = kind()
-    vars(made).update(fields)
-    return made
+    instance = kind()
+    vars(instance).update(fields)
+    return instance
 
 
 def _make_tflite(
@@ -51,26 +53,26 @@ def _make_tflite(
     from ai_edge_litert import schema_py_generated as schema
 
     random = np.random.default_rng(seed)
-    (given, weights, result) = shapes
+    (input_shape, weights, result) = shapes
     tree = _new(schema.ModelT, version=3, buffers=[schema.BufferT()])
 
     def tensor(name: str, shape: Shape, kind: str, scale: float, *, fixed: bool = False) -> Any:
-        made = _new(schema.TensorT, name=name, shape=list(shape))
-        made.type = getattr(schema.TensorType, "FLOAT32" if is_float else kind.upper())
+        new_tensor = _new(schema.TensorT, name=name, shape=list(shape))
+        new_tensor.type = getattr(schema.TensorType, "FLOAT32" if is_float else kind.upper())
         if not is_float:
             zero = 0 if fixed else -3
             parameters = schema.QuantizationParametersT
-            made.quantization = _new(parameters, scale=[scale], zeroPoint=[zero])
+            new_tensor.quantization = _new(parameters, scale=[scale], zeroPoint=[zero])
         if fixed:
             values = random.integers(-127, 128, shape)
             stored = (values * scale).astype("f4") if is_float else values.astype(kind)
-            made.buffer = add_buffer(tree, stored.tobytes())
+            new_tensor.buffer = add_buffer(tree, stored.tobytes())
         else:
-            made.shapeSignature = [-1, *shape[1:]]
-        return made
+            new_tensor.shapeSignature = [-1, *shape[1:]]
+        return new_tensor
 
     tensors = [
-        tensor("x", given, "int8", _SCALE),
+        tensor("x", input_shape, "int8", _SCALE),
         tensor("w", weights, "int8", _SCALE, fixed=True),
         tensor("b", result[-1:], "int32", _SCALE**2, fixed=True),
         tensor("y", result, "int8", 4 * _SCALE),

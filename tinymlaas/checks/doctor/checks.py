@@ -97,27 +97,29 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
             f"there is no farm to test: set {settings.API_URL_VARIABLE}, or "
             f"{settings.AMQP_VARIABLE} and the store's variables"
         )
-    found = [] if farm_only else [*_check_this_machine()]
+    local_findings = [] if farm_only else [*_check_this_machine()]
     usable, farm = _check_farm(test) if has_farm else (None, [])
     notes = [] if farm_only else [*_notes()]
-    if any(each.ok for each in farm):
+    if any(finding.ok for finding in farm):
         notes += _warn_of_old_broker()
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
-        compiles=_compiles_for_cortex_m(found),
+        compiles=_compiles_for_cortex_m(local_findings),
         farm=usable,
-        findings=(*found, *farm),
+        findings=(*local_findings, *farm),
         notes=tuple(notes),
         connections=tuple(list_connections()),
     )
 
 
-def _compiles_for_cortex_m(found: list[Finding]) -> bool:
+def _compiles_for_cortex_m(findings: list[Finding]) -> bool:
     """Return whether the sandbox, a compiler, and the tools for the first Cortex-M core work."""
     core = cores_in_families(CoreFamily.CORTEX_M)[0]
-    works = [each for each in found if each.ok]
-    areas: set[str] = {each.area for each in works if each.area in ("sandbox", "compilers")}
-    areas |= {each.area for each in works if core in each.serves.split(", ")}
+    works = [finding for finding in findings if finding.ok]
+    areas: set[str] = {
+        finding.area for finding in works if finding.area in ("sandbox", "compilers")
+    }
+    areas |= {finding.area for finding in works if core in finding.serves.split(", ")}
     return areas == {"sandbox", "compilers", "toolchains", "simulators"}
 
 
@@ -193,13 +195,15 @@ def _check_toolchains() -> Iterator[Finding]:
 
     def version(core: Core) -> str:
         toolchain.check_installed(core)
-        found = toolchain.toolchain_for(core)
-        return f"{found.version()} in {Path(found.path(found.compiler)).parent}"
+        cross_tools = toolchain.toolchain_for(core)
+        return f"{cross_tools.version()} in {Path(cross_tools.path(cross_tools.compiler)).parent}"
 
     served: dict[str, list[Core]] = {}
-    for each, cores in toolchain.cores_by_toolchain().items():
-        name = each.program(each.compiler) + (f" for {cores[0]}" if each.compiler != "gcc" else "")
-        name = "zig" if isinstance(each, toolchain.ZigToolchain) else name
+    for cross_toolchain, cores in toolchain.cores_by_toolchain().items():
+        name = cross_toolchain.program(cross_toolchain.compiler) + (
+            f" for {cores[0]}" if cross_toolchain.compiler != "gcc" else ""
+        )
+        name = "zig" if isinstance(cross_toolchain, toolchain.ZigToolchain) else name
         served.setdefault(name, []).extend(cores)
     for name, cores in served.items():
         yield _try_run("toolchains", name, ", ".join(cores), partial(version, cores[0]))
@@ -245,13 +249,13 @@ def _check_simulators() -> Iterator[Finding]:
     if in_unicorn:
         yield _try_run("simulators", choice.UNICORN, ", ".join(in_unicorn), choice.unicorn_version)
     for (program, package), cores in cores_by_simulator.items():
-        found = _try_run(
+        finding = _try_run(
             "simulators", program, ", ".join(cores), partial(version, program, package)
         )
-        if program in replaceable and not found.ok:
+        if program in replaceable and not finding.ok:
             alternatives = (f"or {choice.how_to_use_unicorn()}",)
-            found = found.model_copy(update={"alternatives": alternatives})
-        yield found
+            finding = finding.model_copy(update={"alternatives": alternatives})
+        yield finding
 
 
 def _check_compilers() -> Iterator[Finding]:
@@ -310,19 +314,21 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
             farm = opened.enter_context(open_http(url) if url else connect_by_broker(test.tenant))
         except TinymlaasError as error:
             return False, [Finding(area="farm", name="farm", ok=False, detail=str(error))]
-        found = [Finding(area="farm", name="farm", ok=True, detail=farm.answer)]
+        findings = [Finding(area="farm", name="farm", ok=True, detail=farm.answer)]
         if url is None:
-            found.append(_check_store(test.tenant))
+            findings.append(_check_store(test.tenant))
         if not test.jobs:
-            return True, found
+            return True, findings
         tests = farm.test(test.pools, test.seconds, test.board)
-    for each in tests:
-        passed = each.verdict is Verdict.PASSED
-        found.append(Finding(area="farm", name=f"pool {each.pool}", ok=passed, detail=each.detail))
+    for pool_test in tests:
+        passed = pool_test.verdict is Verdict.PASSED
+        findings.append(
+            Finding(area="farm", name=f"pool {pool_test.pool}", ok=passed, detail=pool_test.detail)
+        )
     # Like a compiler that this machine lacks, one that declines the job leaves the others usable.
-    verdicts = {each.verdict for each in tests}
+    verdicts = {trial.verdict for trial in tests}
     allowed = {Verdict.PASSED} if test.pools else {Verdict.PASSED, Verdict.UNTRIED}
-    return Verdict.PASSED in verdicts and verdicts <= allowed, found
+    return Verdict.PASSED in verdicts and verdicts <= allowed, findings
 
 
 def _check_store(tenant: str | None) -> Finding:
@@ -358,8 +364,8 @@ def _notes() -> Iterator[str]:
     if replaced := [name for name in tool_paths.ZIG_CAN_REPLACE if tool_paths.uses_zig(name)]:
         yield f"zig replaces {' and '.join(replaced)}, and builds only for the compiler {NATIVE}"
     for name in tool_paths.COMPILERS:
-        if theirs := tool_paths.find_unused_toolchain(name):
+        if unused_toolchain := tool_paths.find_unused_toolchain(name):
             yield (
                 f"the {name} first on your PATH is not used to build modules; to use it: export "
-                f"{tool_paths.VARIABLE}={shlex.quote(str(theirs))}"
+                f"{tool_paths.VARIABLE}={shlex.quote(str(unused_toolchain))}"
             )

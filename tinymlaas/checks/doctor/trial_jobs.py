@@ -83,14 +83,14 @@ class Farm:
             Rejection: there is no such pool or `board`.
         """
         if unknown := sorted({*pools} - {*self.pools, PREPARE_POOL}):
-            known = ", ".join((*self.pools, PREPARE_POOL))
-            raise UsageError(f"the farm has no pool {unknown[0][:80]}; its pools are {known}")
+            pool_list = ", ".join((*self.pools, PREPARE_POOL))
+            raise UsageError(f"the farm has no pool {unknown[0][:80]}; its pools are {pool_list}")
         if not self.pools:
             return [PoolResult(PREPARE_POOL, Verdict.FAILED, "the farm lists no compiler's pool")]
-        wanted = [each for each in self.pools if each in pools or not pools]
+        trial_pools = [pool for pool in self.pools if pool in pools or not pools]
         # Only a job for a compiler reaches `prepare`.
-        wanted = wanted or [NATIVE if NATIVE in self.pools else self.pools[0]]
-        return _PoolTester(self, seconds, board).test(wanted)
+        trial_pools = trial_pools or [NATIVE if NATIVE in self.pools else self.pools[0]]
+        return _PoolTester(self, seconds, board).test(trial_pools)
 
 
 @contextlib.contextmanager
@@ -100,7 +100,7 @@ def open_http(url: str) -> Iterator[Farm]:
         client.jobs(1)
         pools: tuple[str, ...] = ()
         with contextlib.suppress(Rejection):  # an earlier farm lacks this route
-            pools = tuple(each.pool for each in client.compilers().compilers)
+            pools = tuple(compiler.pool for compiler in client.compilers().compilers)
         answer = f"answers at {API_URL_VARIABLE}, and accepts your token"
         yield Farm(client, lambda job: client.module(job, client.trust(), None), pools, answer)
 
@@ -121,7 +121,7 @@ def connect_by_broker(tenant: str | None) -> Iterator[Farm]:
                 "the farm's broker answers, but no scheduler does: start one with 'python -m "
                 "tinymlaas.scheduler'"
             )
-        names = [each.pool for each in report.pools]
+        names = [pool_load.pool for pool_load in report.pools]
         pools = tuple(name for name in names if name != PREPARE_POOL)
         answer = f"answers; pools: {', '.join(names) or 'none'}"
         yield Farm(client, lambda job: load(remote.read, job, remote.trust()), pools, answer)
@@ -147,20 +147,22 @@ class _PoolTester:
         finally:
             self._until = 0.0  # after Ctrl-C the threads cancel their jobs
             threads.shutdown(wait=False)
-        if any(each.verdict is Verdict.PASSED for each in tests):
+        if any(pool_test.verdict is Verdict.PASSED for pool_test in tests):
             tests.append(
                 PoolResult(PREPARE_POOL, Verdict.PASSED, "inspected and quantised the model")
             )
         return tests
 
     def _test_pool(self, pool: str) -> PoolResult:
-        begun = time.monotonic()
+        start_time = time.monotonic()
         declined = list[str]()
         try:
             for board in [self._board] if self._board else map(catalog.find, _boards_for(pool)):
                 status = self._run_trial_job(pool, board)
                 if status.status is not JobState.REJECTED:
-                    detail = f"{self._verify(pool, status)}, in {time.monotonic() - begun:.0f} s"
+                    detail = (
+                        f"{self._verify(pool, status)}, in {time.monotonic() - start_time:.0f} s"
+                    )
                     return PoolResult(pool, Verdict.PASSED, detail)
                 declined += status.reasons
         except TinymlaasError as error:
@@ -231,15 +233,17 @@ class _PoolTester:
             Failure: a step has failed, or the module is not what `pool` has built for this job.
             Rejection: it cannot be downloaded, or no trusted key has signed it.
         """
-        for each in status.candidates:
-            if each.status is CandidateStatus.FAILED:
-                raise Failure(f"job {status.job_id}: {name_of(each)} failed", *each.reasons)
+        for candidate in status.candidates:
+            if candidate.status is CandidateStatus.FAILED:
+                raise Failure(
+                    f"job {status.job_id}: {name_of(candidate)} failed", *candidate.reasons
+                )
         if status.status is not JobState.DONE or status.chosen is None:
             raise Failure(f"job {status.job_id} ended as {status.status}", *status.reasons)
         if status.quantisation is None:
             raise Failure(f"job {status.job_id}: pool {PREPARE_POOL} did not quantise the model")
         module = self._load(status)
-        chosen = status.candidates[status.chosen]
+        winner = status.candidates[status.chosen]
         provenance = module.verified.statement.predicate
         # The name is new and signed, so the module was built after this test began.
         if provenance.build_definition.external_parameters.name != self._name:
@@ -247,11 +251,16 @@ class _PoolTester:
         builder = provenance.run_details.builder.id
         if builder != pool_builder(pool):
             raise Failure(f"job {status.job_id} was built by {builder_name(builder)} instead")
-        ran = "built and verified" if chosen.status is CandidateStatus.VERIFIED else "built"
-        return f"{ran} a module for {status.board}, signed by the trusted key {module.signer[:16]}"
+        achievement = "built and verified" if winner.status is CandidateStatus.VERIFIED else "built"
+        return (
+            f"{achievement} a module for {status.board}, "
+            f"signed by the trusted key {module.signer[:16]}"
+        )
 
 
 def _boards_for(pool: str) -> Sequence[str]:
     """Return the boards to try, in order. An accelerator's compiler needs a board that has it."""
-    own = (each for each in catalog.all_boards() if COMPILER_OF.get(each.accelerator) == pool)
-    return [each.name for each in own][:1] or _BOARDS
+    accelerator_boards = (
+        board for board in catalog.all_boards() if COMPILER_OF.get(board.accelerator) == pool
+    )
+    return [board.name for board in accelerator_boards][:1] or _BOARDS

@@ -58,8 +58,10 @@ def _estimate_board_fits(
         by_core.setdefault(core_group_key(profile), []).append(profile)
     groups = [*by_core.values()]
     return [
-        apply_clock_requirement(judged(profile, found), profile, options["clock"])
-        for group, found in zip(groups, machine.estimate_sizes(model, options, groups), strict=True)
+        apply_clock_requirement(judged(profile, size_estimates), profile, options["clock"])
+        for group, size_estimates in zip(
+            groups, machine.estimate_sizes(model, options, groups), strict=True
+        )
         for profile in group
     ]
 

@@ -49,12 +49,12 @@ def fit(
     count = parse(lambda value: parse_count(value, 1 << 16), verify, "verify")
     require_job_runner()
     loaded = load_job_model(model, options, example)
-    with open_progress(progress) as shown:
-        return find_board_fits(LocalMachine(shown), loaded, options, count, shown)
+    with open_progress(progress) as display:
+        return find_board_fits(LocalMachine(display), loaded, options, count, display)
 
 
 def boards() -> tuple[DeviceProfile, ...]:
     """Return the boards that ``tinymlaas boards`` lists, including your own."""
-    own = catalog.load_user_boards()
-    warn((*own.remarks, *map(str, own.broken.values())), stacklevel=2)
+    user_boards = catalog.load_user_boards()
+    warn((*user_boards.remarks, *map(str, user_boards.broken.values())), stacklevel=2)
     return tuple(catalog.all_boards())

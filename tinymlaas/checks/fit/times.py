@@ -40,8 +40,11 @@ def add_times(
     # The last board of each kind of core stays in `roomiest`, and the model is compiled for it.
     able.sort(key=lambda board: (board.verdict is Verdict.FITS, board.ram_capacity))
     roomiest = {core_group_key(profiles[board.board]): profiles[board.board] for board in able}
-    modules = {core: _compile(model, options, each, progress) for core, each in roomiest.items()}
-    judged = {}
+    modules = {
+        core: _compile(model, options, core_profile, progress)
+        for core, core_profile in roomiest.items()
+    }
+    timed_fits = {}
     for board in able:
         profile = profiles[board.board]
         module, mean_factor, worst_factor, error = modules[core_group_key(profile)] or (
@@ -52,12 +55,12 @@ def add_times(
         )
         priced = None if module is None else profile_of(module, profile)
         if priced is not None and priced.milliseconds is not None:
-            found = {"milliseconds": mean_factor * priced.milliseconds, "time_error": error}
-            priced = priced.model_copy(update=found)
-        judged[board.board] = apply_time_limit(
+            time_fields = {"milliseconds": mean_factor * priced.milliseconds, "time_error": error}
+            priced = priced.model_copy(update=time_fields)
+        timed_fits[board.board] = apply_time_limit(
             board, priced, options["max_time"], worst_factor / mean_factor
         )
-    return [judged.get(board.board, board) for board in boards]
+    return [timed_fits.get(board.board, board) for board in boards]
 
 
 def _compile(

@@ -109,12 +109,12 @@ def _load_baseline(
             raise UsageError(f"--base needs git, and {path.name} is not in a repository")
         return _Baseline(notes=[f"{path.name} is not in a git repository"])
     watched = [path, *(file for entry in config.model for file in _paths(entry, folder).values())]
-    watched += [beside for file in watched for beside in _external_weight_files(file)]
+    watched += [weight_file for file in watched for weight_file in _external_weight_files(file)]
     commit = git.find_baseline_commit(watched) if base is None else git.resolve_commit(base)
     if commit is None:
         return _Baseline(notes=["there is no previous commit"])
     earlier = _Baseline(commit[:12])
-    wanted = {(entry.label, board) for entry in config.model for board in entry.boards}
+    current_pairs = {(entry.label, board) for entry in config.model for board in entry.boards}
     with guardian.scratch_folder("check") as scratch:
         copy = git.copy_from_commit(commit, path, scratch)
         try:
@@ -125,8 +125,10 @@ def _load_baseline(
                 f"configuration cannot be read: {error}"
             )
             entries = config.model
-        for entry, board in [(each, name) for each in entries for name in each.boards]:
-            if (entry.label, board) not in wanted:
+        for entry, board in [
+            (model_entry, name) for model_entry in entries for name in model_entry.boards
+        ]:
+            if (entry.label, board) not in current_pairs:
                 earlier.notes.append(f"{entry.label} on {board} is no longer checked")
                 continue
             try:
@@ -137,8 +139,12 @@ def _load_baseline(
                     earlier.figures[key] = with_detection(figures, detected)
             except Rejection as error:
                 reason = error.reasons[0].replace(f"{scratch}/", "")
-                lacking = "detections" if (entry.label, board) in earlier.figures else "figures"
-                earlier.notes.append(f"{entry.label} on {board} has no earlier {lacking}: {reason}")
+                missing_part = (
+                    "detections" if (entry.label, board) in earlier.figures else "figures"
+                )
+                earlier.notes.append(
+                    f"{entry.label} on {board} has no earlier {missing_part}: {reason}"
+                )
     return earlier
 
 
@@ -151,8 +157,8 @@ def _external_weight_files(file: Path) -> list[Path]:
     if file.suffix.lower() != ".onnx" or not file.is_file():
         return []
     model = file.read_bytes()
-    beside = filter(Path.is_file, file.parent.iterdir())
-    return [each for each in beside if each.name.encode(errors="replace") in model]
+    sibling_files = filter(Path.is_file, file.parent.iterdir())
+    return [sibling for sibling in sibling_files if sibling.name.encode(errors="replace") in model]
 
 
 def _files_at_commit(
@@ -173,15 +179,15 @@ def _submit(client: Client, entry: ModelEntry, board: str, files: Mapping[str, P
     options = entry.to_job_options(files.__getitem__)
     if file := file_of(board):  # an environment's name may follow the file's
         board = f"{files[file]}{board.removeprefix(file)}"
-    found = catalog.find(board, Overrides.of(options))
+    board_match = catalog.find(board, Overrides.of(options))
     if entry.class_file:
         options = replace(options, classes=files[entry.class_file])
     if entry.feature_file:
         options = replace(options, features=files[entry.feature_file])
     return with_cli_flags(client.submit)(
         files[entry.file],
-        found.profile.name if found.shipped else None,
-        device=None if found.shipped else found.profile,
+        board_match.profile.name if board_match.shipped else None,
+        device=None if board_match.shipped else board_match.profile,
         **options,
     )
 
@@ -190,18 +196,22 @@ def _job_notes(job: Job, *, has_data: bool) -> Iterator[str]:
     """Yield notes on a compiled model that the table of `tinymlaas check` does not show."""
     end = job.result()
     assert end.chosen is not None  # noqa: S101 - for the type checker: it has figures
-    chosen = end.candidates[end.chosen]
-    yield from chosen.doubts or ()
-    yield from warn_of_chance(chosen.evaluation)
-    barred = [each.shortfalls for each in end.candidates if each.quantised and each.shortfalls]
-    if barred and not chosen.quantised:  # which explains a module that has grown
+    winner = end.candidates[end.chosen]
+    yield from winner.doubts or ()
+    yield from warn_of_chance(winner.evaluation)
+    barred = [
+        candidate.shortfalls
+        for candidate in end.candidates
+        if candidate.quantised and candidate.shortfalls
+    ]
+    if barred and not winner.quantised:  # which explains a module that has grown
         yield f"the quantised model was not chosen: {headline(barred[0])}"
-    if has_data and chosen.accuracy is None and chosen.evaluation is not None:
+    if has_data and winner.accuracy is None and winner.evaluation is not None:
         yield (
             "there is no accuracy to compare with the baseline; use `limits` to check the other "
             "metrics"
         )
-    elif has_data and chosen.accuracy is None:
+    elif has_data and winner.accuracy is None:
         yield "accuracy is not checked: it needs a classifier, and samples with labels"
 
 
@@ -210,5 +220,5 @@ def _read_job_metrics(job: Job) -> Figures:
     if end.chosen is None:
         kind = Rejection if end.status is JobState.REJECTED else Failure
         raise kind(*end.reasons or (f"the job was {end.status}",))
-    chosen = end.candidates[end.chosen]
-    return Figures.model_validate(chosen.model_dump(include=set(Figures.model_fields)))
+    winner = end.candidates[end.chosen]
+    return Figures.model_validate(winner.model_dump(include=set(Figures.model_fields)))

@@ -115,8 +115,8 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
 
     @model_validator(mode="after")
     def _check_required_data(self) -> ModelEntry:
-        judged = self.min_accuracy is not None or "accuracy" in self.allow.model_fields_set
-        if judged and self.data is None:
+        checks_accuracy = self.min_accuracy is not None or "accuracy" in self.allow.model_fields_set
+        if checks_accuracy and self.data is None:
             raise ValueError('accuracy needs labelled samples: add data = "FILE.npz"')
         if self.detect is None and {"misses", "false_accepts"} & self.allow.model_fields_set:
             raise ValueError("misses and false accepts need recordings: add [model.detect]")
@@ -130,8 +130,8 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
     @property
     def class_file(self) -> str | None:
         """The file with the model's class names, or None if the entry lists them itself."""
-        given = self.classes
-        return given if isinstance(given, str) and not is_list_of_names(given) else None
+        classes = self.classes
+        return classes if isinstance(classes, str) and not is_list_of_names(classes) else None
 
     @property
     def feature_file(self) -> str | None:
@@ -141,8 +141,8 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
     def files(self) -> list[str]:
         """Return all files that this ``[[model]]`` entry refers to."""
         profiles = map(file_of, self.boards)
-        named = (self.file, self.calibration, self.data, self.class_file, self.feature_file)
-        return list(filter(None, (*named, self.student, *profiles)))
+        input_files = (self.file, self.calibration, self.data, self.class_file, self.feature_file)
+        return list(filter(None, (*input_files, self.student, *profiles)))
 
 
 class Config(Model):
@@ -156,13 +156,17 @@ class Config(Model):
 
     def allowed_regressions(self, label: str, board: str) -> AllowedRegressions:
         """Return the regressions allowed for a model: the file's, overridden by its own entry."""
-        own = next(e.allow for e in self.model if e.label == label and board in e.boards)
-        return self.allow.model_copy(update={k: getattr(own, k) for k in own.model_fields_set})
+        model_allowance = next(
+            e.allow for e in self.model if e.label == label and board in e.boards
+        )
+        return self.allow.model_copy(
+            update={k: getattr(model_allowance, k) for k in model_allowance.model_fields_set}
+        )
 
 
-def read_text(path: Path, what: str) -> str:
+def read_text(path: Path, file_role: str) -> str:
     """Read a small text file in UTF-8, or in the UTF-16 that PowerShell writes."""
-    data = read_input(path, what, _MAX_FILE_BYTES)
+    data = read_input(path, file_role, _MAX_FILE_BYTES)
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     return data.decode("utf-16" if wide else "utf-8-sig", "replace")
 

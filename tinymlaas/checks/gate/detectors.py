@@ -37,8 +37,8 @@ class DetectorEvaluator:
         self._folder = folder
         self._progress = progress
         self._known: dict[tuple[str, str, str], DetectionReport] = {}
-        for asked in self._asked.values():
-            for name in filter(None, (*asked.recordings, asked.events)):
+        for detect_settings in self._asked.values():
+            for name in filter(None, (*detect_settings.recordings, detect_settings.events)):
                 if not (folder / name).exists():
                     raise UsageError(f"[model.detect]: there is no file or folder {folder / name}")
 
@@ -51,7 +51,7 @@ class DetectorEvaluator:
         Raises:
             Rejection: the module has no detector, or the recordings do not go with it.
         """
-        if (asked := self._asked.get(key)) is None:
+        if (detect_settings := self._asked.get(key)) is None:
             return None
         from tinymlaas.tools.detect.evaluation import Request, measure_detector
 
@@ -60,14 +60,14 @@ class DetectorEvaluator:
         if (*key, archive.digest) not in self._known:
             header = read_record(archive).detector
             request = Request(
-                [self._folder / name for name in asked.recordings],
-                None if asked.events is None else self._folder / asked.events,
-                asked.limits,
+                [self._folder / name for name in detect_settings.recordings],
+                None if detect_settings.events is None else self._folder / detect_settings.events,
+                detect_settings.limits,
                 # What ships is what is judged: with settings in the header, none are chosen.
                 threshold=None if header is None else header.threshold,
-                ignore=asked.ignore if header is None else None,
-                positive=asked.positive,
-                tolerance=asked.tolerance,
+                ignore=detect_settings.ignore if header is None else None,
+                positive=detect_settings.positive,
+                tolerance=detect_settings.tolerance,
             )
             self._known[*key, archive.digest] = measure_detector(archive, request, self._progress)
         return self._known[*key, archive.digest]

@@ -30,12 +30,12 @@ class Repository:
         Raises:
             UsageError: there is none.
         """
-        found = self._try_resolve_commit(revision)
-        if found is None:
+        commit = self._try_resolve_commit(revision)
+        if commit is None:
             raise UsageError(
                 f"git cannot find the commit {revision[:80]}: check the name, or {_FETCH_ADVICE}"
             )
-        return found
+        return commit
 
     def find_baseline_commit(self, files: Iterable[Path]) -> str | None:
         """Return the baseline commit: HEAD if any of `files` has changed since, else its parent.
@@ -64,9 +64,9 @@ class Repository:
             self._extract_file(commit, member, into)
         if path.lower().endswith(".onnx") and members == [path]:
             model = (into / path).read_bytes()  # it names the files that have its weights
-            for beside in self._list_files(commit, f"{Path(path).parent}/"):
-                if Path(beside).name.encode(errors="replace") in model:
-                    self._extract_file(commit, beside, into)
+            for sibling in self._list_files(commit, f"{Path(path).parent}/"):
+                if Path(sibling).name.encode(errors="replace") in model:
+                    self._extract_file(commit, sibling, into)
         return into / path
 
     def _relative_path_or_none(self, file: Path) -> str | None:
@@ -75,11 +75,11 @@ class Repository:
 
     def _list_files(self, commit: str, path: str, *options: str) -> list[str]:
         """Return the regular files that git has under `path` in `commit`."""
-        listed = self._run_git("ls-tree", "-z", *options, commit, "--", path)
-        lines = listed.decode(errors="surrogateescape").split("\0")
+        listing = self._run_git("ls-tree", "-z", *options, commit, "--", path)
+        lines = listing.decode(errors="surrogateescape").split("\0")
         # A line begins with the mode, which is 100644 or 100755 for a regular file.
-        found = (line.partition("\t")[2] for line in lines if line.startswith("100"))
-        return [each for each in found if ".." not in Path(each).parts]
+        file_paths = (line.partition("\t")[2] for line in lines if line.startswith("100"))
+        return [file_path for file_path in file_paths if ".." not in Path(file_path).parts]
 
     def _extract_file(self, commit: str, path: str, into: Path) -> None:
         target = into / path
@@ -89,8 +89,8 @@ class Repository:
             target.write_bytes(self._run_git("cat-file", "--filters", f"{commit}:{path}"))
 
     def _try_resolve_commit(self, revision: str) -> str | None:
-        wanted = ("--quiet", "--verify", "--end-of-options", f"{revision}^{{commit}}")
-        return self._run_git("rev-parse", *wanted).decode().strip() or None
+        arguments = ("--quiet", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+        return self._run_git("rev-parse", *arguments).decode().strip() or None
 
     def _run_git(self, *arguments: str) -> bytes:
         if shutil.which("git") is None:

@@ -52,7 +52,7 @@ class CheckReport(Model):
 def regressions(before: Figures, now: Figures, allow: AllowedRegressions) -> Iterator[str]:
     """Yield a message for each figure that regressed beyond its allowance or is now unknown."""
     unit = _time_unit(before, now)
-    for what, field, shown, share, extra in (
+    for figure_name, field, unit_name, share, extra in (
         ("flash", "flash_bytes", "B", allow.flash.share, allow.flash.bytes),
         ("RAM", "ram_bytes", "B", allow.ram.share, allow.ram.bytes),
         ("time", unit, unit, allow.time, 0),
@@ -62,9 +62,12 @@ def regressions(before: Figures, now: Figures, allow: AllowedRegressions) -> Ite
             continue
         limit_of_growth = old + int(old * share + _ROUNDING) + extra
         if new is None:
-            yield f"{what} is no longer known"
+            yield f"{figure_name} is no longer known"
         elif new > limit_of_growth:
-            yield f"{what} grew from {old:,} to {new:,} {shown}; the limit is {limit_of_growth:,}"
+            yield (
+                f"{figure_name} grew from {old:,} to {new:,} {unit_name}; "
+                f"the limit is {limit_of_growth:,}"
+            )
     if before.accuracy is not None:
         min_accuracy = before.accuracy - allow.accuracy
         if now.accuracy is None:
@@ -78,12 +81,12 @@ def regressions(before: Figures, now: Figures, allow: AllowedRegressions) -> Ite
         (MetricName.MISSES, before.misses, now.misses, allow.misses),
         (MetricName.FALSE_ACCEPTS, before.false_accepts, now.false_accepts, allow.false_accepts),
     ):
-        what = name.replace("-", " ")
+        figure_name = name.replace("-", " ")
         if old is not None and new is None:
-            yield f"{what} are no longer known"
+            yield f"{figure_name} are no longer known"
         elif old is not None and new is not None and new > old + allowed + _ROUNDING:
-            was, has, limit = (format_value(name, each) for each in (old, new, old + allowed))
-            yield f"{what} rose from {was} to {has}; the limit is {limit}"
+            was, has, limit = (format_value(name, figure) for figure in (old, new, old + allowed))
+            yield f"{figure_name} rose from {was} to {has}; the limit is {limit}"
 
 
 def untimed_notes(rows: Iterable[Row]) -> Iterator[str]:
@@ -110,9 +113,11 @@ def markdown(report: CheckReport) -> Iterator[str]:
     table += (list(_table_row_cells(row)) for row in report.rows)
     detected = [_detection_cells(row) for row in report.rows]
     if any(cells != ["-", "-"] for cells in detected):
-        for cells, more in zip(table, [["misses", "false accepts"], *detected], strict=True):
+        for cells, detection_cells in zip(
+            table, [["misses", "false accepts"], *detected], strict=True
+        ):
             # They go before the last column, the result.
-            cells[-1:-1] = more
+            cells[-1:-1] = detection_cells
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     for cells in (table[0], ["-" * width for width in widths], *table[1:]):
         yield f"| {' | '.join(map(str.ljust, cells, widths))} |"
