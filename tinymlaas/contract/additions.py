@@ -32,7 +32,9 @@ def extract(value: Any, fields: Fields) -> Any:
         name: _if_set(value, name) if inner is True else extract(getattr(value, name, None), inner)
         for name, inner in fields.items()
     }
-    return {name: each for name, each in extracted.items() if each is not None} or None
+    return {
+        name: field_value for name, field_value in extracted.items() if field_value is not None
+    } or None
 
 
 def _if_set(value: Any, name: str) -> Any:

@@ -49,14 +49,19 @@ class CodeEntry(Model):
 
 def entries_of(sentences: Iterable[str]) -> tuple[CodeEntry, ...]:
     """Return an entry for each distinct sentence that has a code."""
-    coded = dict.fromkeys(each for each in sentences if isinstance(each, Message))
-    return tuple(CodeEntry(code=each.code, text=each, fields=dict(each.fields)) for each in coded)
+    coded = dict.fromkeys(sentence for sentence in sentences if isinstance(sentence, Message))
+    return tuple(
+        CodeEntry(code=message.code, text=message, fields=dict(message.fields)) for message in coded
+    )
 
 
 def attach_codes(sentences: Iterable[str], entries: Iterable[CodeEntry]) -> tuple[str, ...]:
     """Return `sentences`, where those without a code get that of their entry, if there is one."""
-    known = {entry.text: entry.to_message() for entry in entries}
-    return tuple(each if isinstance(each, Message) else known.get(each, each) for each in sentences)
+    message_by_text = {entry.text: entry.to_message() for entry in entries}
+    return tuple(
+        sentence if isinstance(sentence, Message) else message_by_text.get(sentence, sentence)
+        for sentence in sentences
+    )
 
 
 class CodedModel(Model):

@@ -103,7 +103,7 @@ def predict_compiler(choice: str) -> str:
 
 def compilers_of(choice: str) -> tuple[str, ...]:
     """Return the names of the compilers that a value of ``--compiler`` selects."""
-    return tuple(each.partition("/")[0] for each in expand_choice(choice))
+    return tuple(selection.partition("/")[0] for selection in expand_choice(choice))
 
 
 def choice_selecting_only(compiler: str) -> str:

@@ -28,14 +28,14 @@ def _accept_json_media_type(value: object) -> object:
     if value is None:
         return _JSON
     kind, *parameters = str(value).lower().replace(" ", "").split(";")
-    utf8 = all(each in {"", "charset=utf-8", 'charset="utf-8"'} for each in parameters)
+    utf8 = all(parameter in {"", "charset=utf-8", 'charset="utf-8"'} for parameter in parameters)
     return _JSON if utf8 and (kind == _JSON or kind.endswith("+json")) else value
 
 
 def _normalise_traceparent(value: object) -> object:
     """Reduce a W3C traceparent of any version to version 00; return None if it is invalid."""
-    found = _TRACEPARENT.match(value) if isinstance(value, str) else None
-    return f"00-{found[1]}" if found else None
+    match = _TRACEPARENT.match(value) if isinstance(value, str) else None
+    return f"00-{match[1]}" if match else None
 
 
 def _validate_tracestate(value: object) -> object:

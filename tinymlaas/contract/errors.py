@@ -57,7 +57,7 @@ class TinymlaasError(Exception):
 
     def __init__(self, *reasons: str) -> None:
         """Keep the reasons, each as one line of limited length that is safe to print."""
-        lines = tuple(with_text(each, _truncate_reason(one_line(each))) for each in reasons)
+        lines = tuple(with_text(reason, _truncate_reason(one_line(reason))) for reason in reasons)
         self.reasons = with_default_code(lines, self.code) if self.code else lines
         super().__init__("; ".join(self.reasons))
 
@@ -142,8 +142,8 @@ class MachineFault(ToolchainError):
     @classmethod
     def from_os_error(cls, error: OSError) -> MachineFault:
         """Return the fault for a failed system call, with the file's name if there is one."""
-        where = f"{error.filename}: " if error.filename else ""
-        return cls(f"{where}{error.strerror or error}")
+        file_prefix = f"{error.filename}: " if error.filename else ""
+        return cls(f"{file_prefix}{error.strerror or error}")
 
 
 class NotInstalled(Failure):

@@ -46,12 +46,14 @@ def _find_unknown(parsed: object, value: object, place: _Place) -> Iterator[_Pla
     """
     if isinstance(parsed, BaseModel) and isinstance(value, dict):
         fields = type(parsed).model_fields
-        known = {field.alias or name: getattr(parsed, name) for name, field in fields.items()}
+        parsed_fields = {
+            field.alias or name: getattr(parsed, name) for name, field in fields.items()
+        }
         required = value.get(KEY) or []
         for name in map(str, required if isinstance(required, list) else [required]):
-            if name not in known:
+            if name not in parsed_fields:
                 yield (*place, name)
-        parsed = known
+        parsed = parsed_fields
     if isinstance(parsed, dict) and isinstance(value, dict):
         for name, inner in value.items():
             yield from _find_unknown(parsed.get(name), inner, (*place, name))

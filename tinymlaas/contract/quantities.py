@@ -37,8 +37,8 @@ _ON = ("1", "on", "true", "t", "yes", "y")
 _OFF = ("0", "off", "false", "f", "no", "n", "")
 
 
-def parse(read: Callable[[Any], T], value: object, what: str) -> T:
-    """Parse `value` with `read`, and name the option or variable `what` in any error.
+def parse(read: Callable[[Any], T], value: object, setting_name: str) -> T:
+    """Parse `value` with `read`, and name the option or variable `setting_name` in any error.
 
     Raises:
         UsageError: it is malformed.
@@ -47,8 +47,8 @@ def parse(read: Callable[[Any], T], value: object, what: str) -> T:
         return read(value)
     except ValueError as error:
         text = " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
-        shown = text if len(text) <= _MAX_SHOWN_CHARS else f"{text[:_MAX_SHOWN_CHARS]}…"
-        raise UsageError(f"{what} {shown}: {error}") from None
+        excerpt = text if len(text) <= _MAX_SHOWN_CHARS else f"{text[:_MAX_SHOWN_CHARS]}…"
+        raise UsageError(f"{setting_name} {excerpt}: {error}") from None
 
 
 def _parse_with_unit(text: str, units: Mapping[str, float], advice: str) -> float:

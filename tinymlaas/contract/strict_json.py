@@ -13,8 +13,8 @@ from tinymlaas.contract.wire import parse_unambiguous_json
 M = TypeVar("M", bound=BaseModel)
 
 
-def loads(data: bytes, what: str) -> Any:
-    """Return the value of UTF-8 JSON text; `what` names it in the reason.
+def loads(data: bytes, document_name: str) -> Any:
+    """Return the value of UTF-8 JSON text; `document_name` names it in the reason.
 
     Raises:
         VerificationError: `data` is no JSON, or is ambiguous; see `parse_unambiguous_json`.
@@ -22,19 +22,19 @@ def loads(data: bytes, what: str) -> Any:
     try:
         return parse_unambiguous_json(data)
     except UnicodeDecodeError:
-        raise VerificationError(f"{what} is malformed: it is not UTF-8 text") from None
+        raise VerificationError(f"{document_name} is malformed: it is not UTF-8 text") from None
     except RecursionError:
-        raise VerificationError(f"{what} is malformed: it is nested too deeply") from None
+        raise VerificationError(f"{document_name} is malformed: it is nested too deeply") from None
     except ValueError as error:
-        raise VerificationError(f"{what} is malformed: {error}") from None
+        raise VerificationError(f"{document_name} is malformed: {error}") from None
 
 
-def parse(data: bytes, kind: type[M], what: str) -> M:
+def parse(data: bytes, kind: type[M], document_name: str) -> M:
     """Parse a signed document, such as a member of a module's archive; see `validate`."""
-    return validate(loads(data, what), kind, what)
+    return validate(loads(data, document_name), kind, document_name)
 
 
-def validate(value: object, kind: type[M], what: str) -> M:
+def validate(value: object, kind: type[M], document_name: str) -> M:
     """Return a document that `loads` has read as the model `kind`.
 
     Unknown fields are ignored, unless the writer has listed them in `must_understand`.
@@ -48,7 +48,9 @@ def validate(value: object, kind: type[M], what: str) -> M:
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
         place = ".".join(str(part) for part in first["loc"])
-        where = ascii(place[:100])[1:-1] or "the whole"  # a field's name may hold anything
+        field_path = ascii(place[:100])[1:-1] or "the whole"  # a field's name may hold anything
         verdict = "cannot be read" if needs_upgrade(error) else "is malformed"
-        raise VerificationError(f"{what} {verdict}: {where}: {first['msg']}") from None
+        raise VerificationError(
+            f"{document_name} {verdict}: {field_path}: {first['msg']}"
+        ) from None
     return parsed

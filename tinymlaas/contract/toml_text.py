@@ -23,9 +23,9 @@ def load_toml(text: str) -> dict[str, Any]:
     Raises:
         NotToml: it is malformed, or nested too deeply.
     """
-    if found := _LONG_KEY.search(text):
-        line = text.count("\n", 0, found.start()) + 1
-        column = found.start() - text.rfind("\n", 0, found.start())
+    if long_key := _LONG_KEY.search(text):
+        line = text.count("\n", 0, long_key.start()) + 1
+        column = long_key.start() - text.rfind("\n", 0, long_key.start())
         raise NotToml(
             f"A key has more than {MAX_KEY_PARTS} parts (at line {line}, column {column})"
         )

@@ -55,17 +55,17 @@ def measure(value: Any) -> JsonSize:
     characters = 0
     waiting = [value]
     while waiting:
-        each = waiting.pop()
-        if isinstance(each, str):
-            characters += len(each)
-        elif isinstance(each, dict | list):
-            values += len(each)
+        node = waiting.pop()
+        if isinstance(node, str):
+            characters += len(node)
+        elif isinstance(node, dict | list):
+            values += len(node)
             if values > MAX_VALUES:
                 break
-            waiting += each  # the items of a list, or the keys of an object
-            if isinstance(each, dict):
+            waiting += node  # the items of a list, or the keys of an object
+            if isinstance(node, dict):
                 objects += 1
-                waiting += each.values()
+                waiting += node.values()
     return JsonSize(values, objects, characters)
 
 
@@ -178,8 +178,10 @@ def _check_depth(value: Any) -> None:
     """Raise if parsed JSON is nested too deeply. It goes level by level, without recursion."""
     level = [value] if isinstance(value, dict | list) else []
     for _ in range(MAX_DEPTH):
-        inner = (each.values() if isinstance(each, dict) else each for each in level)
-        level = [each for values in inner for each in values if isinstance(each, dict | list)]
+        inner = (
+            container.values() if isinstance(container, dict) else container for container in level
+        )
+        level = [member for values in inner for member in values if isinstance(member, dict | list)]
         if not level:
             return
     raise _nesting_error()
@@ -194,26 +196,28 @@ def format_error(error: ValidationError) -> str:
     faults = error.errors(include_url=False, include_context=False, include_input=False)
     # pydantic does not count a tuple's faulty items, so it may also call the tuple too short. That
     # misleading error is dropped.
-    parents = {fault["loc"][:at] for fault in faults for at in range(len(fault["loc"]))}
-    faults = [each for each in faults if each["type"] != "too_short" or each["loc"] not in parents]
+    parents = {fault["loc"][:depth] for fault in faults for depth in range(len(fault["loc"]))}
+    faults = [
+        fault for fault in faults if fault["type"] != "too_short" or fault["loc"] not in parents
+    ]
     return format_error_list([(fault["loc"], fault["msg"]) for fault in faults])
 
 
 def format_error_list(faults: list[tuple[tuple[int | str, ...], str]]) -> str:
     """Format the first few validation errors, each a location and a message, as one line."""
-    listed = [_format_field_error(*fault) for fault in faults[:_MAX_LISTED_ERRORS]]
-    more = (
+    messages = [_format_field_error(*fault) for fault in faults[:_MAX_LISTED_ERRORS]]
+    omission_note = (
         f" (and {len(faults) - _MAX_LISTED_ERRORS} more)"
         if len(faults) > _MAX_LISTED_ERRORS
         else ""
     )
-    return "; ".join(listed) + more
+    return "; ".join(messages) + omission_note
 
 
 def _format_field_error(place: tuple[int | str, ...], message: str) -> str:
     message = message.removeprefix("Value error, ")
-    where = ".".join(_truncate(str(part)) for part in place[:8])
-    return f"{where}: {_truncate(message, 200)}" if where else _truncate(message, 200)
+    field_path = ".".join(_truncate(str(part)) for part in place[:8])
+    return f"{field_path}: {_truncate(message, 200)}" if field_path else _truncate(message, 200)
 
 
 def _truncate(text: str, limit: int = _MAX_SHOWN_CHARS) -> str:

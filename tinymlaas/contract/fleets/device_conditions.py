@@ -27,7 +27,7 @@ class Condition:
 
     def matches(self, value: str) -> bool:
         """Return whether `value`, in lower case, meets the condition."""
-        return value in self.words or any(fnmatchcase(value, each) for each in self.patterns)
+        return value in self.words or any(fnmatchcase(value, pattern) for pattern in self.patterns)
 
 
 @functools.lru_cache(maxsize=MAX_CONDITIONS)  # it is asked again for each device
@@ -36,12 +36,12 @@ def read_condition(text: str) -> Condition:
 
     All of it is put in lower case, so that matching ignores letter case.
     """
-    name, _, listed = text.lower().partition("=")
-    wanted = {each.strip() for each in listed.split(",")}
-    if len(listed) <= MAX_WILDCARD_CHARS:  # a value may contain commas itself
-        wanted.add(listed)
-    patterns = set(filter(_WILDCARD.search, wanted))
-    return Condition(name, frozenset(wanted - patterns), tuple(patterns))
+    name, _, pattern_list = text.lower().partition("=")
+    alternatives = {alternative.strip() for alternative in pattern_list.split(",")}
+    if len(pattern_list) <= MAX_WILDCARD_CHARS:  # a value may contain commas itself
+        alternatives.add(pattern_list)
+    patterns = set(filter(_WILDCARD.search, alternatives))
+    return Condition(name, frozenset(alternatives - patterns), tuple(patterns))
 
 
 def check_size(conditions: Sequence[str]) -> None:
@@ -55,7 +55,7 @@ def check_size(conditions: Sequence[str]) -> None:
             f"give up to {MAX_CONDITIONS} conditions, of {MAX_CHARS:,} characters in all; "
             "to choose many devices, give them a label"
         )
-    parts = (part for each in conditions for part in each.partition("=")[2].split(","))
+    parts = (part for condition in conditions for part in condition.partition("=")[2].split(","))
     if sum(map(len, filter(_WILDCARD.search, parts))) > MAX_WILDCARD_CHARS:
         raise UsageError(
             f"patterns with *, ? or [ may have {MAX_WILDCARD_CHARS:,} characters in all; "

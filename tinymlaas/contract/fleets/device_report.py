@@ -253,7 +253,7 @@ def decode_trusted_keys(value: object) -> DeviceKeys | None:
     # The version and the root key take 12 bytes, and 1 to 8 signing keys follow.
     if not isinstance(value, bytes) or len(value) not in range(20, 77, 8):
         return None
-    root, *keys = (value[at : at + 8] for at in range(4, len(value), 8))
+    root, *keys = (value[offset : offset + 8] for offset in range(4, len(value), 8))
     return DeviceKeys(
         version=int.from_bytes(value[:4], "little"),
         root=root.hex() if any(root) else "",

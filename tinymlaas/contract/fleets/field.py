@@ -70,21 +70,25 @@ class FieldReport(Counters):
     def mean_confidence(self) -> float:
         """The mean score of the predicted class, from the histogram's bin centres."""
         shares = self.confidence_shares
-        return sum(share * (at + 0.5) / len(shares) for at, share in enumerate(shares))
+        return sum(
+            share * (bin_index + 0.5) / len(shares) for bin_index, share in enumerate(shares)
+        )
 
     @property
     def classes_told(self) -> str:
         """The predicted classes and their shares, most frequent first: ``0: 99.9%, 3: 0.1%``."""
         ranked = sorted(enumerate(self.class_shares), key=lambda item: -item[1])
-        return ", ".join(f"{at}: {_format_share(share)}" for at, share in ranked if share)
+        return ", ".join(
+            f"{class_number}: {_format_share(share)}" for class_number, share in ranked if share
+        )
 
     @property
     def confidence_told(self) -> str:
         """The confidence histogram as text, the highest bin first: ``0.88-1.00: 90%``."""
         shares = self.confidence_shares
         return ", ".join(
-            f"{at / len(shares):.2f}-{(at + 1) / len(shares):.2f}: {share:.0%}"
-            for at, share in reversed(list(enumerate(shares)))
+            f"{bin_index / len(shares):.2f}-{(bin_index + 1) / len(shares):.2f}: {share:.0%}"
+            for bin_index, share in reversed(list(enumerate(shares)))
             if share >= 0.005
         )
 

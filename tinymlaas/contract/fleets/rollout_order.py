@@ -115,10 +115,13 @@ class RolloutFirmware(Model):
             not self.version or (names_release and not self.stated)
         ):
             return ""
-        what = f"firmware {reported}" if reported else "no firmware version"
+        version_phrase = f"firmware {reported}" if reported else "no firmware version"
         if not self.version:
-            return f"after its update it reports {what}, so nothing shows that it runs the new one"
-        reason = f"after its update it reports {what}, not the expected {self.version}"
+            return (
+                f"after its update it reports {version_phrase}, "
+                "so nothing shows that it runs the new one"
+            )
+        reason = f"after its update it reports {version_phrase}, not the expected {self.version}"
         if self.stated or reported in ("", former):
             return reason
         return f"{reason}: if that is right, start again with --firmware-version"
@@ -230,7 +233,7 @@ class RolloutOrder(RolloutPlan):
     @property
     def digests(self) -> set[str]:
         """The SHA-256 digests of the rollout's image or firmware files."""
-        return {self.firmware.digest} if self.firmware else {each.digest for each in self.images}
+        return {self.firmware.digest} if self.firmware else {image.digest for image in self.images}
 
     def is_run_by(self, facts: DeviceFacts) -> bool:
         """Return whether a device reports that it runs the rollout's module or firmware."""
@@ -240,8 +243,8 @@ class RolloutOrder(RolloutPlan):
         """Return whether the rollout targets a device that lacks its update, compatible or not."""
         facts = device.facts
         if self.firmware:
-            known = bool(device.online or facts.hardware or facts.firmware)
-            return known and not self.firmware.is_run_by(facts) and device.meets(self.to)
+            has_reported = bool(device.online or facts.hardware or facts.firmware)
+            return has_reported and not self.firmware.is_run_by(facts) and device.meets(self.to)
         return bool(facts.core) and facts.accepts(self.version) and device.meets(self.to)
 
     def obstacle_for(self, device: DeviceStatus) -> str:

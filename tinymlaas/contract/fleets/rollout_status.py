@@ -178,8 +178,10 @@ class RolloutSummary(Model):
     @property
     def revoked(self) -> int:
         """The number of updated devices that dropped the module because its key was revoked."""
-        counted = self.detail.revoked if self.detail else 0
-        return counted or self.reasons.get(KEY_REVOKED, 0)  # released servers give only the reason
+        device_count = self.detail.revoked if self.detail else 0
+        return device_count or self.reasons.get(
+            KEY_REVOKED, 0
+        )  # released servers give only the reason
 
     @property
     def has_gone_back(self) -> bool:

@@ -161,9 +161,9 @@ class Features(Model):
 
     @model_validator(mode="after")
     def _check_consistency(self) -> Features:
-        given = self._explicit_settings()
+        explicit_settings = self._explicit_settings()
         if unexpected := sorted(
-            given.keys() - {*_COMMON_KEYS.split(), *_KEYS_BY_KIND[self.kind].split()}
+            explicit_settings.keys() - {*_COMMON_KEYS.split(), *_KEYS_BY_KIND[self.kind].split()}
         ):
             raise ValueError(
                 f"{unexpected[0]} is not a setting of the kind {self.kind}: "
@@ -177,11 +177,11 @@ class Features(Model):
                 f"{', '.join(first)} or {last}"
             )
         if self.like != "kaldi" and (
-            unexpected := sorted(given.keys() & {"remove_dc", "energy_floor"})
+            unexpected := sorted(explicit_settings.keys() & {"remove_dc", "energy_floor"})
         ):
             raise ValueError(f'{unexpected[0]} needs like = "kaldi": only Kaldi features have it')
         for key in _REQUIRED_KEYS.get(self.like or self.kind, ()):
-            if key not in given:
+            if key not in explicit_settings:
                 raise ValueError(
                     f"{self.like or self.kind} needs the key {key} in the features file"
                 )
@@ -394,7 +394,9 @@ class Definition:
             f"{key} = false" for key in _KEYS_NEEDING_WHOLE_CLIP if getattr(self, key)
         )
         window_may_exceed_fft = motion or self.like == "python_speech_features"
-        lengths = {len(each) for each in (self.mean, self.std) if isinstance(each, tuple)}
+        lengths = {
+            len(statistic) for statistic in (self.mean, self.std) if isinstance(statistic, tuple)
+        }
         # Pairs of a condition and its message; the first that holds is reported.
         faults = (
             (

@@ -31,7 +31,7 @@ _LIBRARY_NAMES = {
     "normalize": ("normalise",),
 }
 _OUR_KEY_BY_LIBRARY_NAME = {
-    theirs: ours for ours, names in _LIBRARY_NAMES.items() for theirs in names
+    library_name: our_key for our_key, names in _LIBRARY_NAMES.items() for library_name in names
 }
 _SPELLINGS = {
     **dict.fromkeys(("logmel", "log_mel", "log mel", "fbank", "logfbank"), "log-mel"),
@@ -72,17 +72,17 @@ THEIR_NAMES = (
 )
 
 
-def translate_keys(given: dict[Any, Any]) -> dict[str, Any]:
+def translate_keys(arguments: dict[Any, Any]) -> dict[str, Any]:
     """Translate an audio library's argument names, values and units to tinymlaas's keys.
 
     Raises:
         ValueError: a key is given twice, or asks for what no module computes.
     """
     normalised = [
-        (str(key).lower().replace("-", "_"), _respell(value)) for key, value in given.items()
+        (str(key).lower().replace("-", "_"), _respell(value)) for key, value in arguments.items()
     ]
     # The library, the rate and the kind decide how other keys are read, so they are found first.
-    first_pass = dict(_translate_argument(*each) for each in normalised)
+    first_pass = dict(_translate_argument(*argument) for argument in normalised)
     like = str(first_pass.get("like"))
     rate = first_pass.get("sample_rate")
     orthonormal = first_pass.get("kind") == "mfcc" and like != "tf.signal"

@@ -156,9 +156,13 @@ class FrontEnd(Model):
 AnyFrontEnd = FrontEnd | ImageFrontEnd
 
 
-def differing_steps(made: AnyFrontEnd | None) -> tuple[float, ...]:
+def differing_steps(module_front_end: AnyFrontEnd | None) -> tuple[float, ...]:
     """Return each axis's step if these differ, so that the input's one scale cannot tell them."""
-    return made.features.definition.by_axis if isinstance(made, FrontEnd) else ()
+    return (
+        module_front_end.features.definition.by_axis
+        if isinstance(module_front_end, FrontEnd)
+        else ()
+    )
 
 
 def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: bool) -> FrontEnd:
@@ -248,8 +252,10 @@ def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name:
         ends = (("frames-first", sizes[::-1]), ("bands-first", sizes))
         fits = [layout for layout, end in ends if width in accumulate(end, mul)]
     if not fits or features.layout not in (None, *fits):
-        how = f", {features.layout}" if features.layout else ""
-        raise UsageError(f"features: {name} does not hold frames of {width} features{how}")
+        layout_suffix = f", {features.layout}" if features.layout else ""
+        raise UsageError(
+            f"features: {name} does not hold frames of {width} features{layout_suffix}"
+        )
     # These two return bands first and `compute_features` frames first: either may have been used.
     may_be_either = features.like in ("librosa", "torchaudio") and feeds.size > width > 1
     if len(fits) > 1 and may_be_either and features.layout is None:
@@ -265,8 +271,8 @@ def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) ->
     sizes = [size for size in feeds.shape if size != 1]
     inner_first = sizes[::-1] if layout == "frames-first" else sizes
     totals = accumulate(inner_first, mul)
-    others = [size for size, total in zip(inner_first, totals, strict=True) if total > width]
-    if len(others) > 1:
+    outer_sizes = [size for size, total in zip(inner_first, totals, strict=True) if total > width]
+    if len(outer_sizes) > 1:
         raise UsageError(
             f"features: {name} has several planes of frames, such as deltas or microphones, but "
             f"the features are one plane of {width} for each frame: set deltas, or compute the "
@@ -275,7 +281,9 @@ def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) ->
         )
 
 
-def _samples_per_clip(definition: Definition, frames: int, given: int | None, name: str) -> int:
+def _samples_per_clip(
+    definition: Definition, frames: int, explicit_samples: int | None, name: str
+) -> int:
     """Return the samples per clip that give `frames` frames, preferring whole seconds."""
     if definition.continuous:
         samples = frames * definition.hop
@@ -287,10 +295,10 @@ def _samples_per_clip(definition: Definition, frames: int, given: int | None, na
             ceil(needed / definition.sample_rate),
         )
         whole_second_lengths = [
-            round(each * definition.sample_rate) for each in nearest_seconds if each
+            round(seconds * definition.sample_rate) for seconds in nearest_seconds if seconds
         ]
-        fitting = [each for each in whole_second_lengths if definition.frames(each) == frames]
-        samples = given or (
+        fitting = [length for length in whole_second_lengths if definition.frames(length) == frames]
+        samples = explicit_samples or (
             fitting[0] if fitting and definition.kind != "motion" and frames > 1 else needed
         )
     if definition.frames(samples) != frames:

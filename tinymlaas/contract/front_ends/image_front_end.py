@@ -162,7 +162,7 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
         )
     layout, (height, width, depth) = fitting[0]
     # With one channel, both layouts are the same, so that is no ambiguity.
-    if any(each != (height, width, 1) for _, each in fitting[1:]):
+    if any(image_shape != (height, width, 1) for _, image_shape in fitting[1:]):
         raise UsageError(
             f'features: {name} can be read in two ways: set layout = "channels-last" or '
             '"channels-first"'
@@ -202,10 +202,10 @@ def _fitting_layouts(features: ImageFeatures, feeds: TensorSpec) -> dict[str, tu
     depth, remainder = divmod(feeds.size, prod(size))
     if remainder or depth not in (1, 3):
         return {}
-    sizes = [each for each in feeds.shape if each != 1]
+    sizes = [extent for extent in feeds.shape if extent != 1]
     orders = zip(_LAYOUTS, ((*size, depth), (depth, *size)), strict=True)
     return {
         layout: (*size, depth)
         for layout, order in orders
-        if len(sizes) < 2 or sizes == [each for each in order if each != 1]
+        if len(sizes) < 2 or sizes == [extent for extent in order if extent != 1]
     }

@@ -129,11 +129,13 @@ class ImageFeatures(Model):
     def _scaling_error(self) -> str | None:
         for key, numbers in (("mean", self.mean), ("deviation", self.deviation)):
             if len(numbers) not in (1, self.depth):
-                wanted = "one number" if self.depth == 1 else "one number or three"
-                return f"{key} has {len(numbers)} numbers, but the model's channels need {wanted}"
+                expectation = "one number" if self.depth == 1 else "one number or three"
+                return (
+                    f"{key} has {len(numbers)} numbers, but the model's channels need {expectation}"
+                )
         if max(self.deviation) < _MIN_PIXEL_DEVIATION:
             mean, deviation = (
-                ", ".join(f"{255 * each:g}" for each in numbers)
+                ", ".join(f"{255 * number:g}" for number in numbers)
                 for numbers in (self.mean, self.deviation)
             )
             return (
@@ -191,8 +193,8 @@ def is_image(keys: object) -> bool:
 
 def _normalise_value(key: str, value: Any) -> Any:
     if key in ("mean", "deviation"):
-        listed = value.tolist() if hasattr(value, "tolist") else value  # NumPy's numbers
-        return tuple(listed) if isinstance(listed, list | tuple) else (listed,)
+        numbers = value.tolist() if hasattr(value, "tolist") else value  # NumPy's numbers
+        return tuple(numbers) if isinstance(numbers, list | tuple) else (numbers,)
     if not isinstance(value, str):
         return value
     word = value.lower().replace("_", "-")

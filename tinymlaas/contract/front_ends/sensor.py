@@ -54,14 +54,14 @@ class Sensor(Model):
         options: Any, rate: float | None = None, windows: TrainedWindows | None = None
     ) -> Sensor | None:
         """Return the sensor settings in checked `options` or in an order, or None."""
-        found = Sensor(
+        sensor = Sensor(
             columns=options.columns,
             rate=rate,
             label=options.label_column,
             group=options.group_column,
             windows=windows,
         )
-        return None if found == Sensor() else found
+        return None if sensor == Sensor() else sensor
 
 
 class Readings(Model):

@@ -97,12 +97,18 @@ class Stream(Model):
     @property
     def given(self) -> list[int]:
         """The positions of the model's inputs that the module exposes: those that are not state."""
-        return [at for at in range(len(self.inputs)) if at not in dict(self.state)]
+        return [
+            position for position in range(len(self.inputs)) if position not in dict(self.state)
+        ]
 
     @property
     def shown(self) -> list[int]:
         """The positions of the model's outputs that the module exposes: all but the state."""
-        return [at for at in range(len(self.outputs)) if at not in dict(self.state).values()]
+        return [
+            position
+            for position in range(len(self.outputs))
+            if position not in dict(self.state).values()
+        ]
 
     def module_input(self, position: int) -> TensorSpec:
         """Return the streaming module's input tensor for the model's input at `position`."""
@@ -147,13 +153,13 @@ class Detector(Model):
         Raises:
             UsageError: there is no such class.
         """
-        known = {str(n): n for n in range(scores)}
-        known |= {name: n for n, name in enumerate(classes[:scores])}
+        number_by_name = {str(n): n for n in range(scores)}
+        number_by_name |= {name: n for n, name in enumerate(classes[:scores])}
         for name in self.ignore:
-            if name not in known:
+            if name not in number_by_name:
                 has = ", ".join(map(ascii, classes[:8])) or f"0 to {scores - 1}"
                 raise UsageError(f"{flag}: the module has no class {name[:80]!a}; it has {has}")
-        return [known[name] for name in self.ignore]
+        return [number_by_name[name] for name in self.ignore]
 
     def mask(self, scores: int, classes: Sequence[str], flag: str = "--ignore") -> int:
         """Return the ignored classes as the bit mask that the header's C detector takes.

@@ -65,6 +65,6 @@ class Delivery:
         """The tenant or pool that sent the message; "" for an operator, None for this process."""
         return None if self.routing_key is None else self.routing_key.partition(".")[2]
 
-    def is_from(self, who: str) -> bool:
-        """Return whether the message came from the tenant or pool `who`, or from this process."""
-        return not self.forwarded and self.sender in (None, who)
+    def is_from(self, tenant_or_pool: str) -> bool:
+        """Return whether the message came from `tenant_or_pool`, or from this process."""
+        return not self.forwarded and self.sender in (None, tenant_or_pool)

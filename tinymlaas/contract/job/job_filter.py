@@ -77,8 +77,13 @@ def parse_job_filter(
         raise UsageError(format_error(error)) from None
 
 
-def _parse_states(given: Iterable[str] | str) -> tuple[JobState, ...]:
-    words = (given if isinstance(given, str) else ",".join(given)).lower().replace(",", " ").split()
+def _parse_states(state_names: Iterable[str] | str) -> tuple[JobState, ...]:
+    words = (
+        (state_names if isinstance(state_names, str) else ",".join(state_names))
+        .lower()
+        .replace(",", " ")
+        .split()
+    )
     if not set(words) <= set(JobState):
         raise ValueError(f"write {', '.join(JobState)}: these are the states of a job")
     return tuple(map(JobState, dict.fromkeys(words)))

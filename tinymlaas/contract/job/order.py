@@ -321,10 +321,10 @@ class CompileOrder(OrderOptions):
             "shapes": self.shapes or None,
             "options": self.options or None,
         }
-        given = list_given(values) | name_compiler_options(self.options)
+        option_names = list_given(values) | name_compiler_options(self.options)
         if self.features is not None and self.features.kind == "image":
-            given.add(IMAGE_FEATURES)
-        return given
+            option_names.add(IMAGE_FEATURES)
+        return option_names
 
     @property
     def wants_fastest(self) -> bool:
@@ -432,5 +432,5 @@ class CompileOrder(OrderOptions):
         return self.model_dump_json(exclude_defaults=True, exclude={*but}).encode()
 
     def _payload_as_reference(self, payload: Payload) -> Payload:
-        where = upload_key(self.tenant, payload.digest)
-        return payload.model_copy(update={"inline": None, "reference": where})
+        store_key = upload_key(self.tenant, payload.digest)
+        return payload.model_copy(update={"inline": None, "reference": store_key})

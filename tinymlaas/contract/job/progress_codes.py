@@ -17,17 +17,19 @@ _INPUTS_DONE = re.compile(r"(\d[\d,]{0,18}) of (\d[\d,]{0,18}) inputs done")
 
 def code_log_line(line: str | None, stage: str | None) -> str | None:
     """Return a log's last `line`, with its code if it counts the inputs of the present `stage`."""
-    found = _INPUTS_DONE.fullmatch(line or "")
+    match = _INPUTS_DONE.fullmatch(line or "")
     # The last count of a run stays the log's last line during later stages.
-    if found is None or not (stage or "").startswith("running"):
+    if match is None or not (stage or "").startswith("running"):
         return line
-    done, total = (int(each.replace(",", "")) for each in found.groups())
+    done, total = (int(digits.replace(",", "")) for digits in match.groups())
     return Code.INPUTS_DONE(done=done, total=total)
 
 
 def add_progress_codes(status: JobStatus) -> JobStatus:
     """Return an unfinished job's `status` with the codes that an earlier scheduler leaves out."""
-    reasons = tuple(each if code_of(each) else _code_failure(each) for each in status.reasons)
+    reasons = tuple(
+        reason if code_of(reason) else _code_failure(reason) for reason in status.reasons
+    )
     line = status.line
     if line is not None and code_of(line) is None:
         line = code_log_line(line, status.stage)
@@ -35,5 +37,5 @@ def add_progress_codes(status: JobStatus) -> JobStatus:
 
 
 def _code_failure(reason: str) -> str:
-    found = _FAILURE.fullmatch(reason)
-    return Code.CANDIDATE_FAILED(candidate=found[1], why=found[2]) if found else reason
+    match = _FAILURE.fullmatch(reason)
+    return Code.CANDIDATE_FAILED(candidate=match[1], why=match[2]) if match else reason

@@ -150,7 +150,7 @@ def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
     """Summarise a finished job's record for a job list; `otherwise` is the default time."""
     end = record.data
     result = record.data.result
-    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    winner = result.candidates[result.chosen] if result and result.chosen is not None else None
     reasons = end.reasons or (result.reasons if result else ())
     return EndLine(
         tenant=end.tenant,
@@ -160,21 +160,21 @@ def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
         board=end.board,
         time=record.time or otherwise,
         seconds=(record.milliseconds or 0) / 1000,
-        candidate=name_of(chosen) if chosen else None,
+        candidate=name_of(winner) if winner else None,
         reason=reasons[0][:_MAX_REASON_CHARS] if reasons else "",
         labels=end.labels,
-        figures=_collect_figures(chosen, result.training) if result and chosen else None,
+        figures=_collect_figures(winner, result.training) if result and winner else None,
     )
 
 
-def _collect_figures(chosen: CandidateReport, training: TrainingReport | None) -> ModuleFigures:
+def _collect_figures(winner: CandidateReport, training: TrainingReport | None) -> ModuleFigures:
     return ModuleFigures(
-        milliseconds=chosen.milliseconds,
-        cycle_level=chosen.cycle_level,
-        flash_bytes=chosen.flash_bytes,
-        ram_bytes=chosen.ram_bytes,
-        accuracy=training.accuracy.value if training and training.accuracy else chosen.accuracy,
-        verdict=chosen.verdict,
+        milliseconds=winner.milliseconds,
+        cycle_level=winner.cycle_level,
+        flash_bytes=winner.flash_bytes,
+        ram_bytes=winner.ram_bytes,
+        accuracy=training.accuracy.value if training and training.accuracy else winner.accuracy,
+        verdict=winner.verdict,
     )
 
 

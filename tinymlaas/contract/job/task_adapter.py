@@ -164,8 +164,8 @@ def decode_result(kind: TaskKind[Any, Result], end: TaskEnd) -> Result | None:
 
 def has_result_of_other_kind(kind: TaskKind[Any, Any], end: TaskEnd) -> bool:
     """Return whether `end` holds a result that work of this `kind` does not give."""
-    others = _RESULT_FIELDS.difference(_RELEASED.get(kind, ("result",)))
-    return any(getattr(end, name) is not None for name in others)
+    foreign_fields = _RESULT_FIELDS.difference(_RELEASED.get(kind, ("result",)))
+    return any(getattr(end, name) is not None for name in foreign_fields)
 
 
 def infer_label(end: TaskEnd) -> str:

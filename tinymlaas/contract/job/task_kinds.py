@@ -90,7 +90,9 @@ KINDS: dict[type[Model], TaskKind[Any, Any]] = {}
 
 def declare(kind: TaskKind[Inputs, Result]) -> TaskKind[Inputs, Result]:
     """Add `kind` to `KINDS` and return it; raise ValueError if its name or input type is taken."""
-    if kind.inputs in KINDS or any(each.name == kind.name for each in KINDS.values()):
+    if kind.inputs in KINDS or any(
+        declared_kind.name == kind.name for declared_kind in KINDS.values()
+    ):
         raise ValueError(f"another kind of work has the name or the inputs of {kind.name}")
     KINDS[kind.inputs] = kind
     return kind

@@ -41,7 +41,7 @@ def _read_class_names(value: object) -> object:
     if isinstance(value, str | int):
         value = str(value).split(",")
     if isinstance(value, list | tuple):
-        return tuple(str(each).strip() for each in value)
+        return tuple(str(name).strip() for name in value)
     return () if value is None else value
 
 

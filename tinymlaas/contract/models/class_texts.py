@@ -147,9 +147,11 @@ def _parse_yaml(text: str) -> object:
         node: Any = yaml.compose(text, loader)
     except (yaml.YAMLError, UnicodeError) as error:
         mark = getattr(error, "problem_mark", None)
-        where = f" in line {mark.line + 1}" if mark else ""
+        line_suffix = f" in line {mark.line + 1}" if mark else ""
         problem = str(getattr(error, "problem", None) or getattr(error, "reason", ""))
-        raise ValueError(f"it looks like YAML, but has a fault{where}: {problem[:100]}") from None
+        raise ValueError(
+            f"it looks like YAML, but has a fault{line_suffix}: {problem[:100]}"
+        ) from None
     if node.id == "mapping":
         entries = {key.value: value for key, value in node.value if key.id == "scalar"}
         node = next((entries[key] for key in _KEYS if key in entries), node)
@@ -195,8 +197,8 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
     "2 fingers", "20 km/h" and "1. Gang", and so is a mark between digits, as in "1,5 mm" and "2:1".
     """
     parsed = [match.groups() for match in map(_NUMBER_FIRST.fullmatch, lines) if match]
-    numbers = [int(each[0]) for each in parsed]
-    names = [each[2] for each in parsed]
+    numbers = [int(groups[0]) for groups in parsed]
+    names = [groups[2] for groups in parsed]
     if not parsed or len(parsed) < len(lines) or min(numbers) > 1:
         return None
     has_weak_mark = any("\t" not in mark and mark.strip() in ("", ".") for _, mark, _ in parsed)
@@ -214,8 +216,8 @@ def _parse_leading_indices(lines: Sequence[str]) -> NumberedNames | None:
 def _parse_trailing_indices(lines: Sequence[str]) -> NumberedNames | None:
     """Return the lines split into name and class number, if they clearly end with an index."""
     parsed = [match.groups() for match in map(_NUMBER_LAST.fullmatch, lines) if match]
-    names = [each[0] for each in parsed]
-    numbers = [int(each[1]) for each in parsed]
+    names = [groups[0] for groups in parsed]
+    numbers = [int(groups[1]) for groups in parsed]
     if (
         not parsed
         or len(parsed) < len(lines)
@@ -266,8 +268,10 @@ def _parse_table_column(lines: list[str]) -> list[str] | NumberedNames | None:
     for start, separator in product(range(min(len(lines), _MAX_TITLE_LINES + 1)), ",;\t"):
         cells = _parse_csv_rows([lines[start]], separator)[0] if separator in lines[start] else []
         headings = [re.sub("[ -]", "_", cell.lower()) for cell in cells]
-        name_columns = [headings.index(each) for each in _NAME_COLUMNS if each in headings]
-        number_columns = [headings.index(each) for each in _NUMBER_COLUMNS if each in headings]
+        name_columns = [headings.index(heading) for heading in _NAME_COLUMNS if heading in headings]
+        number_columns = [
+            headings.index(heading) for heading in _NUMBER_COLUMNS if heading in headings
+        ]
         if len(headings) < 2 or not name_columns or (start > 0 and not number_columns):
             continue
         rows = [row for row in _parse_csv_rows(lines[start + 1 :], separator) if any(row)]

@@ -48,14 +48,17 @@ def read_classes(value: object) -> tuple[str, ...]:
             raise ValueError(f"the text is too long: {_TOO_MANY}")
         value = parse_class_names(value)
     if isinstance(value, Mapping):
-        value = _sort_by_class_number(_class_number_and_name(*each) for each in value.items())
+        value = _sort_by_class_number(_class_number_and_name(*pair) for pair in value.items())
     elif isinstance(value, NumberedNames):
         value = _sort_by_class_number(value)
     elif type(value) in (set, frozenset):
         raise ValueError("a set has no order: give a list, in the order of the model's scores")
     if not isinstance(value, Iterable) or isinstance(value, bytes):
         raise ValueError("give a file with a class name on each line, or names as in yes,no")
-    names = tuple(_validate_class_name(*each) for each in enumerate(islice(value, MAX_CLASSES + 1)))
+    names = tuple(
+        _validate_class_name(*numbered_name)
+        for numbered_name in enumerate(islice(value, MAX_CLASSES + 1))
+    )
     if not names:
         raise ValueError("there are no names in it: give one name for each class of the model")
     if len(names) > MAX_CLASSES or names_json_bytes(names) > MAX_BYTES:
@@ -182,7 +185,9 @@ def find_classification_output(summary: ModelSummary, count: int) -> int | None:
         use.name in _OPERATORS_WITHOUT_CLASS_SCORES for use in summary.operators
     ):
         return None
-    integer_sizes = {each.size for each in outputs if not each.quantization and "int" in each.dtype}
+    integer_sizes = {
+        output.size for output in outputs if not output.quantization and "int" in output.dtype
+    }
     return None if outputs[index].size in integer_sizes else index
 
 
@@ -204,12 +209,12 @@ def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]
     """
     if not names or find_scores_output(outputs, len(names)) is not None:
         return
-    real = [each for each in outputs if each.quantization or "float" in each.dtype]
-    if not real or any(len(names) in each.shape[1:] for each in real):
+    real = [output for output in outputs if output.quantization or "float" in output.dtype]
+    if not real or any(len(names) in output.shape[1:] for output in real):
         return
-    has = " and ".join(f"{each.name[:80]!a} has shape {each.shape}" for each in real[:4])
-    counted = "1 name" if len(names) == 1 else f"{len(names)} names"
+    has = " and ".join(f"{output.name[:80]!a} has shape {output.shape}" for output in real[:4])
+    name_count = "1 name" if len(names) == 1 else f"{len(names)} names"
     raise UsageError(
-        f"--labels has {counted}, but output {has}: give one name for each score, "
+        f"--labels has {name_count}, but output {has}: give one name for each score, "
         "also for a class such as background or unknown"
     )

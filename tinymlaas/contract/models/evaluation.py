@@ -192,8 +192,8 @@ class Metric(Model):
 
     def answers_to(self, part: str) -> bool:
         """Return whether `part` is the number or name (in any case) of this metric's class."""
-        names = (each for each in (self.part, self.number) if each is not None)
-        return part.casefold() in (str(each).casefold() for each in names)
+        names = (name for name in (self.part, self.number) if name is not None)
+        return part.casefold() in (str(name).casefold() for name in names)
 
 
 class Evaluation(Model):
@@ -224,8 +224,8 @@ class Evaluation(Model):
     def with_metrics(self, metrics: Sequence[Metric]) -> Evaluation:
         """Return a copy that has these `metrics`, each in the list that it belongs to."""
         lists = {
-            "metrics": tuple(each for each in metrics if not each.name.of_task),
-            "task_metrics": tuple(each for each in metrics if each.name.of_task),
+            "metrics": tuple(metric for metric in metrics if not metric.name.of_task),
+            "task_metrics": tuple(metric for metric in metrics if metric.name.of_task),
         }
         return self.model_copy(update=lists)
 

@@ -58,11 +58,11 @@ def find_binary_score(summary: ModelSummary, classes: int) -> TensorSpec | None:
     return None if scored is None or summary.outputs[scored].size != 1 else summary.outputs[scored]
 
 
-def ends_in_one_logit(summary: ModelSummary, classes: int, stated: Mapping[str, Meaning]) -> bool:
+def ends_in_one_logit(summary: ModelSummary, classes: int, meanings: Mapping[str, Meaning]) -> bool:
     """Return whether a model tells two `classes` apart by one logit, and not by a probability."""
     if (score := find_binary_score(summary, classes)) is None:
         return False
-    if (meaning := stated.get(score.name, stated.get(EVERY_OUTPUT))) is not None:
+    if (meaning := meanings.get(score.name, meanings.get(EVERY_OUTPUT))) is not None:
         return meaning is Meaning.LOGITS
     return find_head(summary) is Head.SIGNED
 

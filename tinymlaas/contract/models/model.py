@@ -78,10 +78,11 @@ class OperatorUse(Model):
     def unsupported(self) -> str:
         """The error message for a compiler that lacks this operator: its name and positions."""
         several = len(self.indices) > 1
-        where = ", ".join(map(str, self.indices[:_MAX_LISTED_INDICES]))
-        more = ", …" if len(self.indices) > _MAX_LISTED_INDICES else ""
+        positions = ", ".join(map(str, self.indices[:_MAX_LISTED_INDICES]))
+        ellipsis = ", …" if len(self.indices) > _MAX_LISTED_INDICES else ""
         return (
-            f"{'operators' if several else 'operator'} {where}{more} ({self.name}, {self.dtype}) "
+            f"{'operators' if several else 'operator'} {positions}{ellipsis} "
+            f"({self.name}, {self.dtype}) "
             f"{'are' if several else 'is'} not supported{_ADVICE_BY_OPERATOR.get(self.name, '')}"
         )
 
@@ -170,7 +171,7 @@ class ModelSummary(Model):
     def streamed(self, stream: Stream) -> ModelSummary:
         """Return the model's summary with the inputs and outputs of its streaming module."""
         inputs = tuple(map(stream.module_input, stream.given))
-        outputs = tuple(stream.outputs[at] for at in stream.shown)
+        outputs = tuple(stream.outputs[position] for position in stream.shown)
         return self.model_copy(update={"inputs": inputs, "outputs": outputs, "stream": stream})
 
     def unstreamed(self) -> ModelSummary:

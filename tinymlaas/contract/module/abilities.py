@@ -73,8 +73,14 @@ class Abilities(Model):
 
     @model_validator(mode="after")
     def _check_calibration(self) -> Abilities:
-        others = (self.features, self.streams, self.state, self.wrapped, self.integers_only)
-        if self.calibration_samples and any(others):
+        conflicting_abilities = (
+            self.features,
+            self.streams,
+            self.state,
+            self.wrapped,
+            self.integers_only,
+        )
+        if self.calibration_samples and any(conflicting_abilities):
             raise ValueError(
                 "calibration_samples are for a plain float network: leave out features, streams, "
                 "state, wrapped and integers_only"

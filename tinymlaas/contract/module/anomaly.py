@@ -41,11 +41,11 @@ class AnomalyThreshold(Model):
         """The anomaly threshold and its false-alarm rate on normal samples, as one line."""
         rate = self.false_alarms
         source = "" if self.by_module else ", by the reference's outputs"
-        others = f"; {self.left_out:,} with a label other than 0 were left out"
+        omission_note = f"; {self.left_out:,} with a label other than 0 were left out"
         return (
             f"{self.value:.6g}, exceeded by {rate.value:.1%} of {self.samples:,} normal samples "
             f"(95% confidence: {rate.low:.1%} to {rate.high:.1%}){source}"
-            f"{others if self.left_out else ''}"
+            f"{omission_note if self.left_out else ''}"
         )
 
     @property
@@ -83,7 +83,7 @@ def find_reconstruction_output(summary: ModelSummary) -> int:
             "compares the model's whole input with its output"
         )
     if len(summary.inputs) != 1 or not _holds_real_values(summary.inputs[0]):
-        kinds = ", ".join(each.dtype.value for each in summary.inputs[:4]) or "none"
+        kinds = ", ".join(spec.dtype.value for spec in summary.inputs[:4]) or "none"
         raise UsageError(
             f"--anomaly-score needs a model with one input, float32 or quantised; it has {kinds}"
         )

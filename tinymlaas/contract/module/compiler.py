@@ -61,7 +61,7 @@ class ConditionalVariant(Model):
         has = {"dsp": target.dsp, "fpu": target.fpu is not Fpu.NONE}
         return (
             target.core in self.cores
-            and all(has[each] for each in self.extensions)
+            and all(has[extension] for extension in self.extensions)
             and summary.macs >= self.least_macs
             and any(u.name in self.operators and u.dtype in self.dtypes for u in summary.operators)
         )
@@ -89,7 +89,9 @@ class SitsOut(Model):
             and (not self.trees or summary.trees is not None)
             and (not self.formats or summary.format in self.formats)
             and (not self.dtypes or summary.dtype in self.dtypes)
-            and (not self.objectives or all(each in self.objectives for each in objectives))
+            and (
+                not self.objectives or all(objective in self.objectives for objective in objectives)
+            )
         )
 
 
@@ -165,8 +167,12 @@ class CompilerDescription(Model):
 
     def has_operator(self, format: ModelFormat, dtype: DType, name: str) -> bool:
         """Return whether the compiler takes an operator in this format and type."""
-        alike = (each for each in self.operators if each.format is format and each.dtype is dtype)
-        return any(name in each.operators for each in alike)
+        alike = (
+            support
+            for support in self.operators
+            if support.format is format and support.dtype is dtype
+        )
+        return any(name in support.operators for support in alike)
 
     def lacking(self, summary: ModelSummary) -> list[OperatorUse]:
         """Return the model's operators that the compiler lacks in their format and type."""
@@ -180,8 +186,8 @@ class CompilerDescription(Model):
         Float models without state can be converted, and so can quantised ONNX for `converted_int8`.
         """
         # An entry with only QUANTIZE does not show that the compiler computes in that type.
-        computing = (each for each in self.operators if each.operators != ("QUANTIZE",))
-        readable = {(each.format, each.dtype) for each in computing}
+        computing = (support for support in self.operators if support.operators != ("QUANTIZE",))
+        readable = {(support.format, support.dtype) for support in computing}
         if summary.quantised:
             is_onnx = summary.format is ModelFormat.ONNX
             return (

@@ -55,8 +55,8 @@ def describe_student(student: Student | None, feature_share: float) -> Iterator[
     if student is None:
         return
     used = {"their labels": student.labels, "their varied recordings": student.recordings}
-    how = "".join(f" and {name}" for name, is_used in used.items() if is_used)
-    yield Code.NEW_NETWORK(samples=student.samples, how=how)
+    extra_sources = "".join(f" and {name}" for name, is_used in used.items() if is_used)
+    yield Code.NEW_NETWORK(samples=student.samples, how=extra_sources)
     if student.samples < MIN_STUDENT_SAMPLES:
         yield Code.FEW_STUDENT_SAMPLES(samples=student.samples, wanted=MIN_STUDENT_SAMPLES)
     if feature_share:
@@ -77,12 +77,12 @@ def percent(share: float) -> str:
 
 def loss_text(loss: Loss) -> str:
     """Describe a compressed model's loss of accuracy, with its 95% confidence interval."""
-    value, low, high = (f"{100 * each:.2f}" for each in (loss.value, loss.low, loss.high))
-    what = {
+    value, low, high = (f"{100 * share:.2f}" for share in (loss.value, loss.low, loss.high))
+    loss_phrase = {
         Measure.ACCURACY: f"{value} points of accuracy",
         Measure.DISAGREEMENT: f"{value}% of classes differ from the original's",
         Measure.ERROR: f"an error of {value}% of the output's range",
     }[loss.measure]
     if loss.metric is not None:
-        what = f"{value} points of {loss.metric.title_text}"
-    return f"{what} on {loss.samples:,} samples (95% confidence: {low} to {high})"
+        loss_phrase = f"{value} points of {loss.metric.title_text}"
+    return f"{loss_phrase} on {loss.samples:,} samples (95% confidence: {low} to {high})"

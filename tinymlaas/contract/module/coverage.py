@@ -133,13 +133,16 @@ class Coverage(Model):
             return f"the detector fired on all {inputs}", give.format(
                 "samples on which it is quiet"
             )
-        listed = [f"{c.number} ({c.name!r})" if c.name else str(c.number) for c in unseen]
-        more = f" and {len(unseen) - _MAX_LISTED_CLASSES} more" * (
+        class_labels = [f"{c.number} ({c.name!r})" if c.name else str(c.number) for c in unseen]
+        omission_note = f" and {len(unseen) - _MAX_LISTED_CLASSES} more" * (
             len(unseen) > _MAX_LISTED_CLASSES
         )
         noun, pronoun = ("class", "it") if len(unseen) == 1 else ("classes", "them")
-        why = f"{noun} {', '.join(listed[:_MAX_LISTED_CLASSES])}{more} never won on {inputs}"
-        return why, give.format(f"samples of {pronoun}")
+        reason = (
+            f"{noun} {', '.join(class_labels[:_MAX_LISTED_CLASSES])}{omission_note} "
+            f"never won on {inputs}"
+        )
+        return reason, give.format(f"samples of {pronoun}")
 
     def _weak_coverage_reason(self) -> str:
         """Return why a wrong module could have passed the check; empty if the check is strong."""
@@ -148,8 +151,8 @@ class Coverage(Model):
             names = ", ".join(
                 repr(name[:_MAX_OUTPUT_NAME_CHARS]) for name in self.unvaried[:_MAX_LISTED_OUTPUTS]
             )
-            more = ", …" if len(self.unvaried) > _MAX_LISTED_OUTPUTS else ""
-            same = f"all {total:,} inputs give the same output {names}{more}"
+            ellipsis = ", …" if len(self.unvaried) > _MAX_LISTED_OUTPUTS else ""
+            same = f"all {total:,} inputs give the same output {names}{ellipsis}"
             return f"{same}: {self._describe_unseen_classes()[0]}" if self.unseen_classes else same
         if self.unseen_classes:
             return self._describe_unseen_classes()[0]

@@ -28,8 +28,8 @@ class ExportCheck(Model):
         """What the export was compared with, as manifests say it."""
         if not self.checked:
             return "not checked against its framework"
-        own = f" and {self.samples:,} of yours" if self.samples else ""
-        return f"agrees with {self.framework} on {self.inputs:,} inputs{own}"
+        samples_suffix = f" and {self.samples:,} of yours" if self.samples else ""
+        return f"agrees with {self.framework} on {self.inputs:,} inputs{samples_suffix}"
 
 
 NOT_CHECKED = ExportCheck(checked=False)

@@ -104,7 +104,9 @@ class TimeLimit(Model):
 
     def tighter(self, other: TimeLimit | None) -> TimeLimit:
         """Return whichever of this limit and `other` leaves less relative headroom."""
-        return min(self, other or self, key=lambda each: each.most_milliseconds / each.milliseconds)
+        return min(
+            self, other or self, key=lambda limit: limit.most_milliseconds / limit.milliseconds
+        )
 
 
 class ModuleLimits(Limits):
@@ -213,12 +215,15 @@ class ModuleRecord(JobFacts, BuildFacts):
     def sources(self) -> dict[str, str]:
         """The SHA-256 of each file besides the built model, by its name in the provenance."""
         origin = self.origin
-        own = self.own_arithmetic
-        found = {"compressed-from": self.compressed_from, "calibration": own and own.calibration}
+        arithmetic = self.own_arithmetic
+        digests = {
+            "compressed-from": self.compressed_from,
+            "calibration": arithmetic and arithmetic.calibration,
+        }
         if origin is not None:
-            found["converted-from"] = origin.converted_from
+            digests["converted-from"] = origin.converted_from
             if any(step.kind == QUANTISED for step in origin.steps):
-                found["quantised-from"] = origin.model
-            found["calibration"] = origin.calibration or found["calibration"]
-            found |= {"data": origin.data, "student": origin.student}
-        return {name: digest for name, digest in found.items() if digest}
+                digests["quantised-from"] = origin.model
+            digests["calibration"] = origin.calibration or digests["calibration"]
+            digests |= {"data": origin.data, "student": origin.student}
+        return {name: digest for name, digest in digests.items() if digest}

@@ -21,8 +21,8 @@ def format_scales(
     """
     if not any(scale for scale, _ in tensors):
         return ""
-    named = [f"{_shortest_float32_text(scale)}@{zero}" for scale, zero in tensors]
-    text = f"{','.join(named[:inputs])}->{','.join(named[inputs:])}"
+    tensor_texts = [f"{_shortest_float32_text(scale)}@{zero}" for scale, zero in tensors]
+    text = f"{','.join(tensor_texts[:inputs])}->{','.join(tensor_texts[inputs:])}"
     return f"{text}->{','.join(map(_shortest_float32_text, steps))}" if steps else text
 
 
@@ -64,8 +64,8 @@ def _find_steps(text: str) -> str:
     The result is empty for a scale of 0 or 1, which tells no step: an older image does not list the
     steps of an input that takes raw counts.
     """
-    if listed := text.split("->")[2:]:
-        return listed[0]
+    if step_sections := text.split("->")[2:]:
+        return step_sections[0]
     scale = text.partition("@")[0]
     return "" if scale in ("0", "1") else scale
 
@@ -73,9 +73,9 @@ def _find_steps(text: str) -> str:
 def _parse(text: str) -> list[tuple[str, int, str, str]]:
     """Return the side, the index on that side, the scale and the zero point of each tensor."""
     tensors = []
-    for side, listed in zip(("input", "output"), text.split("->"), strict=False):
-        for index, each in enumerate(filter(None, listed.split(","))):
-            scale, _, zero = each.partition("@")
+    for side, side_text in zip(("input", "output"), text.split("->"), strict=False):
+        for index, tensor_text in enumerate(filter(None, side_text.split(","))):
+            scale, _, zero = tensor_text.partition("@")
             tensors.append((side, index, scale, zero))
     return tensors
 

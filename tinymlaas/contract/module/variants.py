@@ -26,11 +26,11 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     """
     summary = task.summary
     conditional = compiler.conditional_variants or ()
-    derived_options = (PACKED, *(each.options for each in conditional))
+    derived_options = (PACKED, *(variant.options for variant in conditional))
     if (
         not compiler.can.compares_variants
         or RAM_LIMIT in task.options
-        or any(each.items() <= task.options.items() for each in derived_options)
+        or any(options.items() <= task.options.items() for options in derived_options)
     ):
         return []
     for_speed = task.options.get("objective", Objective.LATENCY) == Objective.LATENCY
@@ -39,11 +39,11 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
         return []
     cycles_decide = for_speed and not task.target.core.hosted
     changes = [*compiler.variants] if may_share_code or cycles_decide else []
-    changes += (each.options for each in conditional if each.suits(summary, task.target))
+    changes += (variant.options for variant in conditional if variant.suits(summary, task.target))
     saves_ram = Objective.RAM in compiler.options.get("objective", ())
     if cycles_decide and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
         changes.append({"objective": Objective.RAM.value})
-    return [task.options | each for each in changes if task.options | each != task.options]
+    return [task.options | change for change in changes if task.options | change != task.options]
 
 
 def is_slow_to_simulate(task: CompileTask) -> bool:

@@ -43,9 +43,9 @@ class Rule:
     scheduler: str = ""
 
 
-def describe_not_updatable(what: str) -> str:
-    """Return the sentence that refuses an updatable module because of `what`."""
-    return f"--updatable cannot be combined with {what}: leave out one or the other"
+def describe_not_updatable(obstacle: str) -> str:
+    """Return the sentence that refuses an updatable module because of `obstacle`."""
+    return f"--updatable cannot be combined with {obstacle}: leave out one or the other"
 
 
 # A job that breaks several rules is told of the first.
@@ -131,10 +131,10 @@ def name_compiler_options(options: Mapping[str, str]) -> set[str]:
     return {f"{name}={value}" for name, value in options.items()}
 
 
-def find_refusal(given: Set[str], stage: Stage) -> str | None:
-    """Return why a job with the `given` options is refused at `stage`, or None if it is not."""
+def find_refusal(option_names: Set[str], stage: Stage) -> str | None:
+    """Return why a job with these options is refused at `stage`, or None if it is not."""
     for rule in RULES:
         sentence: str = getattr(rule, stage)
-        if sentence and rule.given <= given and rule.without.isdisjoint(given):
+        if sentence and rule.given <= option_names and rule.without.isdisjoint(option_names):
             return sentence
     return None

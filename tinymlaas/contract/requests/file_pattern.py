@@ -20,7 +20,7 @@ def parse_file_pattern(value: object) -> str:
     literals = parts[::2]
     # Wildcards need text between them, and no other braces may occur.
     is_clear = all(literals[1:-1]) and not re.search("[{}]", "".join(literals))
-    is_unique = all(wildcards.count(each) < 2 for each in ("{label}", "{group}"))
+    is_unique = all(wildcards.count(placeholder) < 2 for placeholder in ("{label}", "{group}"))
     if (
         not 0 < len(text) <= _MAX_CHARS
         or len(wildcards) > _MAX_WILDCARDS
@@ -36,7 +36,7 @@ def parse_file_pattern(value: object) -> str:
 
 def compile_file_pattern(pattern: str) -> re.Pattern[str]:
     """Convert a ``--file-pattern`` into a regular expression for paths that end with it."""
-    parts = (_PARTS.get(each) or re.escape(each) for each in _split(pattern))
+    parts = (_PARTS.get(part) or re.escape(part) for part in _split(pattern))
     return re.compile("(?:.*/)?" + "".join(parts), re.IGNORECASE)
 
 

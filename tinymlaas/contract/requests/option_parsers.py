@@ -82,11 +82,11 @@ def _name_pairs(value: object, split: Callable[[str, str], tuple[str, str, str]]
     if isinstance(value, Mapping):
         return dict(_cap_size(value))
     pairs: dict[Any, Any] = {}
-    for each in _cap_size(value) if isinstance(value, list | tuple) else [value]:
-        name, given = each if isinstance(each, tuple) else split(str(each), "=")[::2]
+    for pair in _cap_size(value) if isinstance(value, list | tuple) else [value]:
+        name, pair_value = pair if isinstance(pair, tuple) else split(str(pair), "=")[::2]
         if name in pairs:
             raise ValueError(f"{name[:80]} is given twice")
-        pairs[name] = given
+        pairs[name] = pair_value
     return pairs
 
 
@@ -137,16 +137,21 @@ def read_labels(value: object) -> dict[str, str]:
 
     Raises ValueError if one is malformed, repeated or too long, or if there are too many.
     """
-    given = _name_pairs(value, str.partition)
+    raw_labels = _name_pairs(value, str.partition)
     # A second pass, which refuses names that differ only in letter case or blanks.
     labels = _name_pairs(
-        [(str(name).strip().lower(), each) for name, each in given.items()], str.partition
+        [(str(name).strip().lower(), content) for name, content in raw_labels.items()],
+        str.partition,
     )
-    for name, each in labels.items():
-        labels[name] = text = str(each).strip() if isinstance(each, str | int | float) else ""
+    for name, raw_content in labels.items():
+        labels[name] = text = (
+            str(raw_content).strip() if isinstance(raw_content, str | int | float) else ""
+        )
         if not re.fullmatch(LABEL, name) or not text or not text.isprintable():
             raise ValueError("write NAME=VALUE as in branch=main, with a name of a-z, 0-9 and _./-")
-    if len(labels) > MAX_LABELS or any(len(each) > MAX_LABEL_CHARS for each in labels.values()):
+    if len(labels) > MAX_LABELS or any(
+        len(label_text) > MAX_LABEL_CHARS for label_text in labels.values()
+    ):
         raise ValueError(f"a job has up to {MAX_LABELS} labels of {MAX_LABEL_CHARS} characters")
     return labels
 
@@ -162,8 +167,8 @@ def is_class_name_list(labels: object) -> bool:
     """Return whether a `labels` value lists class names, and not ``NAME=VALUE`` job labels."""
     if isinstance(labels, Mapping) or labels is None:
         return False
-    given = labels if isinstance(labels, list | tuple) else [labels]
-    return bool(given) and not any(isinstance(v, tuple) or is_pair(str(v)) for v in given)
+    words = labels if isinstance(labels, list | tuple) else [labels]
+    return bool(words) and not any(isinstance(v, tuple) or is_pair(str(v)) for v in words)
 
 
 def holds_truth(labels: Any, samples: Any) -> bool:
@@ -179,7 +184,7 @@ def holds_truth(labels: Any, samples: Any) -> bool:
         return len(getattr(labels, "shape", ())) > 1
     # Names of classes seldom repeat.
     repeats = 2 * len(set(map(str, values))) <= len(values)
-    return repeats or any(isinstance(each, float) for each in values)
+    return repeats or any(isinstance(label, float) for label in values)
 
 
 def is_pair(text: str) -> bool:
@@ -205,12 +210,12 @@ def parse_hop(value: object) -> int:
 
 def parse_state_pairs(value: object) -> dict[str, str]:
     """Parse ``--state``: pairs of an input and an output, or ``auto``, which gives no pairs."""
-    given = [value] if isinstance(value, str) else value
-    if isinstance(given, list | tuple) and all(isinstance(each, str) for each in given):
-        given = [pair.strip() for each in _cap_size(given) for pair in each.split(",")]
-        if [each.lower() for each in given] == ["auto"]:
+    pair_texts = [value] if isinstance(value, str) else value
+    if isinstance(pair_texts, list | tuple) and all(isinstance(text, str) for text in pair_texts):
+        pair_texts = [pair.strip() for text in _cap_size(pair_texts) for pair in text.split(",")]
+        if [text.lower() for text in pair_texts] == ["auto"]:
             return {}
-    pairs = _name_pairs(given, str.partition)
+    pairs = _name_pairs(pair_texts, str.partition)
     if not all(type(n) in (str, int) and n != "" for pair in pairs.items() for n in pair):
         raise ValueError("write INPUT=OUTPUT as in h_in=h_out, or auto")
     return {str(name): str(other) for name, other in pairs.items()}
@@ -223,10 +228,10 @@ def parse_columns(value: object) -> tuple[str, ...]:
     """
     from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
 
-    given = _split_columns(value) if isinstance(value, str) else value
-    if isinstance(given, list | tuple) and 0 < len(given) <= MAX_COLUMNS:
-        names = tuple(str(each).strip() for each in given if type(each) in (str, int))
-        if len(names) == len(given) and all(0 < len(name) <= 200 for name in names):
+    columns = _split_columns(value) if isinstance(value, str) else value
+    if isinstance(columns, list | tuple) and 0 < len(columns) <= MAX_COLUMNS:
+        names = tuple(str(column).strip() for column in columns if type(column) in (str, int))
+        if len(names) == len(columns) and all(0 < len(name) <= 200 for name in names):
             return names
     raise ValueError(f"write up to {MAX_COLUMNS:,} headings as in x,y,z, or numbers as in 2,3,4")
 
@@ -283,8 +288,10 @@ def parse_output_meanings(value: object) -> dict[str, str] | None:
         return text.rpartition(mark) if mark in text else (EVERY_OUTPUT, mark, text)
 
     meanings = {name: _normalise_keyword(kind) for name, kind in _name_pairs(value, split).items()}
-    named = all(isinstance(name, str) and 0 < len(name) <= _MAX_OUTPUT_CHARS for name in meanings)
-    if not named or not set(meanings.values()) <= set(Meaning):
+    has_valid_names = all(
+        isinstance(name, str) and 0 < len(name) <= _MAX_OUTPUT_CHARS for name in meanings
+    )
+    if not has_valid_names or not set(meanings.values()) <= set(Meaning):
         raise ValueError(f"write KIND or OUTPUT=KIND, where KIND is one of {', '.join(Meaning)}")
     return dict(sorted(meanings.items())) or None
 
@@ -298,7 +305,7 @@ def parse_metric_limits(value: object) -> dict[str, float] | None:
 
     limits = []
     for subject, bound in _name_pairs(value, str.rpartition).items():
-        written, colon, part = (each.strip() for each in str(subject).partition(":"))
+        written, colon, part = (piece.strip() for piece in str(subject).partition(":"))
         name = _normalise_keyword(written)
         if name in set(MetricName) and MetricName(name).of_events:
             raise ValueError(

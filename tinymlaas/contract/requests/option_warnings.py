@@ -24,35 +24,37 @@ def no_effect_warning(flag: str, reason: str) -> str:
     return f"{flag} has no effect {reason}"
 
 
-def check_job(given: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the warnings about a job's options, which are `given` by name as the user wrote them.
+def check_job(raw_options: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the warnings about a job's options, given by name as the user wrote them.
 
     A malformed value gets no warning: `Options.checked` refuses it.
     """
-    if given.get("calibration") is None:
+    if raw_options.get("calibration") is None:
         reason = "without --calibration, because the model is not quantised"
-        if str(given.get("activations")) == "int16x8":
+        if str(raw_options.get("activations")) == "int16x8":
             yield no_effect_warning("--activations", reason)
-        if _is_enabled(given.get("accept_loss")):
+        if _is_enabled(raw_options.get("accept_loss")):
             yield no_effect_warning("--accept-loss", reason)
-    has_names = _is_given(given.get("classes")) or _is_given(given.get("labels"))
-    if _is_given(given.get("classes_encoding")) and not has_names:
+    has_names = _is_given(raw_options.get("classes")) or _is_given(raw_options.get("labels"))
+    if _is_given(raw_options.get("classes_encoding")) and not has_names:
         yield no_effect_warning("--labels-encoding", "without a file of class names in --labels")
-    yield from check_percent("--max-error ", given.get("max_error"), refused_from=float("inf"))
-    yield from check_percent("--max-loss ", given.get("max_loss"))
-    yield from extra_percent_warnings("--min-accuracy ", given.get("min_accuracy"))
-    yield from metric_limit_warnings(given.get("limits"))
+    yield from check_percent(
+        "--max-error ", raw_options.get("max_error"), refused_from=float("inf")
+    )
+    yield from check_percent("--max-loss ", raw_options.get("max_loss"))
+    yield from extra_percent_warnings("--min-accuracy ", raw_options.get("min_accuracy"))
+    yield from metric_limit_warnings(raw_options.get("limits"))
 
 
-def farm_only_option_warnings(given: Mapping[str, Any]) -> Iterator[str]:
+def farm_only_option_warnings(raw_options: Mapping[str, Any]) -> Iterator[str]:
     """Yield the warnings about options that only a farm uses, for a job on this machine."""
     from tinymlaas.contract.requests.option_parsers import is_class_name_list
     from tinymlaas.contract.requests.options import OPTIONS
 
     reason = "on this machine: it is for jobs on a farm"
-    if str(given.get("priority")) not in ("None", str(OPTIONS["priority"].default)):
+    if str(raw_options.get("priority")) not in ("None", str(OPTIONS["priority"].default)):
         yield no_effect_warning("--priority", reason)
-    if _is_given(given.get("labels")) and not is_class_name_list(given["labels"]):
+    if _is_given(raw_options.get("labels")) and not is_class_name_list(raw_options["labels"]):
         yield no_effect_warning("--label", reason)
 
 

@@ -132,7 +132,7 @@ _NEEDED_OPTION_TEXTS |= {
 def _as_texts(value: object) -> list[str]:
     """Return a checked value as on the command line: one text for each use of its flag."""
     if isinstance(value, Mapping):
-        return [f"{name}={_as_texts(each)[0]}" for name, each in value.items()]
+        return [f"{name}={_as_texts(member)[0]}" for name, member in value.items()]
     return [",".join(map(str, value)) if isinstance(value, tuple) else str(value)]
 
 
@@ -464,8 +464,8 @@ class Options:
         }
         for name, option in OPTIONS.items():
             if option.needs and parsed[name] is not option.default and _lacks(parsed, option.needs):
-                what = _NEEDED_OPTION_TEXTS[option.needs]
-                raise UsageError(f"{spelt(name)} needs {what}: give {spelt(option.needs)}")
+                requirement = _NEEDED_OPTION_TEXTS[option.needs]
+                raise UsageError(f"{spelt(name)} needs {requirement}: give {spelt(option.needs)}")
         return replace(self, **parsed)
 
 
@@ -518,17 +518,17 @@ def to_arguments(values: Mapping[str, Any]) -> Iterator[str]:
             yield from (word for text in OPTIONS[name].write(value) for word in (flag(name), text))
 
 
-def unalias(given: Mapping[str, Any]) -> dict[str, Any]:
+def unalias(raw_options: Mapping[str, Any]) -> dict[str, Any]:
     """Rename options given by an alias or with hyphens to the field names of `Options`.
 
     Raises:
         UsageError: an option is given under two names.
     """
-    named: dict[str, Any] = {}
-    for written, value in given.items():
+    options_by_field: dict[str, Any] = {}
+    for written, value in raw_options.items():
         name = written.replace("-", "_")
         name = _ALIASES.get(name, name)
-        if name in named:
+        if name in options_by_field:
             raise UsageError(f"{name[:80]} is given twice, once as {written[:80]}")
-        named[name] = value
-    return named
+        options_by_field[name] = value
+    return options_by_field

@@ -39,9 +39,11 @@ def _allow_other_names(schema: dict[str, Any]) -> None:
     """Add the options' aliases to a JSON Schema; as patterns they stay out of generated clients."""
     for name, option in OPTIONS.items():
         names = {name, option.alias or name}
-        if others := sorted({*names, *(each.replace("_", "-") for each in names)} - {name}):
+        if aliases := sorted(
+            {*names, *(spelling.replace("_", "-") for spelling in names)} - {name}
+        ):
             patterns = schema.setdefault("patternProperties", {})
-            patterns[f"^({'|'.join(others)})$"] = schema["properties"][name]
+            patterns[f"^({'|'.join(aliases)})$"] = schema["properties"][name]
 
 
 class OptionsModel(Model):
@@ -56,11 +58,13 @@ class OptionsModel(Model):
         if not isinstance(given, dict):
             return validate(given)
         try:
-            named = unalias(given)
+            options_by_field = unalias(given)
         except UsageError as error:
             raise ValueError(str(error)) from None
-        model = validate(named)
-        model._warnings = tuple(check_job(named))  # the fields no longer show whether there was a %
+        model = validate(options_by_field)
+        model._warnings = tuple(
+            check_job(options_by_field)
+        )  # the fields no longer show whether there was a %
         return model
 
     @property
@@ -83,8 +87,8 @@ class OptionsModel(Model):
 
 def build_options_model(file: Any) -> type[OptionsModel]:
     """Return a pydantic model with a field for each job option; samples have type `file`."""
-    known = {kind.__name__: kind for kind in (DeviceProfile, Objective, Race)}
-    types = get_type_hints(Options, localns=known) | {"features": str | dict[str, Any] | None}
+    local_types = {kind.__name__: kind for kind in (DeviceProfile, Objective, Race)}
+    types = get_type_hints(Options, localns=local_types) | {"features": str | dict[str, Any] | None}
     fields: dict[str, Any] = {
         name: _pydantic_field(option, file | None, file | None)
         if option.written in FILES
@@ -98,7 +102,9 @@ def build_options_model(file: Any) -> type[OptionsModel]:
 
 def _json_type(option: Option, kind: Any) -> Any:
     """Return what an option takes in JSON: its declared type, or a text as on the command line."""
-    kinds = [each for each in get_args(kind) or [kind] if each is not timedelta]
+    kinds = [
+        member_type for member_type in get_args(kind) or [kind] if member_type is not timedelta
+    ]
     if kind is bool:
         kinds.append(Literal[0, 1])
     if option.written == "BYTES":  # a fraction of a byte is dropped

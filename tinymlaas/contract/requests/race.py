@@ -92,4 +92,4 @@ class Race(Model):
         """Return the objectives' weights normalised to sum to 1; by default only `objective`."""
         weights = self.weights or {objective: 1.0}
         total = sum(weights.values())
-        return {each: weights[each] / total for each in Objective if each in weights}
+        return {aim: weights[aim] / total for aim in Objective if aim in weights}

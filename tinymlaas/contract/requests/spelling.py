@@ -75,14 +75,14 @@ class OptionSyntax:
         if name is None:
             return match[0]
         separator = ", " if match["more"] else ""
-        given = match["value"] or ""
+        argument = match["value"] or ""
         if name in OPTIONS and isinstance(OPTIONS[name].default, bool):
             # A switch has no value, so a word after it belongs to the sentence.
-            return f"{name}={self.true} {given}".rstrip() + separator
-        value = given.rstrip(".,:")
+            return f"{name}={self.true} {argument}".rstrip() + separator
+        value = argument.rstrip(".,:")
         if not value:
             return f"`{name}`{separator}"
-        punctuation = given.removeprefix(value)
+        punctuation = argument.removeprefix(value)
         if value[0] in "'\"":  # a shell's word has several parts if it holds both kinds of quote
             value = "".join(part[1:-1] for part in re.findall(_QUOTED, value))
         quote = "" if re.fullmatch(r"\d+(\.\d+)?", value) else self.quote

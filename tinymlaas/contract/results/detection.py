@@ -121,12 +121,12 @@ def parse_event_limits(value: object) -> tuple[EventLimit, ...]:
         pairs = list(value.items())
     else:
         texts = value if isinstance(value, list | tuple) else [value]
-        pairs = [str(each).rpartition("=")[::2] for each in texts if each is not None]
+        pairs = [str(text).rpartition("=")[::2] for text in texts if text is not None]
     return tuple(_parse_event_limit(str(subject), bound) for subject, bound in pairs)
 
 
 def _parse_event_limit(subject: str, bound: object) -> EventLimit:
-    written, colon, part = (each.strip() for each in subject.partition(":"))
+    written, colon, part = (piece.strip() for piece in subject.partition(":"))
     name = written.lower().replace("_", "-")
     if name == MetricName.MISSES and (not colon or 0 < len(part) <= 256):
         if (share := quantities.parse_share(bound)) > 1:

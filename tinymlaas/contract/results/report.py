@@ -252,9 +252,9 @@ class CandidateReport(CodedModel):
     @property
     def checked(self) -> bool:
         """Whether the module's C code gave correct outputs, on its own core or a substitute."""
-        ran = self.machine == OTHER_CORE or self.own_arithmetic is not None
+        has_run = self.machine == OTHER_CORE or self.own_arithmetic is not None
         built = self.status is CandidateStatus.BUILT
-        return (built and ran) or self.status is CandidateStatus.VERIFIED
+        return (built and has_run) or self.status is CandidateStatus.VERIFIED
 
     @property
     def verdict(self) -> str:
@@ -317,16 +317,16 @@ def error_against_original(report: CandidateReport) -> float | None:
 
 
 def find_task(
-    chosen: CandidateReport | None, stated: Mapping[str, Meaning], output: str
+    winner: CandidateReport | None, meanings: Mapping[str, Meaning], output: str
 ) -> OutputTask | None:
-    """Return what a job's samples have shown of the first `output`, or else what was `stated`.
+    """Return what a job's samples have shown of the first `output`, or else its stated meaning.
 
     The result is None if the job has only guessed.
     """
-    evaluation = chosen and (chosen.evaluation or (chosen.loss and chosen.loss.evaluation))
+    evaluation = winner and (winner.evaluation or (winner.loss and winner.loss.evaluation))
     if evaluation and evaluation.outputs and not (first := evaluation.outputs[0]).unclear:
         return OutputTask(meaning=first.meaning, task=first.task)
-    meaning = stated.get(output, stated.get(EVERY_OUTPUT))
+    meaning = meanings.get(output, meanings.get(EVERY_OUTPUT))
     return OutputTask(meaning=meaning) if meaning else None
 
 
