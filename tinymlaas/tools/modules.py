@@ -163,8 +163,8 @@ def verify(
             raise UsageError(
                 f"{path} is not a module: 'tinymlaas compile MODEL --board NAME' makes one"
             )
-        beside = envelope_name(path.name)
-        raise VerificationError(f"the module is not signed: {beside} is missing beside it")
+        envelope_file = envelope_name(path.name)
+        raise VerificationError(f"the module is not signed: {envelope_file} is missing beside it")
     trust = _resolve_trusted_keys(demands, envelope)
     try:
         verified = verify_module(
@@ -224,10 +224,10 @@ def _read_coverage(archive: Archive) -> Coverage | None:
 
 def _read_adjacent_envelopes(path: Path) -> bytes | None:
     """Read the signature envelopes beside the module at `path`; return None if there are none."""
-    beside = path.with_name(envelope_name(path.name))
-    if not beside.exists():
+    envelope_path = path.with_name(envelope_name(path.name))
+    if not envelope_path.exists():
         return None
-    return read_input(beside, "signature envelope", MAX_ENVELOPE_BYTES)
+    return read_input(envelope_path, "signature envelope", MAX_ENVELOPE_BYTES)
 
 
 def _resolve_trusted_keys(demands: SignaturePolicy, envelopes: bytes) -> Trust:
@@ -261,9 +261,11 @@ def _default_trusted_keys(settings: Settings, envelopes: bytes) -> Trust:
     if farm is None:
         return default_trust(settings)
     with contextlib.suppress(UsageError):  # there are no own keys
-        own = default_trust(settings)
-        if signed_by(envelopes, [entry.key for entry in own.trusted]):  # they may have revoked it
-            return own
+        local_trust = default_trust(settings)
+        if signed_by(
+            envelopes, [entry.key for entry in local_trust.trusted]
+        ):  # they may have revoked it
+            return local_trust
     return farm
 
 
@@ -271,9 +273,9 @@ def _is_own_but_unlisted(envelopes: bytes, trust: Trust) -> bool:
     """Return whether the user's own key has signed, and the configured keyring does not have it."""
     settings = from_environment()
     with contextlib.suppress(StoreError, VerificationError):
-        own = key_folder.public_key_of(settings.keys) if settings.keyring else None
-        if own is not None and own not in [entry.key for entry in trust.trusted]:
-            return bool(signed_by(envelopes, [own]))
+        user_key = key_folder.public_key_of(settings.keys) if settings.keyring else None
+        if user_key is not None and user_key not in [entry.key for entry in trust.trusted]:
+            return bool(signed_by(envelopes, [user_key]))
     return False
 
 
@@ -294,8 +296,8 @@ def write_bundles(checked: CheckedModule, path: Path, output: Path | None) -> li
     written = []
     for key, envelope in checked.signed:
         single = len(checked.signed) == 1
-        beside = path.with_name(bundle_name(path.name, None if single else key.fingerprint))
-        target = output or beside
+        default_path = path.with_name(bundle_name(path.name, None if single else key.fingerprint))
+        target = output or default_path
         check_directory(target.parent)
         try:
             files.replace(target, sigstore_bundle(envelope, key), target.parent)
@@ -466,7 +468,7 @@ def run_samples(
         UsageError: the samples, the original or the meanings do not go with the module; says how.
         VerificationError: the module does not verify.
     """
-    stated = Options(meanings=meanings).checked().criteria().meanings
+    stated_meanings = Options(meanings=meanings).checked().criteria().meanings
     checked = verify(Path(path), key)
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
@@ -498,66 +500,73 @@ def run_samples(
         reading.file_pattern,
     )
     pack = partial(pack_samples, name="data", known=tensors.column_order)
-    given = Path(data) if isinstance(data, str | PathLike) else pack(data)
-    outcome = runner.run_on_data(given, limit)
+    sample_source = Path(data) if isinstance(data, str | PathLike) else pack(data)
+    outcome = runner.run_on_data(sample_source, limit)
     loaded = outcome.loaded
-    ran = outcome.ran
+    module_run = outcome.ran
     expected = outcome.expected
     hits = None
-    judged, read = pick_peaks(manifest, tensors, loaded, ran.outputs)
+    judged_outputs, read = pick_peaks(manifest, tensors, loaded, module_run.outputs)
     remarks = list[str | None](read)
     labels = loaded.labels
     if labels is not None:
-        judged = [*compress(judged, labels != UNJUDGED)]
+        judged_outputs = [*compress(judged_outputs, labels != UNJUDGED)]
         labels = labels[labels != UNJUDGED]
     remarks += describe_use_by_position(list_lost_headings(data), tensors.column_order)
     evaluation = accuracy_metric = None
-    if loaded.labels is not None or loaded.truth is not None or expected is not None or stated:
+    if (
+        loaded.labels is not None
+        or loaded.truth is not None
+        or expected is not None
+        or stated_meanings
+    ):
         evaluation = evaluate_outputs(
             manifest,
             tensors,
             loaded,
-            ran.outputs,
+            module_run.outputs,
             original=expected,
-            meanings=stated or record.meanings,
+            meanings=stated_meanings or record.meanings,
             threshold=record.anomaly_threshold,
         )
         accuracy_metric = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)
     logit = is_logit(evaluation, loaded.output)
     if accuracy_metric is not None and not logit:
-        remarks.append(class_warning(judged, labels, tensors.outputs[loaded.output]))
+        remarks.append(class_warning(judged_outputs, labels, tensors.outputs[loaded.output]))
     if detector is not None:
-        remarks += detection.detector_warnings(ran.outputs, detector, manifest, loaded.starts)
-        hits = tuple(
-            detection.hits(ran.outputs, detector, manifest, tensors.classes, loaded.starts)
+        remarks += detection.detector_warnings(
+            module_run.outputs, detector, manifest, loaded.starts
         )
-    remarks += _describe_how_it_ran(archive, ran, sequence=sequence)
-    outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in ran.outputs]
+        hits = tuple(
+            detection.hits(module_run.outputs, detector, manifest, tensors.classes, loaded.starts)
+        )
+    remarks += _describe_how_it_ran(archive, module_run, sequence=sequence)
+    outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in module_run.outputs]
     quantizations = tuple(spec.quantization for spec in tensors.outputs)
     return RunReport(
-        samples=len(ran.outputs),
+        samples=len(module_run.outputs),
         accuracy=None if accuracy_metric is None else accuracy_metric.module.value,
-        instructions=ran.instructions,
-        stack_bytes=ran.stack_bytes,
-        machine=ran.machine,
-        level=ran.level,
+        instructions=module_run.instructions,
+        stack_bytes=module_run.stack_bytes,
+        machine=module_run.machine,
+        level=module_run.level,
         outputs=tuple(tuple(tuple(values) for values in sample) for sample in outputs),
         remarks=with_default_code(filter(None, remarks), "run-note"),
         hits=hits,
-        labelled=len(judged) if len(judged) < len(ran.outputs) else None,
+        labelled=len(judged_outputs) if len(judged_outputs) < len(module_run.outputs) else None,
         files=tuple(
             _per_file_results(
-                outcome, tensors, None if accuracy_metric is None else judged, logit=logit
+                outcome, tensors, None if accuracy_metric is None else judged_outputs, logit=logit
             )
         ),
         output_quantization=quantizations if any(quantizations) else None,
         evaluation=evaluation,
-        milliseconds=ran.milliseconds,
-        cycles=ran.cycles,
-        clock_hz=ran.clock_hz,
-        timed_by=ran.timed_by,
-        measurement=ran.measurement,
+        milliseconds=module_run.milliseconds,
+        cycles=module_run.cycles,
+        clock_hz=module_run.clock_hz,
+        timed_by=module_run.timed_by,
+        measurement=module_run.measurement,
     )
 
 
@@ -573,12 +582,14 @@ def _choose_runner(
     )
 
 
-def _describe_how_it_ran(archive: Archive, ran: RunResult, *, sequence: bool) -> Iterator[str]:
+def _describe_how_it_ran(
+    archive: Archive, module_run: RunResult, *, sequence: bool
+) -> Iterator[str]:
     """Yield the notes on a vendor's simulator, and on state that was reset between samples."""
     manifest = archive.manifest
     if manifest.chip is not None and manifest.chip.run_by:
-        yield f"the module was {ran.simulator}"
-    if not sequence and len(ran.outputs) > 1 and archive_run.may_keep_state(archive):
+        yield f"the module was {module_run.simulator}"
+    if not sequence and len(module_run.outputs) > 1 and archive_run.may_keep_state(archive):
         keeps = "keeps" if manifest.stateful else "may keep"
         yield (
             f"the module {keeps} state and was reset before each sample: give --sequence if the "
@@ -587,13 +598,17 @@ def _describe_how_it_ran(archive: Archive, ran: RunResult, *, sequence: bool) ->
 
 
 def _per_file_results(
-    outcome: RunOutcome, tensors: ModelTensors, judged: Sequence[Array] | None, *, logit: bool
+    outcome: RunOutcome,
+    tensors: ModelTensors,
+    judged_outputs: Sequence[Array] | None,
+    *,
+    logit: bool,
 ) -> Iterator[FileRun]:
     """Yield an entry for each file of a folder that was run.
 
-    If `judged` has the evaluated output of each file, the entry has its label and predicted class.
-    Of a log with several judged samples, it has the most frequent ones. Samples with a foreign
-    label are not among the `judged`.
+    If `judged_outputs` has the evaluated output of each file, the entry has its label and
+    predicted class. Of a log with several judged samples, it has the most frequent ones.
+    Samples with a foreign label are not among the `judged_outputs`.
     """
     loaded = outcome.loaded
     # The outputs of file i are those from edges[i] up to edges[i + 1].
@@ -601,37 +616,41 @@ def _per_file_results(
     names = tensors.class_names(loaded.output)
     # For each judged unit, its label and its predicted class; None if its label is foreign.
     classes = list[list[str] | None]()
-    if outcome.files and judged is not None and loaded.labels is not None:
+    if outcome.files and judged_outputs is not None and loaded.labels is not None:
         is_judged = loaded.labels != UNJUDGED
         labels = loaded.labels[is_judged]
-        predicted = predictions(judged, labels, tensors.outputs[loaded.output], logit=logit)
+        predicted = predictions(judged_outputs, labels, tensors.outputs[loaded.output], logit=logit)
         pairs = (
             [names[number] if 0 <= number < len(names) else str(number) for number in pair]
             for pair in zip(labels.tolist(), predicted, strict=True)
         )
-        classes = [next(pairs) if each else None for each in is_judged]
+        classes = [next(pairs) if has_label else None for has_label in is_judged]
     by_file = len(classes) != len(outcome.ran.outputs)  # else each window or hop was judged
     of_files = iter(classes)
-    for at, file in enumerate(outcome.files):
-        count = edges[at + 1] - edges[at]
-        own = [*filter(None, islice(of_files, min(count, 1) if by_file else count))]
-        label, found = map(statistics.mode, zip(*own, strict=True)) if own else (None, None)
-        yield FileRun(file=file, first=edges[at], samples=count, label=label, predicted=found)
+    for index, file in enumerate(outcome.files):
+        count = edges[index + 1] - edges[index]
+        file_pairs = [*filter(None, islice(of_files, min(count, 1) if by_file else count))]
+        label, predicted_class = (
+            map(statistics.mode, zip(*file_pairs, strict=True)) if file_pairs else (None, None)
+        )
+        yield FileRun(
+            file=file, first=edges[index], samples=count, label=label, predicted=predicted_class
+        )
 
 
 def _evaluation_warnings(evaluation: Evaluation) -> Iterator[str]:
     """Yield warnings on an evaluation: unused labels, or a module worse than the original."""
     by_labels = (MetricName.ACCURACY, MetricName.FALSE_ALARMS)
-    used = any(each.name in by_labels or each.name.of_task for each in evaluation.all_metrics)
+    used = any(metric.name in by_labels or metric.name.of_task for metric in evaluation.all_metrics)
     if evaluation.labelled and not used:
         yield (
             "the labels were not used: they need an output with one class for each sample, or a "
             "reconstruction and some normal samples, which have label 0"
         )
-    found = check_default_limits(evaluation, names_option=False)
-    if found.broken:
-        yield f"the module is measurably worse than the original: {headline(found.broken)}"
+    findings = check_default_limits(evaluation, names_option=False)
+    if findings.broken:
+        yield f"the module is measurably worse than the original: {headline(findings.broken)}"
     elif suspicion := describe_unproven_damage(evaluation):
         yield suspicion
-    yield from found.doubts
+    yield from findings.doubts
     yield from warn_of_chance(evaluation)

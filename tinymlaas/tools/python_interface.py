@@ -32,8 +32,10 @@ def python_interface(function: F) -> F:
         from tinymlaas.contract.requests.spelling import PYTHON
 
         def spelt(messages: Iterable[str]) -> tuple[str, ...]:
-            own = [name for name in inspect.signature(function).parameters if name != "self"]
-            return tuple(PYTHON(message, own) for message in messages)
+            parameter_names = [
+                name for name in inspect.signature(function).parameters if name != "self"
+            ]
+            return tuple(PYTHON(message, parameter_names) for message in messages)
 
         try:
             warn(check_job(unalias(keywords)), stacklevel=2)
@@ -56,16 +58,20 @@ def python_interface(function: F) -> F:
     return cast(F, call)
 
 
-def read_keywords(keywords: Mapping[str, Any], taken: Collection[str], function: str) -> Options:
-    """Return the checked options in `keywords`, of which `function` accepts only those `taken`.
+def read_keywords(
+    keywords: Mapping[str, Any], accepted_names: Collection[str], function: str
+) -> Options:
+    """Return the checked options in `keywords`, of which `function` takes only `accepted_names`.
 
     Raises:
         UsageError: one is malformed, or is not taken.
     """
-    named = unalias(keywords)
-    if others := [name for name in named if name not in taken]:
-        raise UsageError(f"{function} has no option `{others[0]}`: it takes {', '.join(taken)}")
-    return Options(None, None, **named).checked()
+    options_by_field = unalias(keywords)
+    if unknown_names := [name for name in options_by_field if name not in accepted_names]:
+        raise UsageError(
+            f"{function} has no option `{unknown_names[0]}`: it takes {', '.join(accepted_names)}"
+        )
+    return Options(None, None, **options_by_field).checked()
 
 
 def with_cli_flags(function: F) -> F:

@@ -88,12 +88,12 @@ def parse_version_range(text: str) -> Callable[[str], bool]:
     Raises:
         UsageError: `text` is no range.
     """
-    wanted = re.sub(r"(?<=[\w*])\s+(?=[<>=!~])", ",", text.strip()).removeprefix("v")
-    numbers_only = not re.search("[a-z+]", wanted)
-    if wanted[:1].isdigit():
-        wanted = f"=={wanted.removesuffix('.*')}{'.*' if numbers_only else ''}"
+    range_text = re.sub(r"(?<=[\w*])\s+(?=[<>=!~])", ",", text.strip()).removeprefix("v")
+    numbers_only = not re.search("[a-z+]", range_text)
+    if range_text[:1].isdigit():
+        range_text = f"=={range_text.removesuffix('.*')}{'.*' if numbers_only else ''}"
     try:
-        specifiers = SpecifierSet(wanted, prereleases=True)
+        specifiers = SpecifierSet(range_text, prereleases=True)
     except InvalidSpecifier:
         raise UsageError(f"--version {text[:80]}: write 0.27, '<0.28' or '>=0.26,<0.28'") from None
 
@@ -105,15 +105,19 @@ def parse_version_range(text: str) -> Callable[[str], bool]:
         # To pip, 0.28.dev0 is not below 0.28, and 0.27.post1 is not 0.27.
         forms = (version, parsed.base_version) if numbers_only else (version,)
         return all(
-            parsed < Version(each.version)
-            if each.operator == "<"
-            else any(each.filter(forms, True))
-            for each in specifiers
+            parsed < Version(specifier.version)
+            if specifier.operator == "<"
+            else any(specifier.filter(forms, True))
+            for specifier in specifiers
         )
 
     # If a range holds a later version, it holds one of its bounds or what follows right after it.
-    bounds = [Version(each) for each in re.findall(r"\d+(?:\.\d+)*", wanted) if "+" not in wanted]
-    edges = [edge for each in bounds for edge in (each, Version(f"{each}.0.0.0.1"))]
+    bounds = [
+        Version(number)
+        for number in re.findall(r"\d+(?:\.\d+)*", range_text)
+        if "+" not in range_text
+    ]
+    edges = [edge for bound in bounds for edge in (bound, Version(f"{bound}.0.0.0.1"))]
 
     def may_be_within(version: str) -> bool:
         later = _LATER.match(version)
@@ -124,7 +128,9 @@ def parse_version_range(text: str) -> Callable[[str], bool]:
     return may_be_within
 
 
-def search(store: ObjectStore, where: str, compiler: str, version: str, build: str) -> Affected:
+def search(
+    store: ObjectStore, store_name: str, compiler: str, version: str, build: str
+) -> Affected:
     """Return the stored modules built by `compiler` (or ``compiler/kernels``) in a version range.
 
     An empty `compiler` matches all compilers. `build` is a prefix of the compiler build's digest.
@@ -143,17 +149,21 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
         read = dict(
             zip(copies, pool.map(lambda c: _read_module(store, c), copies.values()), strict=True)
         )
-    known = sorted(filter(None, read.values()), key=lambda module: (module.name, module.digest))
+    readable_modules = sorted(
+        filter(None, read.values()), key=lambda module: (module.name, module.digest)
+    )
     return Affected(
-        store=where,
+        store=store_name,
         searched=len(read),
         modules=tuple(
             module
-            for module in known
+            for module in readable_modules
             if _uses(module, compiler.lower(), within) and module.build.startswith(build.lower())
         ),
         compilers=tuple(
-            sorted({f"{by.name} {by.version}" for each in known for by in each.made_by})
+            sorted(
+                {f"{by.name} {by.version}" for module in readable_modules for by in module.made_by}
+            )
         ),
         unreadable=tuple(digest for digest, module in read.items() if module is None),
     )
@@ -182,7 +192,7 @@ def _list_digests_of(
     for is_data in (False, True) if is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
             packings = read_samples_each_way(path, *class_lists, is_data=is_data, pattern=pattern)
-            digests.update(each.digest for each in packings)
+            digests.update(packing.digest for packing in packings)
     if not digests:
         matching = " that match --file-pattern" if pattern else ""
         raise UsageError(
@@ -210,22 +220,26 @@ def _list_training_digests(path: Path, pattern: str | None, index: Path | None) 
 
 
 def keep_made_from(
-    found: Affected, path: Path, file_pattern: str | None = None, index: Path | None = None
+    affected: Affected, path: Path, file_pattern: str | None = None, index: Path | None = None
 ) -> Affected:
-    """Return those of the `found` modules that were made from the model or samples at `path`.
+    """Return those of the `affected` modules that were made from the model or samples at `path`.
 
     `file_pattern` and `index` are those of their jobs.
 
     Raises:
         UsageError: it cannot be read.
     """
-    class_lists = {m.classes for m in found.modules if "data" in m.sources}
+    class_lists = {m.classes for m in affected.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern)
-    if is_data_set(path) and any("converted-from" in m.sources for m in found.modules):
+    if is_data_set(path) and any("converted-from" in m.sources for m in affected.modules):
         digests |= _list_training_digests(path, file_pattern, index)
-    kept = tuple(m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
-    unknown = sum(m.without_record for m in found.modules) - sum(m.without_record for m in kept)
-    return found.model_copy(update={"modules": kept, "sources_unknown": unknown})
+    matching_modules = tuple(
+        m for m in affected.modules if digests & {m.model_digest, *m.sources.values()}
+    )
+    unknown = sum(m.without_record for m in affected.modules) - sum(
+        m.without_record for m in matching_modules
+    )
+    return affected.model_copy(update={"modules": matching_modules, "sources_unknown": unknown})
 
 
 def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
@@ -240,9 +254,9 @@ def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path
     check_directory(directory)
     for module in modules:
         path = directory / f"{module.digest[:16]}.zip"
-        listed = store.list(f"{module.key.rpartition('/')[0]}/provenance/")
+        provenance_files = store.list(f"{module.key.rpartition('/')[0]}/provenance/")
         with contextlib.suppress(ObjectNotFound):
-            if envelopes := dsse.join_envelopes(store.get(info.key) for info in listed):
+            if envelopes := dsse.join_envelopes(store.get(info.key) for info in provenance_files):
                 write_module(store.get(Key(module.key)), envelopes, path)
             else:  # a farm signs only winners
                 write_file(path, store.get(Key(module.key)))
@@ -257,14 +271,14 @@ def _uses(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
     """Return whether `compiler` built the module, has code in it, or is named in its manifest."""
     kernels = module.kernels.partition(" ")[0]  # without their version
     if compiler in ("", module.compiler, f"{module.compiler}/{kernels}"):
-        own = (each.version for each in module.made_by if each.name == module.compiler)
-        return within(next(own, module.version))
+        versions = (maker.version for maker in module.made_by if maker.name == module.compiler)
+        return within(next(versions, module.version))
     first, *_ = module.made_by
     # What an older record of our own compiler would be called today.
     current_name = f"{NATIVE}/{WITH_TVM if module.made_by[1:] else PORTABLE}"
     if first.name == NATIVE and compiler == current_name:
         return within(first.version)
-    return any(each.name == compiler and within(each.version) for each in module.made_by)
+    return any(maker.name == compiler and within(maker.version) for maker in module.made_by)
 
 
 def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:

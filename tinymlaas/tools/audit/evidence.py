@@ -93,14 +93,14 @@ class Evidence(Model):
 def make_evidence(
     checked: modules.CheckedModule,
     module: Path,
-    given: GivenFiles,
+    source_files: GivenFiles,
     signer: Signer,
     progress: Progress,
 ) -> tuple[Evidence, bytes]:
     """Run a verified module's test vectors, rebuild it, and return the signed evidence file.
 
     Raises:
-        UsageError: a `given` file is not the module's, or needs another.
+        UsageError: one of the `source_files` is not the module's, or needs another.
         Failure: a tool is missing or broke, which says nothing of the module.
     """
     archive = checked.archive
@@ -113,16 +113,16 @@ def make_evidence(
     record = read_record(archive)
     rebuild = _run_rebuild_check(
         f"tinymlaas rebuild {trust} {list_needed_options(record)}",
-        lambda: module_rebuild.rebuild(archive, checked.asked, given, progress),
+        lambda: module_rebuild.rebuild(archive, checked.asked, source_files, progress),
     )
-    if given != GivenFiles() and rebuild.outcome == "not run":
+    if source_files != GivenFiles() and rebuild.outcome == "not run":
         raise UsageError(*rebuild.reasons)
     tests = _run_test_vector_check(f"tinymlaas verify {trust} --rerun", checked)
-    made = datetime.now(UTC).replace(microsecond=0)
+    creation_time = datetime.now(UTC).replace(microsecond=0)
     readme = _README.format(
         name=archive.manifest.name,
         version=__version__,
-        made=made,
+        made=creation_time,
         digest=archive.digest,
         model=archive.manifest.model_digest,
         sources="".join(
@@ -136,7 +136,7 @@ def make_evidence(
     members["README.md"] = readme.encode()
     evidence = Evidence(
         name=archive.manifest.name,
-        made=made,
+        made=creation_time,
         tinymlaas=__version__,
         signer=signer.public_key.fingerprint,
         tests=tests,
@@ -167,8 +167,8 @@ def verify(path: Path, key: Path | None) -> Evidence:
             f"{path.name} was made by a newer tinymlaas: upgrade tinymlaas"
         ) from None
     signed = evidence.files | {_INDEX: sha256(index)}
-    found = _member_digests(members)
-    if changed := sorted({name for name, _ in signed.items() ^ found.items()}):
+    actual_digests = _member_digests(members)
+    if changed := sorted({name for name, _ in signed.items() ^ actual_digests.items()}):
         raise VerificationError(
             f"evidence files changed, added or removed after signing: {', '.join(changed)}"
         )

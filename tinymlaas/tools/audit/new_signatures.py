@@ -41,10 +41,12 @@ def sign_pinned(
         raise UsageError(
             f"{folder} has no keyring: set TINYMLAAS_KEYS to the folder in which keys are rotated"
         )
-    listed = {info.key for info in store.list()}
-    pinned = {copy.digest for key in find_pinned(store, listed) if (copy := keys.module_of(key))}
+    stored_keys = {info.key for info in store.list()}
+    pinned = {
+        copy.digest for key in find_pinned(store, stored_keys) if (copy := keys.module_of(key))
+    }
     envelopes: dict[keys.ModuleCopy, dict[str, Key]] = defaultdict(dict)  # each by its signer
-    for key in sorted(listed):
+    for key in sorted(stored_keys):
         copy = keys.module_of(key)
         if copy is not None and copy.digest in pinned and (signer := keys.signer_of(key)):
             envelopes[copy][signer] = key
@@ -88,8 +90,10 @@ class _SignatureRenewer:
         Raises:
             VerificationError: the module does not verify, or no current key can sign it.
         """
-        entries = [each for each in self._keyring.keys if each.fingerprint in present]
-        current = {each.fingerprint for each in entries if self._is_current(each)}
+        entries = [
+            key_entry for key_entry in self._keyring.keys if key_entry.fingerprint in present
+        ]
+        current = {key_entry.fingerprint for key_entry in entries if self._is_current(key_entry)}
         for entry in filter(self._is_current, entries):
             self._verify(copy, entry, present[entry.fingerprint])
         added = set[str]()
@@ -100,8 +104,10 @@ class _SignatureRenewer:
         if not current | added:
             raise VerificationError(self._explain_unsigned(entries))
         # Verifiers take only so many signatures. The earliest stays, as evidence.
-        begun = (each for each in entries if each.not_before <= self._now)
-        ended = [each for each in begun if each.refusal(self._now) is not None]
+        started_keys = (key_entry for key_entry in entries if key_entry.not_before <= self._now)
+        ended = [
+            key_entry for key_entry in started_keys if key_entry.refusal(self._now) is not None
+        ]
         for entry in ended[1:]:
             self._store.delete(present[entry.fingerprint])
         return bool(added - current)
@@ -140,10 +146,10 @@ class _SignatureRenewer:
     def _explain_unsigned(self, entries: list[KeyEntry]) -> str:
         if not entries:
             return f"no key of the keyring in {self._folder} has signed the module"
-        rotated = [each for each in entries if each.status is KeyStatus.RETIRING]
+        rotated = [key_entry for key_entry in entries if key_entry.status is KeyStatus.RETIRING]
         last = (rotated or entries)[-1]
         if self._may_be_replaced(last):
-            names = ", ".join(builder_name(each) or each for each in last.builders)
+            names = ", ".join(builder_name(builder) or builder for builder in last.builders)
             return f"{self._folder} has no valid private key of {names} to sign it with"
         if rotated:
             return (

@@ -97,7 +97,9 @@ def recheck(
     """Verify each of the stored `modules` as a new build would be, without writing to the store."""
     scratch = MemoryStore()
     model = ""
-    for number, module in enumerate(sorted(modules, key=lambda each: each.model_digest)):
+    for number, module in enumerate(
+        sorted(modules, key=lambda stored_module: stored_module.model_digest)
+    ):
         if module.model_digest != model:  # the modules of one model share its references
             scratch = MemoryStore()
             model = module.model_digest
@@ -138,9 +140,9 @@ def _recheck_archive(
     job = _make_job(archive, data, store, scratch)
     files = fetch_model_files(job, scratch)
     summary = job.task.summary
-    io_specs = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
+    io_specs = [tensor.spec for tensor in (*manifest.inputs, *manifest.outputs)]
     # Earlier versions gave an SVM with probabilities no output for its class.
-    added = [each for each in summary.outputs[len(manifest.outputs) :] if each.name.endswith(PLACE)]
+    added = [spec for spec in summary.outputs[len(manifest.outputs) :] if spec.name.endswith(PLACE)]
     if [(s.shape, s.dtype) for s in (*io_specs, *added)] != [
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
     ]:
@@ -155,9 +157,14 @@ def _recheck_archive(
     reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))
     view = ArenaView.from_members(archive.members)
-    shown = view.samples_to_show(reference.inner, manifest.target)
-    ran = run_archive(
-        archive, reference.samples, cache, thorough=True, runners=installed_compiler, shown=shown
+    arena_samples = view.samples_to_show(reference.inner, manifest.target)
+    module_run = run_archive(
+        archive,
+        reference.samples,
+        cache,
+        thorough=True,
+        runners=installed_compiler,
+        shown=arena_samples,
     )
     exact = recorded is not None and recorded.numerics.tolerance == 0
     verifier = Verifier(
@@ -166,17 +173,20 @@ def _recheck_archive(
         None,
         exact,
         cache,
-        ran.machine,
+        module_run.machine,
         lambda _: None,
         excused=_choose_excused(archive, files),
     )
     expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
     # An output that the module does not have yet (see `added`) is taken from the reference.
-    outputs = [[*own, *rest[len(own) :]] for own, rest in zip(ran.outputs, expected, strict=True)]
+    outputs = [
+        [*module_outputs, *rest[len(module_outputs) :]]
+        for module_outputs, rest in zip(module_run.outputs, expected, strict=True)
+    ]
     coverage = verifier.reverify(
         reference, outputs, recorded.numerics.tolerance if recorded else 0.0
     )
-    verifier.verify_arenas(reference, view, ran.arenas)
+    verifier.verify_arenas(reference, view, module_run.arenas)
     if is_its_own_reference(job, reference) and reference.facts.second is None:
         return Finding.UNCHECKED, ("only its own interpreter runs its model",)
     return Finding.RIGHT, (
@@ -195,7 +205,7 @@ def _choose_excused(archive: Archive, files: ModelFiles) -> Singularity:
     summary = files.summary
     if summary.format is ModelFormat.ONNX or summary.stateful or not archive.manifest.verification:
         return Singularity.OVERFLOW
-    is_finite = all(np.isfinite(each).all() for each in decode_golden(archive.members).outputs)
+    is_finite = all(np.isfinite(output).all() for output in decode_golden(archive.members).outputs)
     return Singularity.OVERFLOW if is_finite else Singularity.UNDEFINED
 
 
@@ -235,8 +245,12 @@ def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | 
     Earlier versions kept only the model with fixed shapes in a local store.
     """
     # Of several signatures with the same tensors, none is known to be the module's.
-    plain = (each for each in _matching_inspections(manifest, store) if each.signature is None)
-    for digest in (manifest.model_digest, *(each.static_digest for each in plain)):
+    plain = (
+        inspection
+        for inspection in _matching_inspections(manifest, store)
+        if inspection.signature is None
+    )
+    for digest in (manifest.model_digest, *(inspection.static_digest for inspection in plain)):
         with contextlib.suppress(ObjectNotFound):
             return store.get(keys.blob(digest))
     return None
@@ -244,12 +258,16 @@ def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | 
 
 def _matching_inspections(manifest: ModuleManifest, store: ObjectStore) -> list[Inspection]:
     """Return the stored inspections of a module's model that have its inputs and outputs."""
-    io_specs = (_network_inputs(manifest), tuple(each.spec for each in manifest.outputs))
-    found = []
+    io_specs = (_network_inputs(manifest), tuple(output.spec for output in manifest.outputs))
+    inspections = []
     for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
         with contextlib.suppress(ObjectNotFound, ValueError):
-            found.append(parse_stored(store.get(info.key), Inspection))
-    return [each for each in found if (each.summary.inputs, each.summary.outputs) == io_specs]
+            inspections.append(parse_stored(store.get(info.key), Inspection))
+    return [
+        inspection
+        for inspection in inspections
+        if (inspection.summary.inputs, inspection.summary.outputs) == io_specs
+    ]
 
 
 def _check_source_module(
@@ -259,11 +277,11 @@ def _check_source_module(
     golden = decode_golden(archive.members)
     if files.summary.stateful:
         return Finding.UNCHECKED, ("it is source code that keeps state, and cannot be run here",)
-    known = reference_for_user_samples(files, split_samples(golden.inputs, golden.samples))
-    if known.vectors.samples != golden.samples:
+    reference = reference_for_user_samples(files, split_samples(golden.inputs, golden.samples))
+    if reference.vectors.samples != golden.samples:
         return Finding.UNCHECKED, ("it is source code, and the reference refuses its inputs",)
     recorded = split_samples(golden.proven or golden.outputs, golden.samples)
-    Verifier(job, files, None, False, cache, "host", lambda _: None).reverify(known, recorded)
+    Verifier(job, files, None, False, cache, "host", lambda _: None).reverify(reference, recorded)
     return Finding.UNCHECKED, ("it is source code: only its recorded outputs were checked",)
 
 
@@ -277,7 +295,7 @@ def _make_job(
     shapes = {spec.name: spec.shape for spec in inputs if spec.size}
     source = ModelSource(sha256(data), "its model", lambda: data)
     signature = _find_tflite_signature(archive, store)
-    found = inspect_cached(
+    inspection = inspect_cached(
         source,
         shapes,
         service_digest(),
@@ -288,9 +306,11 @@ def _make_job(
     )
     task = CompileTask(
         name=manifest.name,
-        model=f"model.{found.summary.format}",
-        format=found.summary.format,
-        summary=found.summary.behind(manifest.front_end) if manifest.front_end else found.summary,
+        model=f"model.{inspection.summary.format}",
+        format=inspection.summary.format,
+        summary=inspection.summary.behind(manifest.front_end)
+        if manifest.front_end
+        else inspection.summary,
         target=manifest.target,
         kernels=manifest.compiler.kernels.partition(" ")[0],
     )
@@ -298,14 +318,14 @@ def _make_job(
         action_digest=manifest.action_digest,
         task=task,
         compiler=manifest.compiler.name,
-        source_digest=found.source_digest,
-        static_digest=found.static_digest,
+        source_digest=inspection.source_digest,
+        static_digest=inspection.static_digest,
         signature=signature,
     )
 
 
 def _network_inputs(manifest: ModuleManifest) -> tuple[TensorSpec, ...]:
-    inputs = tuple(each.spec for each in manifest.inputs)
+    inputs = tuple(tensor.spec for tensor in manifest.inputs)
     return (manifest.front_end.feeds, *inputs[1:]) if manifest.front_end else inputs
 
 
@@ -321,18 +341,21 @@ def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
     for info in store.list(keys.envelopes_prefix(archive.digest)):
         statement = decode_statement(dsse.parse(store.get(info.key).rstrip()).payload)
         return statement.predicate.build_definition.external_parameters.signature
-    found = _matching_inspections(archive.manifest, store)
-    if len({each.signature for each in found}) > 1 and len({x.static_digest for x in found}) > 1:
+    inspections = _matching_inspections(archive.manifest, store)
+    if (
+        len({inspection.signature for inspection in inspections}) > 1
+        and len({x.static_digest for x in inspections}) > 1
+    ):
         raise Rejection(
             "it has no provenance to say which of several TFLite signatures it was built from"
         )
-    return found[0].signature if found else None
+    return inspections[0].signature if inspections else None
 
 
 def _io_overlaps(manifest: ModuleManifest) -> bool:
     return any(
-        one.offset < other.offset + other.spec.nbytes
-        and other.offset < one.offset + one.spec.nbytes
-        for one in manifest.inputs
+        tensor.offset < other.offset + other.spec.nbytes
+        and other.offset < tensor.offset + tensor.spec.nbytes
+        for tensor in manifest.inputs
         for other in manifest.outputs
     )

@@ -150,7 +150,10 @@ def evaluate_detector(
     )
     progress = progress or Silent()
     if output is not None:
-        check_file(Path(output), [each for each in request.recordings if isinstance(each, Path)])
+        check_file(
+            Path(output),
+            [recording for recording in request.recordings if isinstance(recording, Path)],
+        )
     checked = modules.verify(Path(module), key)
     request = replace(
         request, known_headings=read_record(checked.archive, Path(module)).known_headings
@@ -160,8 +163,12 @@ def evaluate_detector(
     from tinymlaas.tools.module_tools import module_rebuild
     from tinymlaas.tools.module_tools.model_origin import GivenFiles
 
-    given = GivenFiles(Path(model) if model else None, Path(calibration) if calibration else None)
-    source = module_rebuild.require_built_model(checked.archive, given, progress)  # refuses early
+    source_files = GivenFiles(
+        Path(model) if model else None, Path(calibration) if calibration else None
+    )
+    source = module_rebuild.require_built_model(
+        checked.archive, source_files, progress
+    )  # refuses early
     report = measure_detector(checked.archive, request, progress)
     if report.broken:
         return report
@@ -182,10 +189,10 @@ def _to_paths_and_files(recordings: Samples) -> list[Path | UserFile]:
         pair or isinstance(recordings, str | PathLike | Mapping) or hasattr(recordings, "shape")
     )
     return [
-        Path(each)
-        if isinstance(each, str | PathLike)
-        else pack_samples(each, f"recording{number}", suffix=True)
-        for number, each in enumerate([recordings] if single else recordings, 1)
+        Path(recording)
+        if isinstance(recording, str | PathLike)
+        else pack_samples(recording, f"recording{number}", suffix=True)
+        for number, recording in enumerate([recordings] if single else recordings, 1)
     ]
 
 
@@ -222,9 +229,9 @@ def _measure(
     tensors, score_output = _find_scores(archive, request)
     spec = tensors.outputs[score_output]
     header = read_record(archive).detector
-    named = () if request.positive else tensors.classes
+    folder_classes = () if request.positive else tensors.classes
     recordings = sources.find_recordings(
-        request.recordings, request.events, remarks, named, cleanup
+        request.recordings, request.events, remarks, folder_classes, cleanup
     )
     player = Player(manifest, tensors, recordings)
     window = window_of(manifest.stream, manifest.front_end)
@@ -260,7 +267,7 @@ def _measure(
         progress.stage(_PROGRESS_NAME, f"playing: {share} of {len(recordings):,} recordings")
 
     progress.stage(_PROGRESS_NAME, "preparing the module")
-    runner, described = choose_fast_runner(
+    runner, runner_description = choose_fast_runner(
         archive,
         from_environment().toolchain_cache,
         modules.installed_compiler,
@@ -276,8 +283,10 @@ def _measure(
     names = (tensors.classes[-1:] or ("event",)) if spec.size == 1 else tensors.classes
     matcher = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
     if request.should_tune_settings:
-        chosen = _tune_settings(matcher, request, list(classes.ignored), window_seconds, progress)
-        detector = detector.model_copy(update=chosen._asdict())
+        best_settings = _tune_settings(
+            matcher, request, list(classes.ignored), window_seconds, progress
+        )
+        detector = detector.model_copy(update=best_settings._asdict())
     progress.stage(_PROGRESS_NAME, "counting")
     smoothed = SmoothedScores(scores, detector.smooth, list(classes.ignored))
     tally = matcher.match_hits(smoothed, smoothed.find_hits(detector.threshold, detector.pause))
@@ -290,16 +299,17 @@ def _measure(
         background_seconds=matcher.background,
         hop_seconds=hop,
         tolerance=tolerance,
-        machine=described or machine,
+        machine=runner_description or machine,
         detector=Detector(**dict(detector)),
         origin=_settings_origin(request, header),
         evaluation=evaluation,
         point=matcher.point_at(detector.threshold, tally),
         thresholds=tuple(
             matcher.point_at(
-                each, matcher.match_hits(smoothed, smoothed.find_hits(each, detector.pause))
+                threshold,
+                matcher.match_hits(smoothed, smoothed.find_hits(threshold, detector.pause)),
             )
-            for each in sorted({*tuning.candidate_thresholds(scores), detector.threshold})
+            for threshold in sorted({*tuning.candidate_thresholds(scores), detector.threshold})
         ),
         wrong_hits=tuple(matcher.list_false_accepts(smoothed, tally)),
         missed=tuple(matcher.list_missed_events(smoothed, tally)),
@@ -343,9 +353,9 @@ def _collect_scores(runs: Iterable[RunResult], output: int) -> tuple[Array, str]
     """Return one `output` of all `runs` as [hops, classes], and the machine that has run them."""
     pieces = []
     machine = ""
-    for ran in runs:
-        pieces.append(np.stack([outputs[output].ravel() for outputs in ran.outputs]))
-        machine = f"{ran.machine} ({ran.level})"
+    for run in runs:
+        pieces.append(np.stack([outputs[output].ravel() for outputs in run.outputs]))
+        machine = f"{run.machine} ({run.level})"
     return np.concatenate(pieces), machine
 
 
@@ -361,16 +371,17 @@ def _ignored_classes(
         return tuple(filter(None, request.ignore))
     if header is not None:
         return header.ignore
-    found = background_classes(count, names)
-    if found:
+    background_names = background_classes(count, names)
+    if background_names:
         remarks.append(
-            f"the background class {name_list(found)} is ignored; to change that, use --ignore"
+            f"the background class {name_list(background_names)} is ignored; "
+            "to change that, use --ignore"
         )
     elif count > 1:
         remarks.append(
             "every class can trigger the detector: name those that mean background with --ignore"
         )
-    return found
+    return background_names
 
 
 def _resolve_detector_settings(
@@ -384,8 +395,12 @@ def _resolve_detector_settings(
         UsageError: a setting is out of range.
     """
     settings = dict(header or Detector(threshold=_DEFAULT_THRESHOLD, pause=pause))
-    given = {"threshold": request.threshold, "smooth": request.smooth, "pause": request.pause}
-    settings |= {name: value for name, value in given.items() if value is not None}
+    requested_settings = {
+        "threshold": request.threshold,
+        "smooth": request.smooth,
+        "pause": request.pause,
+    }
+    settings |= {name: value for name, value in requested_settings.items() if value is not None}
     try:
         return HeaderDetector.model_validate(settings | {"ignore": ignore})
     except ValueError:
@@ -407,10 +422,10 @@ def _tune_settings(
     matcher: HitMatcher, request: Request, ignored: list[int], window: float, progress: Progress
 ) -> tuning.DetectorTuning:
     if not len(matcher) or matcher.background_hours is None:
-        lacking = "background" if len(matcher) else "events"
+        missing_part = "background" if len(matcher) else "events"
         raise UsageError(
             f"choosing a threshold needs both events and background, and the recordings have no "
-            f"{lacking}: add some, or give --threshold"
+            f"{missing_part}: add some, or give --threshold"
         )
     hop = matcher.hop_seconds
     return tuning.choose_detector_settings(
@@ -432,7 +447,7 @@ def _warnings(report: DetectionReport) -> Iterator[str]:
         )
     if report.point.per_hour is None:
         yield "false accepts per hour are not measured: add recordings without events"
-    if early := sum(each.score is None for each in report.missed):
+    if early := sum(miss.score is None for miss in report.missed):
         yield (
             f"{early:,} events could not be detected: they end before the window and the smoothing "
             "have filled, or no inference falls within the event or its --tolerance"

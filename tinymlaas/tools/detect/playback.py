@@ -65,10 +65,10 @@ class Player:
         self.marked = list[LabelledClip]()
         self.leads = list[int]()
         self.remarks = dict[str, None]()
-        for at, source in enumerate(sources):
+        for index, source in enumerate(sources):
             if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
-                    self._wavs[at] = wav.rate, wav.frames
+                    self._wavs[index] = wav.rate, wav.frames
         rates = sorted({rate for rate, _ in self._wavs.values()})
         spec = tensors.inputs[0]
         if rates:
@@ -85,19 +85,21 @@ class Player:
 
     def _playback_rate(self, rates: Sequence[int]) -> float:
         """Return the rate in Hz at which WAV files of these `rates` are played; note resampling."""
-        wanted = self._tensors.audio_rate(cut_settings(self._manifest))
-        if wanted is None:
+        module_rate = self._tensors.audio_rate(cut_settings(self._manifest))
+        if module_rate is None:
             check_one_rate(str(self._sources[0].path.parent), rates)
             self.remarks[f"the module does not say its rate; the audio has {rates[0]:,} Hz"] = None
             return rates[0]
         near = (
-            rate for rate in rates if needs_no_resampling(rate, wanted, self._tensors.front_end)
+            rate
+            for rate in rates
+            if needs_no_resampling(rate, module_rate, self._tensors.front_end)
         )
-        chosen = next(near, wanted)
+        playback_rate = next(near, module_rate)
         for rate in rates:
-            if rate != chosen:
-                self.remarks[resampled_note(rate, chosen)] = None
-        return chosen
+            if rate != playback_rate:
+                self.remarks[resampled_note(rate, playback_rate)] = None
+        return playback_rate
 
     def _check_audio(self) -> None:
         spec = self._tensors.inputs[0]
@@ -133,9 +135,9 @@ class Player:
         rows = set[str]()
         folders = set[str]()
         room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
-        for at, source in enumerate(self._sources):
+        for index, source in enumerate(self._sources):
             words: Sequence[str] = ()
-            if at not in self._wavs and source.marked_in is None:
+            if index not in self._wavs and source.marked_in is None:
                 loaded = self._load_sensor_log(source)
                 words = loaded.words
                 room = room - len(loaded.samples)
@@ -166,17 +168,17 @@ class Player:
             UsageError: a file cannot be read, is shorter than a hop, or ends before an event.
         """
         # The events of WAV files are checked now, and not after hours of others have been played.
-        known = {
-            at: _label_events(self._sources[at], frames / rate, rate, meant)
-            for at, (rate, frames) in self._wavs.items()
+        wav_events = {
+            wav_index: _label_events(self._sources[wav_index], frames / rate, rate, meant)
+            for wav_index, (rate, frames) in self._wavs.items()
         }
         done = 0
         spec = self._tensors.inputs[0]
         before: Hop
         after: Hop
-        for at, source in enumerate(self._sources):
-            if at in known:
-                marked = known[at]
+        for index, source in enumerate(self._sources):
+            if index in wav_events:
+                marked = wav_events[index]
                 clip = source.folder is not None
                 if not clip and marked.seconds < self.hop_seconds:
                     raise UsageError(
@@ -235,8 +237,10 @@ class Player:
         if (window := self._window) is None:
             return hop
         return [
-            values.take([step] * window.hop, window.axis) if at in window.inputs else values
-            for at, values in enumerate(hop)
+            values.take([step] * window.hop, window.axis)
+            if input_index in window.inputs
+            else values
+            for input_index, values in enumerate(hop)
         ]
 
     def _sensor_log_events(
@@ -261,8 +265,8 @@ class Player:
             labels = labels[lasts]
         edges = (np.append(0, lasts + 1) * self.hop_seconds).tolist()
         events = [
-            LabelledEvent(edges[at], edges[at + 1], number)
-            for at, label in enumerate(labels.tolist())
+            LabelledEvent(edges[index], edges[index + 1], number)
+            for index, label in enumerate(labels.tolist())
             if (number := label_classes[loaded.words[label]]) is not None
         ]
         return LabelledClip(source.name, seconds, events)

@@ -78,10 +78,10 @@ def find_recordings(
     Raises:
         UsageError: there is none, a label file is malformed, or `events` does not go with them.
     """
-    found: dict[Path, Source] = {}
+    sources_by_path: dict[Path, Source] = {}
     for path in paths:
         if isinstance(path, UserFile):
-            found[Path(path.name)] = Source(Path(path.name), data=path)
+            sources_by_path[Path(path.name)] = Source(Path(path.name), data=path)
             continue
         if not path.exists():
             raise UsageError(f"there is no recording or folder {path}")
@@ -91,15 +91,17 @@ def find_recordings(
         inside = _find_recordings(root, events, classes, remarks)
         for source in inside if root.is_dir() else [Source(path)]:
             in_zip = None if root == path else path / source.path.relative_to(root)
-            found.setdefault(Path(os.path.abspath(source.path)), replace(source, in_zip=in_zip))
-    if not found:
+            sources_by_path.setdefault(
+                Path(os.path.abspath(source.path)), replace(source, in_zip=in_zip)
+            )
+    if not sources_by_path:
         raise UsageError("give a recording, or a folder of recordings, to evaluate the detector on")
-    sources = list(found.values())
+    sources = list(sources_by_path.values())
     if events is not None:
         return _with_table_events(sources, events, remarks)
     transcripts = list[Path]()
     notes = FileNotes()
-    sources = [_with_label_file_events(each, transcripts, notes) for each in sources]
+    sources = [_with_label_file_events(recording, transcripts, notes) for recording in sources]
     remarks += notes.summarise()
     if transcripts:
         remarks.append(
@@ -107,8 +109,15 @@ def find_recordings(
             "times, and were not read as events"
         )
     # Beside marked recordings, one without marks has no event, whatever its folder is called.
-    marked = {each.path.parent for each in sources if each.marked_in and not each.periods}
-    return [replace(each, folder=None) if each.path.parent in marked else each for each in sources]
+    marked = {
+        recording.path.parent
+        for recording in sources
+        if recording.marked_in and not recording.periods
+    }
+    return [
+        replace(recording, folder=None) if recording.path.parent in marked else recording
+        for recording in sources
+    ]
 
 
 def _find_recordings(
@@ -124,11 +133,13 @@ def _find_recordings(
         file for file in files if is_log(file) or file.suffix.lower() in file_types.ARRAY_SUFFIXES
     )
     recordings = wavs or list(logs) or list(filter(is_text, files))
-    if others := [file for file in files if file.suffix.lower() in file_types.OTHER_AUDIO.suffixes]:
-        said = f"{len(others):,} files such as {others[0]} are not WAV files"
+    if other_audio := [
+        file for file in files if file.suffix.lower() in file_types.OTHER_AUDIO.suffixes
+    ]:
+        complaint = f"{len(other_audio):,} files such as {other_audio[0]} are not WAV files"
         if not wavs:
-            raise UsageError(f"{said}: {_ffmpeg_conversion_hint(others[0])}")
-        remarks.append(f"{said}, and were left out")
+            raise UsageError(f"{complaint}: {_ffmpeg_conversion_hint(other_audio[0])}")
+        remarks.append(f"{complaint}, and were left out")
     if not recordings:
         raise UsageError(f"the folder {folder} has no WAV files and no sensor's logs")
     if wavs and events is None:
@@ -138,18 +149,20 @@ def _find_recordings(
             remarks += readable.notes
     splits = find_splits(folder)
     for part in (folder, *splits):
-        own = [
+        split_files = [
             file for file in recordings if next(filter(file.is_relative_to, splits), folder) == part
         ]
-        listed = edge_impulse.find_list(part)
+        label_list = edge_impulse.find_list(part)
         entries = edge_impulse.read_entries(part)
-        periods = {file: edge_impulse.find_entry(entries, file).periods for file in own}
-        loose = [file for file in own if file.parent == part and len(periods[file]) < 2]
-        named = label_loose_files(part, loose, classes, remarks) if loose and not events else {}
-        for file in own:
-            label = find_subfolder(part, file) or named.get(file)
+        periods = {file: edge_impulse.find_entry(entries, file).periods for file in split_files}
+        loose = [file for file in split_files if file.parent == part and len(periods[file]) < 2]
+        loose_labels = (
+            label_loose_files(part, loose, classes, remarks) if loose and not events else {}
+        )
+        for file in split_files:
+            label = find_subfolder(part, file) or loose_labels.get(file)
             if len(periods[file]) > 1:
-                yield Source(file, marked_in=listed, periods=periods[file])
+                yield Source(file, marked_in=label_list, periods=periods[file])
             else:
                 yield Source(file, folder=label or Path(os.path.abspath(part)).name)
 
@@ -174,14 +187,14 @@ def _with_label_file_events(source: Source, transcripts: list[Path], notes: File
     endings = _LABEL_FILES if file_types.WAV.has_suffix(path) else _LABEL_FILES[:3]
     for ending in () if source.data else endings:
         for spelt in (ending, ending.upper()):
-            beside = path.with_name(path.stem + spelt)
-            if beside != path and beside.is_file():
+            label_file = path.with_name(path.stem + spelt)
+            if label_file != path and label_file.is_file():
                 try:
                     return Source(
-                        path, _read_event_file(beside, notes), beside, in_zip=source.in_zip
+                        path, _read_event_file(label_file, notes), label_file, in_zip=source.in_zip
                     )
                 except NotEventFile:
-                    transcripts.append(beside)
+                    transcripts.append(label_file)
     return source
 
 
@@ -194,12 +207,12 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
         UsageError: a row could mean several recordings, or all rows are for other recordings.
     """
     notes = FileNotes()
-    own = defaultdict[int, list[MarkedEvent]](list)
+    marks_by_source = defaultdict[int, list[MarkedEvent]](list)
     marks = _read_event_file(events, notes)
     remarks += notes.summarise()
     by_stem = defaultdict[str, list[int]](list)
-    for at, source in enumerate(sources):
-        by_stem[source.path.stem.casefold()].append(at)
+    for index, source in enumerate(sources):
+        by_stem[source.path.stem.casefold()].append(index)
     unmatched: list[MarkedEvent] = []
     for mark in marks:
         if not mark.file and len(sources) > 1:
@@ -214,20 +227,24 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
                 f"{events}, line {mark.line:,}: {len(matches):,} recordings are called "
                 f"{mark.file[:80]!a}: write their folders too"
             )
-        (own[matches[0]] if matches else unmatched).append(mark)
-    for at, named in own.items():
-        own[at], others = _split_events_by_folder(named, sources[at], events)
-        unmatched += others
+        (marks_by_source[matches[0]] if matches else unmatched).append(mark)
+    for index, source_marks in marks_by_source.items():
+        marks_by_source[index], foreign_marks = _split_events_by_folder(
+            source_marks, sources[index], events
+        )
+        unmatched += foreign_marks
     if unmatched:
         message = (
             f"{len(unmatched):,} events are for other recordings, such as {unmatched[0].file!a}"
         )
-        if not own:
+        if not marks_by_source:
             raise UsageError(f"{events}: all its {message}")
         remarks.append(f"{events}: {message}")
     return [
-        Source(source.path, own[at], events, data=source.data, in_zip=source.in_zip)
-        for at, source in enumerate(sources)
+        Source(
+            source.path, marks_by_source[position], events, data=source.data, in_zip=source.in_zip
+        )
+        for position, source in enumerate(sources)
     ]
 
 
@@ -241,17 +258,21 @@ def _split_events_by_folder(
     """
     # Folders are compared from the innermost outwards. `shared` counts, for each folder path in the
     # table, how many of its parts agree with those of the recording.
-    own = [part.casefold() for part in reversed(Path(os.path.abspath(source.path)).parts[:-1])]
+    source_folders = [
+        part.casefold() for part in reversed(Path(os.path.abspath(source.path)).parts[:-1])
+    ]
     folders = {mark.file: _normalise_path(mark.file).parts[:-1][::-1] for mark in marks}
     shared = {
-        each: len(list(takewhile(bool, map(eq, each, own)))) for each in folders.values() if each
+        folder: len(list(takewhile(bool, map(eq, folder, source_folders))))
+        for folder in folders.values()
+        if folder
     }
     if len(shared) < 2:  # the recordings may have been moved since the table was made
         return list(marks), []
-    most = max(shared.values())
-    matching = {each for each, count in shared.items() if count == len(each)}
-    matching = matching or {each for each, count in shared.items() if count == most}
-    if len(matching) > 1 and not all(shared[each] == len(each) for each in matching):
+    max_shared = max(shared.values())
+    matching = {folder for folder, count in shared.items() if count == len(folder)}
+    matching = matching or {folder for folder, count in shared.items() if count == max_shared}
+    if len(matching) > 1 and not all(shared[folder] == len(folder) for folder in matching):
         raise UsageError(
             f"{events}: has events for {source.path.name} in {len(shared):,} folders, and it is "
             f"not clear which is {source.path}: name its folder as the table does"
@@ -278,9 +299,9 @@ def _find_by_name(name: str, sources: Sequence[Source], by_stem: dict[str, list[
     matches = by_stem.get(path.name) or by_stem.get(path.stem) or []
     for depth, folder in enumerate(reversed(path.parts[:-1]), 2):
         closer = [
-            at
-            for at in matches
-            if folder in map(str.casefold, sources[at].path.absolute().parts[-depth : 1 - depth])
+            index
+            for index in matches
+            if folder in map(str.casefold, sources[index].path.absolute().parts[-depth : 1 - depth])
         ]
         if not closer:
             break

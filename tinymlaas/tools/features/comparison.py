@@ -44,14 +44,14 @@ def check_features(
 
     from tinymlaas.samples.features.diagnosis import diagnose
 
-    described = signal_features(features)
-    definition = described.definition
+    feature_settings = signal_features(features)
+    definition = feature_settings.definition
     notes = list[str]()
     clip_at, rate = _load_clip(clip, definition, columns, notes)
     expected_array = (
         _read_array(Path(expected)) if isinstance(expected, str | PathLike) else expected
     )
-    report = diagnose(described, clip_at, rate, np.asarray(expected_array))
+    report = diagnose(feature_settings, clip_at, rate, np.asarray(expected_array))
     return report.model_copy(update={"notes": (*notes, *report.notes)})
 
 

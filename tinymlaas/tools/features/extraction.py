@@ -179,9 +179,9 @@ def read_recording(
     source: Any,
     features: Definition,
     columns: Sequence[str | int] | str | None,
-    most: int | None = None,
+    max_samples: int | None = None,
 ) -> tuple[Array, Sequence[str]]:
-    """Return up to `most` samples of a WAV file or a sensor's log, and notes for the user.
+    """Return up to `max_samples` of a WAV file or a sensor's log, and notes for the user.
 
     `source` is a path, or a DataFrame for which `is_log` holds.
     The samples are at the rate of the `features`: [samples] for audio, [samples, axes] for motion.
@@ -201,16 +201,18 @@ def read_recording(
     if frame is None and is_wav_file(path):
         if features.kind == "motion":
             raise UsageError(f"{path}: features of motion need a log or an array, not a WAV file")
-        samples, rate = _read_wav(path, features.sample_rate, most)
+        samples, rate = _read_wav(path, features.sample_rate, max_samples)
         if rate != features.sample_rate:
             return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
         return samples, []
     data = (frame and frame.data) or read_input(path, "recording", MAX_TEXT_BYTES)
-    chosen = Options(columns=columns).checked(flag)["columns"]
+    selected_columns = Options(columns=columns).checked(flag)["columns"]
     readings, remarks = read_log(
-        data, path.name, ColumnSelection(features.axes, features.sample_rate, chosen)
+        data, path.name, ColumnSelection(features.axes, features.sample_rate, selected_columns)
     )
-    return readings[:most] if features.kind == "motion" else readings[:most, 0], remarks
+    return readings[:max_samples] if features.kind == "motion" else readings[
+        :max_samples, 0
+    ], remarks
 
 
 def read_wav(
@@ -235,11 +237,13 @@ def read_wav(
     return samples, int(sample_rate or rate)
 
 
-def _read_wav(path: Path, wanted: float | None, most: int | None = None) -> tuple[Array, int]:
-    """Return a file's samples at the `wanted` rate, and the rate that it was recorded at."""
+def _read_wav(
+    path: Path, target_rate: float | None, max_samples: int | None = None
+) -> tuple[Array, int]:
+    """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
     import numpy as np
 
     from tinymlaas.samples.readers.formats.wav import open_wav
 
     with open_wav(path) as wav:
-        return np.concatenate(list(wav.mono_blocks(wanted, most))), wav.rate
+        return np.concatenate(list(wav.mono_blocks(target_rate, max_samples))), wav.rate

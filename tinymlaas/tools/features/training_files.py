@@ -54,24 +54,24 @@ def write_features(
     """
     from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 
-    described = signal_features(features)
-    definition = described.definition
+    feature_settings = signal_features(features)
+    definition = feature_settings.definition
     target = Path(output)
-    given = Options(columns=columns, label_column=label_column, group_column=group_column)
-    options = to_read_options(replace(given, file_pattern=file_pattern))
+    column_options = Options(columns=columns, label_column=label_column, group_column=group_column)
+    options = to_read_options(replace(column_options, file_pattern=file_pattern))
     options = replace(options, rate=definition.sample_rate, axes=definition.axes)
     if target.is_dir() or target.suffix.lower() != ".npz":
         raise UsageError(f"cannot write {target}: give the name of a file that ends in .npz")
     with unpack_if_zipped(Path(folder)) as source:
-        clips = _ClipFeatures(described, source, options)
+        clips = _ClipFeatures(feature_settings, source, options)
         try:
-            return _write_clips(clips, described, target, progress or Silent())
+            return _write_clips(clips, feature_settings, target, progress or Silent())
         except OSError as error:
             raise Failure(f"cannot write {target}: {error.strerror or error}") from None
 
 
 def _write_clips(
-    clips: _ClipFeatures, described: Features, target: Path, progress: Progress
+    clips: _ClipFeatures, feature_settings: Features, target: Path, progress: Progress
 ) -> WrittenFeatures:
     import numpy as np
 
@@ -81,7 +81,7 @@ def _write_clips(
         count = 0
         with (scratch / "x").open("wb") as file:
             for part in clips.iter_features(progress):
-                x = _to_model_input_layout(part, described)
+                x = _to_model_input_layout(part, feature_settings)
                 count = count + len(part)
                 file.write(x.tobytes())
         shape = (count, *x.shape[1:])
@@ -151,7 +151,7 @@ class _ClipFeatures:
         # For motion, the line above has used up `recordings`, so this loop runs only for audio.
         while batch := list(islice(recordings, max(_SAMPLES_AT_ONCE // self.samples, 1))):
             yield self._compute_audio_features(batch)
-        if not any(len(each.readings) for each in self._clips):
+        if not any(len(clip.readings) for clip in self._clips):
             raise UsageError(f"no log in {self._name} has the {self.samples:,} readings of a clip")
 
     def list_labels_and_groups(self) -> dict[str, Any]:
@@ -166,17 +166,21 @@ class _ClipFeatures:
 
         numbered = number_classes_and_groups(self._clips)
         clips = numbered.recordings
-        counts = [len(each.readings) for each in numbered.recordings]
+        counts = [len(clip.readings) for clip in numbered.recordings]
         arrays = {
-            "files": np.repeat([each.file for each in clips], counts),
-            "groups": np.repeat([str(each.group) for each in clips], counts),
+            "files": np.repeat([clip.file for clip in clips], counts),
+            "groups": np.repeat([str(clip.group) for clip in clips], counts),
         }
-        known = [each.labels for each in clips if each.labels is not None]
+        label_arrays = [clip.labels for clip in clips if clip.labels is not None]
         if not numbered.classes:
             return arrays
-        if lacking := next((x.file for x in clips if x.labels is None and len(x.readings)), None):
-            raise UsageError(f"{lacking}: has no labels, but other logs do: label or remove it")
-        labels = np.concatenate(known).astype(np.int64)
+        if unlabelled_file := next(
+            (x.file for x in clips if x.labels is None and len(x.readings)), None
+        ):
+            raise UsageError(
+                f"{unlabelled_file}: has no labels, but other logs do: label or remove it"
+            )
+        labels = np.concatenate(label_arrays).astype(np.int64)
         classes = to_labels(numbered.classes)
         if classes.dtype.kind == "U":
             return arrays | {"classes": classes, "labels": labels}
@@ -184,12 +188,14 @@ class _ClipFeatures:
 
     def _iter_recordings(self, progress: Progress) -> Iterator[Recording]:
         total = len(self.reader.files)
-        seen = set[str]()
+        started_files = set[str]()
         for recording in self.reader.iter_recordings(self.samples + 1):
-            is_due = recording.file not in seen and not len(seen) % _FILES_PER_REPORT
+            is_due = (
+                recording.file not in started_files and not len(started_files) % _FILES_PER_REPORT
+            )
             if total > _FILES_PER_REPORT and is_due:
-                progress.stage(self._name, f"file {len(seen) + 1:,} of {total:,}")
-            seen.add(recording.file)
+                progress.stage(self._name, f"file {len(started_files) + 1:,} of {total:,}")
+            started_files.add(recording.file)
             yield recording
         if total > _FILES_PER_REPORT:
             progress.end(self._name, "done")
@@ -202,29 +208,35 @@ class _ClipFeatures:
         import numpy as np
 
         labels = None
-        kept = np.ones(len(last_steps), bool)
+        keep_mask = np.ones(len(last_steps), bool)
         if recording.labels is not None:
-            kept = np.array(recording.classes)[recording.labels[last_steps]] != ""
-            labels = recording.labels[last_steps[kept]]
-        if not kept.all():
+            keep_mask = np.array(recording.classes)[recording.labels[last_steps]] != ""
+            labels = recording.labels[last_steps[keep_mask]]
+        if not keep_mask.all():
             self.reader.add_note(recording.file, "has clips without a label, which were left out")
-        self._clips.append(replace(recording, readings=np.empty((kept.sum(), 0)), labels=labels))
-        return kept
+        self._clips.append(
+            replace(recording, readings=np.empty((keep_mask.sum(), 0)), labels=labels)
+        )
+        return keep_mask
 
     def _compute_audio_features(self, recordings: Sequence[Recording]) -> Array:
         import numpy as np
 
         from tinymlaas.samples.features.extraction import extract_features, pad_or_trim
 
-        for each in recordings:
-            if len(each.readings) != self.samples:
-                how = "cut" if len(each.readings) > self.samples else "filled with silence"
+        for recording in recordings:
+            if len(recording.readings) != self.samples:
+                adjustment = (
+                    "cut" if len(recording.readings) > self.samples else "filled with silence"
+                )
                 hint = (
                     "" if self._is_stated else ", the median; the key samples sets another length"
                 )
-                self.reader.add_note(each.file, f"was {how} to {self.samples:,} samples{hint}")
-            self._keep_clips(each, np.zeros(1, int))
-        clips = [pad_or_trim(each.readings[:, 0], self.samples) for each in recordings]
+                self.reader.add_note(
+                    recording.file, f"was {adjustment} to {self.samples:,} samples{hint}"
+                )
+            self._keep_clips(recording, np.zeros(1, int))
+        clips = [pad_or_trim(audio.readings[:, 0], self.samples) for audio in recordings]
         return extract_features(self._definition, np.stack(clips))
 
     def _compute_motion_features(self, recording: Recording) -> Array:
@@ -253,8 +265,10 @@ class _ClipFeatures:
         ends = np.minimum(
             np.arange(count) * frames * definition.hop + self.samples, len(recording.readings)
         )
-        kept = self._keep_clips(recording, ends - 1)
-        return np.asarray(rows[: count * frames].reshape(count, frames, definition.width)[kept])
+        keep_mask = self._keep_clips(recording, ends - 1)
+        return np.asarray(
+            rows[: count * frames].reshape(count, frames, definition.width)[keep_mask]
+        )
 
 
 def _median_length(seconds: Sequence[float], definition: Definition) -> int:

@@ -11,7 +11,7 @@ from tinymlaas.contract.text import looks_like_cp1252, path_text
 from tinymlaas.system.inputs import read_input
 
 
-def classes_of(given: object, encoding: str | None = None) -> tuple[str, ...]:
+def classes_of(classes: object, encoding: str | None = None) -> tuple[str, ...]:
     """Return the class names that an option gives, directly or as the path of a file.
 
     A string is a path, unless it looks like a list and no such file exists. `encoding` is for a
@@ -20,29 +20,33 @@ def classes_of(given: object, encoding: str | None = None) -> tuple[str, ...]:
     Raises:
         UsageError: the file cannot be read, or its names are not clear.
     """
-    what = "the class names"
-    listed = isinstance(given, str) and is_list_of_names(given) and not os.path.exists(given)
+    source_name = "the class names"
+    is_name_list = (
+        isinstance(classes, str) and is_list_of_names(classes) and not os.path.exists(classes)
+    )
     try:
-        if isinstance(given, str | os.PathLike) and not listed:
-            what = os.fspath(given)
-            data = read_input(Path(given), "file of class names", MAX_CLASS_TEXT_CHARS)
-            given = decode_class_file(data, encoding)
-        return read_classes(given)
+        if isinstance(classes, str | os.PathLike) and not is_name_list:
+            source_name = os.fspath(classes)
+            data = read_input(Path(classes), "file of class names", MAX_CLASS_TEXT_CHARS)
+            classes = decode_class_file(data, encoding)
+        return read_classes(classes)
     except ValueError as error:
-        raise UsageError(f"{what}: {error}") from None
+        raise UsageError(f"{source_name}: {error}") from None
 
 
-def encoding_note(given: object, encoding: str | None) -> str | None:
+def encoding_note(classes: object, encoding: str | None) -> str | None:
     """Return a note if the encoding of the file that `classes_of` has read was a guess."""
-    if encoding is not None or not isinstance(given, str | os.PathLike):
+    if encoding is not None or not isinstance(classes, str | os.PathLike):
         return None
-    if not os.path.isfile(given):
+    if not os.path.isfile(classes):
         return None
-    if not looks_like_cp1252(read_input(Path(given), "file of class names", MAX_CLASS_TEXT_CHARS)):
+    if not looks_like_cp1252(
+        read_input(Path(classes), "file of class names", MAX_CLASS_TEXT_CHARS)
+    ):
         return None
     return (
-        f"{path_text(os.fspath(given))} is not UTF-8, and was read as Windows-1252: if letters are "
-        "wrong, state its encoding, as in --labels-encoding cp1250"
+        f"{path_text(os.fspath(classes))} is not UTF-8, and was read as Windows-1252: if letters "
+        "are wrong, state its encoding, as in --labels-encoding cp1250"
     )
 
 

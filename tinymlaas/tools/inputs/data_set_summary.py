@@ -48,11 +48,13 @@ def is_data_set(path: Path) -> bool:
 
     try:
         if path.is_dir():
-            is_known = not _MODEL_MEMBERS.isdisjoint(each.name for each in path.iterdir())
-            return not (is_known or _is_only_a_model(each.name for each in path.rglob("*")))
+            is_known = not _MODEL_MEMBERS.isdisjoint(child.name for child in path.iterdir())
+            return not (
+                is_known or _is_only_a_model(descendant.name for descendant in path.rglob("*"))
+            )
         if path.suffix.lower() == ".zip":
             with zipfile.ZipFile(path) as archive:
-                names = [re.split(r"[/\\]", each)[-1] for each in archive.namelist()]
+                names = [re.split(r"[/\\]", member)[-1] for member in archive.namelist()]
             return _MODEL_MEMBERS.isdisjoint(names) and not _is_only_a_model(names)
         if path.suffix.lower() == ".txt" and path.is_file():
             with path.open("rb") as file:
@@ -161,7 +163,7 @@ def inspect_data(
     from tinymlaas.samples.readers.training_sets.written_index import write_index
     from tinymlaas.tools.inputs.class_files import classes_of
 
-    given = Options(
+    job_options = Options(
         columns=columns,
         label_column=label_column,
         group_column=group_column,
@@ -169,7 +171,7 @@ def inspect_data(
         rate=rate,
     )
     column = None if regression is None else str(regression)
-    options = replace(to_read_options(given, axes), table=table, regression=column)
+    options = replace(to_read_options(job_options, axes), table=table, regression=column)
     if isinstance(index, str | PathLike) and is_new_index(index):
         new_index = Path(index)
         options = replace(options, drafts_index=True)
@@ -177,20 +179,20 @@ def inspect_data(
         new_index = None
         options = replace(options, index=load_index(index))
     try:
-        found = read_data_set(Path(path), options)
+        data_set = read_data_set(Path(path), options)
     except HasPictures:
         if index is not None:
             raise UsageError(f"{path} has pictures, and --index is only for recordings") from None
         return _summarise_pictures(Path(path), options)
     try:
-        found = remove_copies(found)
+        data_set = remove_copies(data_set)
     except UsageError as error:  # it stops a training, but the data can still be shown
-        found = replace(found, notes=(*error.reasons, *found.notes))
+        data_set = replace(data_set, notes=(*error.reasons, *data_set.notes))
     if new_index is not None:
-        _save_index(new_index, write_index(found))
+        _save_index(new_index, write_index(data_set))
     if classes is not None:
-        found = name_classes(found, classes_of(classes, classes_encoding))
-    return summarise_recordings(found)
+        data_set = name_classes(data_set, classes_of(classes, classes_encoding))
+    return summarise_recordings(data_set)
 
 
 def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
@@ -214,16 +216,16 @@ def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
                 notes.append(
                     f"the pictures have {'masks' if folder.annotations.masks else 'boxes'}"
                 )
-            if others := folder.left_out[1]:
-                notes.append(f"left out {others:,} pictures that are neither PNG nor JPEG")
-    classes = tuple(sorted({each.label for each in shares} - {""}))
+            if skipped_count := folder.left_out[1]:
+                notes.append(f"left out {skipped_count:,} pictures that are neither PNG nor JPEG")
+    classes = tuple(sorted({share.label for share in shares} - {""}))
     return DataSetSummary(
         kind="pictures",
         files=len(shares),
         recordings=len(shares),
-        splits=tuple(dict.fromkeys(each.split for each in shares if each.split)),
+        splits=tuple(dict.fromkeys(share.split for share in shares if share.split)),
         classes=classes,
-        groups=tuple(dict.fromkeys(each.group for each in shares if each.group)),
+        groups=tuple(dict.fromkeys(share.group for share in shares if share.group)),
         parts=sum_shares(shares, classes),
         notes=tuple(dict.fromkeys(notes)),
     )

@@ -68,12 +68,12 @@ def load_model(
         raise UsageError("example is only for a framework's model in memory: leave it out")
     with report_broken_imports():
         if origin is None:
-            found = _serialise(model, example, samples)
+            conversion = _serialise(model, example, samples)
             source = None
         else:
-            found, source = _read(origin, limit, samples)
+            conversion, source = _read(origin, limit, samples)
     name = origin.name if origin else ""
-    data = found.model
+    data = conversion.model
     return ModelFile(
         name,
         len(data),
@@ -81,12 +81,12 @@ def load_model(
         data,
         prepared=_describe_origin(origin, None if source == data else source),
         origin=origin,
-        compared_samples=found.samples,
-        meanings=found.meanings,
-        layer_names=found.layer_names,
-        notes=found.notes,
-        is_keras=found.is_keras,
-        is_quantised=found.is_quantised,
+        compared_samples=conversion.samples,
+        meanings=conversion.meanings,
+        layer_names=conversion.layer_names,
+        notes=conversion.notes,
+        is_keras=conversion.is_keras,
+        is_quantised=conversion.is_quantised,
     )
 
 
@@ -108,8 +108,8 @@ def serialise_model(model: object, example: object = None) -> bytes:
 def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepared | None:
     address = find_address(path)
     if address is not None:  # an S3 key is not percent-encoded yet
-        kept = "/:@[]=+," if address.startswith("s3:") else "/:@[]=+,%!$&'()*;"
-        address = quote(address, safe=kept)
+        safe_characters = "/:@[]=+," if address.startswith("s3:") else "/:@[]=+,%!$&'()*;"
+        address = quote(address, safe=safe_characters)
     digest = None if converted_from is None else sha256(converted_from)
     try:
         return Prepared(converted_from=digest, address=address) if digest or address else None
@@ -119,14 +119,16 @@ def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepare
         ) from None
 
 
-def _read(given: Path, limit: int, samples: _Samples, name: str = "") -> tuple[Conversion, bytes]:
+def _read(
+    user_path: Path, limit: int, samples: _Samples, name: str = ""
+) -> tuple[Conversion, bytes]:
     """Read the model in a file, folder or ZIP file; return it converted, and its original bytes.
 
     `limit` is the largest size in bytes, and `name` is for messages. See `load_model` for errors.
     """
-    is_folder = given.is_dir()
-    name = name or find_address(given) or str(given)
-    path = find_model(given, name, limit) if is_folder else given
+    is_folder = user_path.is_dir()
+    name = name or find_address(user_path) or str(user_path)
+    path = find_model(user_path, name, limit) if is_folder else user_path
     if path.is_dir():
         packed = read_plain_model(path, limit)
         return Conversion(packed), packed
@@ -160,9 +162,9 @@ def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
             "the model is a state dict, which holds weights but no network: load it into the "
             "nn.Module with load_state_dict, and pass that"
         )
-    what = f"the class {model.__name__}" if isinstance(model, type) else None
+    class_phrase = f"the class {model.__name__}" if isinstance(model, type) else None
     raise UsageError(
-        f"the model is {what or f'an object of type {type(model).__name__}'}: pass a model's file "
-        "or its bytes, an ONNX model, a Keras model, a PyTorch nn.Module or an exported program, "
-        "or a fitted model of scikit-learn, XGBoost, LightGBM or CatBoost"
+        f"the model is {class_phrase or f'an object of type {type(model).__name__}'}: pass a "
+        "model's file or its bytes, an ONNX model, a Keras model, a PyTorch nn.Module or an "
+        "exported program, or a fitted model of scikit-learn, XGBoost, LightGBM or CatBoost"
     )

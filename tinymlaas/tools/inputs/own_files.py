@@ -63,8 +63,8 @@ def _identify(path: Path) -> str | None:
             return _identify_archive(archive)
     if head.lower().startswith(b"<!doctype html") and b"tinymlaas" in head:
         return "a report: open it in a browser"
-    by_name = [what for pattern, what in _BY_NAME.items() if path.match(pattern)]
-    by_start = [what for start, what in _BY_START.items() if head.startswith(start)]
+    by_name = [description for pattern, description in _BY_NAME.items() if path.match(pattern)]
+    by_start = [description for start, description in _BY_START.items() if head.startswith(start)]
     return next(iter(by_name + by_start), None)
 
 

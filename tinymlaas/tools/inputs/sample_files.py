@@ -47,10 +47,10 @@ def read_samples_each_way(
     # Earlier releases had no groups, or found the classes as 0.5 did.
     versions = [(True, False), *[(True, True)] * is_data, (False, True)]
     attempts = list(product(packings, versions if is_folder_or_zipped(path) else versions[:1]))
-    for (whole, classes), (grouped, as_in_0_5) in attempts:
+    for (takes_all, classes), (grouped, as_in_0_5) in attempts:
         try:
             yield open_packed(
-                whole=whole, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
+                whole=takes_all, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
             )
         except UsageError as error:
             errors.append(error)
@@ -76,8 +76,10 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
 
         if id(source) not in collected and is_iterable_source(source):
-            collected[id(source)], found = collect_samples(source, name, inputs, in_order=in_order)
-            notes += found
+            collected[id(source)], source_notes = collect_samples(
+                source, name, inputs, in_order=in_order
+            )
+            notes += source_notes
     calibration, data = (collected.get(id(x), x) for x in (options.calibration, options.data))
     options = replace(options, calibration=calibration, data=data)
     return options if options.groups is None else _attach_groups(options), notes
@@ -97,25 +99,30 @@ def _attach_groups(options: Options) -> Options:
             "`groups` must have one number or name for each sample; a table's column is named "
             "with --group-column"
         )
-    given = {name: options[name] for name in ("calibration", DATA)}
-    fitting = {name: x for name, x in given.items() if count_samples(x) == len(groups)}
-    own = 'as in data={"x": x, "labels": y, "groups": groups}'
+    sample_sets = {name: options[name] for name in ("calibration", DATA)}
+    fitting = {name: x for name, x in sample_sets.items() if count_samples(x) == len(groups)}
+    example = 'as in data={"x": x, "labels": y, "groups": groups}'
     if not fitting:
         raise UsageError(
             f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
-            f"many samples in memory: give each its own, {own}, or save them in its file"
+            f"many samples in memory: give each its own, {example}, or save them in its file"
         )
     if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
-        raise UsageError(f"`groups` fits both `data` and `calibration`: give each its own, {own}")
+        raise UsageError(
+            f"`groups` fits both `data` and `calibration`: give each its own, {example}"
+        )
     grouped: dict[str, Any] = {name: add_groups(x, groups.ravel()) for name, x in fitting.items()}
     return replace(options, groups=None, **grouped)
 
 
-def open_job_samples(source: Samples, what: str, whole: bool, options: Options) -> UserFile:
+def open_job_samples(
+    source: Samples, file_role: str, takes_all: bool, options: Options
+) -> UserFile:
     """Return a job's samples as one file: a file is used in place, folders and arrays are packed.
 
-    `what` is "data" for labelled samples, and otherwise names them in messages. Without `whole`,
-    only as many are packed as calibration needs. The sandbox checks the content later.
+    `file_role` is "data" for labelled samples, and otherwise names them in messages.
+    Without `takes_all`, only as many are packed as calibration needs.
+    The sandbox checks the content later.
 
     Raises:
         UsageError: they cannot be read.
@@ -124,12 +131,16 @@ def open_job_samples(source: Samples, what: str, whole: bool, options: Options) 
     from tinymlaas.samples.readers.formats.python_objects import pack_samples
 
     if isinstance(source, str | Path):
-        named = options.classes
+        class_source = options.classes
         return open_job_path(
             Path(source),
-            is_data=what == DATA,
-            whole=whole,
-            classes=None if named is None else classes_of(named, options.classes_encoding),
+            is_data=file_role == DATA,
+            whole=takes_all,
+            classes=None
+            if class_source is None
+            else classes_of(class_source, options.classes_encoding),
             pattern=options.file_pattern,
         )
-    return pack_samples(source, what.removesuffix(" file"), None if whole else CALIBRATION_SAMPLES)
+    return pack_samples(
+        source, file_role.removesuffix(" file"), None if takes_all else CALIBRATION_SAMPLES
+    )

@@ -19,4 +19,4 @@ def check_chip(profile: DeviceProfile) -> list[tuple[str, str, bool]]:
     chip = profile.chip or {}
     only_warn = bool(from_environment().compilers) or not is_fpga_chip_table(chip)
     whose = f" (for the built-in compiler {FPGA})" if only_warn else ""
-    return [(key, why + whose, only_warn) for key, why in find_chip_table_errors(chip)]
+    return [(key, reason + whose, only_warn) for key, reason in find_chip_table_errors(chip)]

@@ -60,7 +60,7 @@ def make_compression_request(
         least = "above 0, as a student must be trained," if student else "from 0"
         raise UsageError(f"--effort {effort:g}: give a number {least} up to {_MAX_EFFORT}")
     check_output(output)
-    if output.resolve() in [each.resolve() for each in (model, student) if each]:
+    if output.resolve() in [input_file.resolve() for input_file in (model, student) if input_file]:
         raise UsageError(f"-o {output}: that is the model itself; name another file for the output")
     objective = options.objective
     if isinstance(objective, dict):
@@ -103,7 +103,7 @@ def make_compression_request(
         student=read_model(student, DEFAULT_LIMITS.file_bytes) if student else None,
         student_name=student.name if student else "",
         effort=effort,
-        smallest=student is None and all(each is None for each in (*limits.values(), cycles)),
+        smallest=student is None and all(limit is None for limit in (*limits.values(), cycles)),
         front=front,
         judge=True,
         criteria=options.criteria(),
@@ -137,8 +137,8 @@ def _inspect_module(
         return None
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
-    found = LocalMachine().inspect_content(content, name, options, stream)
-    return found if found.summary.stream or features else None
+    inspection = LocalMachine().inspect_content(content, name, options, stream)
+    return inspection if inspection.summary.stream or features else None
 
 
 def run(asked: Request, progress: Progress, found: Callable[[CompressedVariant], None]) -> Result:
@@ -155,7 +155,7 @@ def run(asked: Request, progress: Progress, found: Callable[[CompressedVariant],
 
 def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> CompressionReport:
     """Return the report on a compression, whose best variant was written to `path`."""
-    written, *others = (each.form for each in result.forms)
+    written, *other_forms = (variant.form for variant in result.forms)
     reasons = (*_size_limit_violations(written, asked), *_loss_errors(written, asked, result.plain))
     return CompressionReport(
         model=path_text(path),
@@ -163,7 +163,7 @@ def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> 
         met=not reasons,
         written=written,
         plain=result.plain,
-        others=tuple(each for each in others if each != result.plain),
+        others=tuple(form for form in other_forms if form != result.plain),
         judge=result.judge,
         reasons=reasons,
         notes=(
@@ -174,41 +174,42 @@ def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> 
     )
 
 
-def _size_limit_violations(form: Form, asked: Request) -> Iterator[str]:
-    goal = asked.goal
-    capacity = asked.target.capacity
+def _size_limit_violations(form: Form, request: Request) -> Iterator[str]:
+    goal = request.goal
+    capacity = request.target.capacity
     needs = (
         ("B of flash", form.flash_bytes, (goal.flash_bytes, capacity(MemoryKind.FLASH) or None)),
         ("B of RAM", form.ram_bytes, (goal.ram_bytes, capacity(MemoryKind.RAM) or None)),
         ("instructions", form.instructions, (goal.instructions,)),
-        ("cycles", form.cycles, (asked.max_cycles,)),
+        ("cycles", form.cycles, (request.max_cycles,)),
     )
     over = [
         f"the closest compressed model needs about {need:,} {unit}: the limit is {limit:,}"
-        for unit, need, given in needs
-        if need > (limit := min((each for each in given if each is not None), default=need))
+        for unit, need, limits in needs
+        if need > (limit := min((bound for bound in limits if bound is not None), default=need))
     ]
     yield from over
     if not over and not form.fits:
         yield "the closest compressed model is too large for the board's core"
 
 
-def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str]:
+def _loss_errors(form: Form, request: Request, plain: Form | None) -> Iterator[str]:
     if form.loss is None:
         return
-    limit = asked.goal.max_loss
+    limit = request.goal.max_loss
     advice = "allow more loss, widen a limit, or give more calibration samples"
-    if plain and plain.loss and not judging.is_acceptable(plain.loss, limit, asked.criteria):
+    if plain and plain.loss and not judging.is_acceptable(plain.loss, limit, request.criteria):
         advice = (
             "the 8-bit form loses too much already, and compression starts from it; `tinymlaas "
             "quantize` can also use int16, but that model is not compressed further"
         )
     yield from (
-        f"--limit: {each}" for each in judging.check_limits(form.loss, asked.criteria).broken
+        f"--limit: {violation}"
+        for violation in judging.check_limits(form.loss, request.criteria).broken
     )
     lost = _summarise_losses(judging.check_losses(form.loss, limit).broken)
     if limit is None:
-        if lost and not asked.criteria.accept_loss:
+        if lost and not request.criteria.accept_loss:
             yield f"the model is damaged: {lost}; --accept-loss takes it all the same"
     elif judging.exceeds_max_loss(form.loss, limit):
         yield f"the loss is more than --max-loss {percent(limit)}: {loss_text(form.loss)}; {advice}"
@@ -218,19 +219,19 @@ def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str
         yield f"--max-loss {percent(limit)} is met only on average: {lost}; {advice}"
 
 
-def _accuracy_warnings(form: Form, asked: Request) -> Iterator[str]:
+def _accuracy_warnings(form: Form, request: Request) -> Iterator[str]:
     if form.loss is None:
         return
-    limit = asked.goal.max_loss
+    limit = request.goal.max_loss
     lost = _summarise_losses(judging.check_losses(form.loss, limit).broken)
-    if lost and limit is None and asked.criteria.accept_loss:
+    if lost and limit is None and request.criteria.accept_loss:
         yield f"the model is damaged: {lost}"
     yield from judging.sample_size_warnings(form.loss, limit)
-    yield from judging.check_limits(form.loss, asked.criteria).doubts
+    yield from judging.check_limits(form.loss, request.criteria).doubts
 
 
 def _summarise_losses(lost: Sequence[str]) -> str:
     """Join the first few descriptions of accuracy losses, and count the remaining ones."""
-    shown = "; ".join(lost[:_MAX_LISTED_LOSSES])
-    more = len(lost) - _MAX_LISTED_LOSSES
-    return f"{shown}; and {more:,} more" if more > 0 else shown
+    summary = "; ".join(lost[:_MAX_LISTED_LOSSES])
+    omitted_count = len(lost) - _MAX_LISTED_LOSSES
+    return f"{summary}; and {omitted_count:,} more" if omitted_count > 0 else summary

@@ -98,7 +98,7 @@ def quantise_to_file(
     """
     check_output(target)
     criteria = options.criteria()
-    named = options.classes
+    class_source = options.classes
     done = quantise_file(
         model,
         options.calibration,
@@ -107,22 +107,24 @@ def quantise_to_file(
         progress,
         options.signature,
         options.features,
-        classes=() if named is None else classes_of(named, options.classes_encoding),
+        classes=() if class_source is None else classes_of(class_source, options.classes_encoding),
         data=options.data,
         criteria=criteria,
         sensor=Sensor.of(options),
         file_pattern=options.file_pattern,
     )
-    found = check_quality_limits(done.report, criteria)
-    report = done.report if found.broken else write_quantised_model(done, target)
-    warnings = (*report.warnings, *found.doubts, *warn_of_chance(report.evaluation))
-    return report.model_copy(update={"warnings": warnings}), found.broken
+    findings = check_quality_limits(done.report, criteria)
+    report = done.report if findings.broken else write_quantised_model(done, target)
+    warnings = (*report.warnings, *findings.doubts, *warn_of_chance(report.evaluation))
+    return report.model_copy(update={"warnings": warnings}), findings.broken
 
 
 def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Findings:
     """Return the limits that a quantised model breaks, and any accuracy loss not accepted."""
-    found = report.evaluation
-    return check_by_default(found, found, criteria.limits, accept_loss=criteria.accept_loss)
+    evaluation = report.evaluation
+    return check_by_default(
+        evaluation, evaluation, criteria.limits, accept_loss=criteria.accept_loss
+    )
 
 
 def check_output(path: Path) -> None:
@@ -159,7 +161,7 @@ def write_with_integer_io(
     from tinymlaas.workers.build.inspection.model_inspection import inspect_with_integer_io
 
     configure_sandbox()
-    found = sandbox.call(
+    inspection = sandbox.call(
         inspect_with_integer_io,
         read_model(model, DEFAULT_LIMITS.file_bytes),
         model.name,
@@ -167,8 +169,8 @@ def write_with_integer_io(
         step=sandbox.WorkKind.INSPECT,
         what="changing the model",
     )
-    write_model(found.model, path)
-    return found.summary
+    write_model(inspection.model, path)
+    return inspection.summary
 
 
 def write_model(model: bytes, path: Path) -> None:

@@ -55,43 +55,46 @@ class Estimator:
     name: str
 
     def estimate(
-        self, described: Sequence[CompilerDescription], groups: Sequence[Sequence[DeviceProfile]]
+        self, descriptions: Sequence[CompilerDescription], groups: Sequence[Sequence[DeviceProfile]]
     ) -> list[list[CandidateEstimate]]:
         """Return the candidates' estimates for each group of boards that have the same core.
 
-        `described` are the compilers that the options select.
+        `descriptions` are those of the compilers that the options select.
         As in a race, fallback candidates are tried only if the earlier ones reject the model. A
         compiler that cannot estimate sizes is asked whether it accepts the model only if that could
         change a board's verdict.
         """
-        chosen = chosen_compilers(self.options.compiler, described)
-        cores = [self._make_requests(chosen, boards[0].capability_class()) for boards in groups]
+        compilers = chosen_compilers(self.options.compiler, descriptions)
+        cores = [self._make_requests(compilers, boards[0].capability_class()) for boards in groups]
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
         try:
             for turn in (_FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE):
                 due = [
-                    each
+                    request
                     for requests, boards in zip(cores, groups, strict=True)
-                    for each in self._requests_for_round(requests, boards, turn)
+                    for request in self._requests_for_round(requests, boards, turn)
                 ]
                 list(pool.map(bind_choice(self._estimate_batch), _batch_by_compiler(due)))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
-        return [[each.answer for each in requests if each.answer] for requests in cores]
+        return [[request.answer for request in requests if request.answer] for requests in cores]
 
     def _make_requests(
         self, compilers: Sequence[CompilerDescription], target: CapabilityClass
     ) -> list[_EstimateRequest]:
         summary = self.inspection.summary
         target = target.model_copy(update={"memory": ()})
-        listed = list_candidates(
+        candidates = list_candidates(
             compilers,
             options=self.options["options"] or {},
             race=True,
             # Those for large models only buy speed.
             suits=lambda variant: not variant.least_macs and variant.suits(summary, target),
         )
-        return [_EstimateRequest(each, target) for each in sorted(listed, key=self._round_of)]
+        return [
+            _EstimateRequest(candidate, target)
+            for candidate in sorted(candidates, key=self._round_of)
+        ]
 
     def _round_of(self, candidate: Candidate) -> int:
         about = candidate.compiler
@@ -106,54 +109,66 @@ class Estimator:
         self, requests: Sequence[_EstimateRequest], boards: Sequence[DeviceProfile], turn: int
     ) -> list[_EstimateRequest]:
         """Return the size estimates for one core that are still needed in the round `turn`."""
-        answers = [each.answer for each in requests if each.answer]
-        accepting = {each.candidate.compiler.name for each in answers if not each.reasons}
+        answers = [request.answer for request in requests if request.answer]
+        accepting = {answer.candidate.compiler.name for answer in answers if not answer.reasons}
         if turn == _RESERVE and accepting:
             return []
         due = [
-            each
-            for each in requests
-            if self._round_of(each.candidate) == turn
-            and each.candidate.compiler.name not in accepting
+            request
+            for request in requests
+            if self._round_of(request.candidate) == turn
+            and request.candidate.compiler.name not in accepting
         ]
         if turn == _WITHOUT_SIZES and due:
             if_accepted = [*answers, CandidateEstimate(due[0].candidate)]
-            if all(fit(each, answers).verdict is fit(each, if_accepted).verdict for each in boards):
+            if all(
+                fit(board, answers).verdict is fit(board, if_accepted).verdict for board in boards
+            ):
                 return []
         return due
 
     def _estimate_batch(self, batch: Sequence[_EstimateRequest]) -> None:
         """Have one compiler estimate the sizes of a batch of candidates; set each `answer`."""
-        asked = []
+        open_requests = []
         tasks = []
-        for each in batch:
-            if rejected := find_rejection(each.candidate, self.inspection.summary, each.target):
-                each.answer = CandidateEstimate(each.candidate, reasons=rejected.reasons)
+        for request in batch:
+            if rejected := find_rejection(
+                request.candidate, self.inspection.summary, request.target
+            ):
+                request.answer = CandidateEstimate(request.candidate, reasons=rejected.reasons)
                 continue
             job = make_job(  # only its task is used, which has neither shapes nor our version
-                each.candidate,
+                request.candidate,
                 self.inspection,
                 name=self.name,
-                target=each.target,
+                target=request.target,
                 shapes={},
                 service="",
             )
-            asked.append(each)
+            open_requests.append(request)
             tasks.append(job.task)
         compiler = self.registry.get(batch[0].candidate.compiler.name)
-        for each, found in zip(asked, checked_estimates(tasks, self.model, compiler), strict=True):
-            if isinstance(found, Rejection):
-                each.answer = CandidateEstimate(each.candidate, reasons=found.reasons)
+        for request, size_estimate in zip(
+            open_requests, checked_estimates(tasks, self.model, compiler), strict=True
+        ):
+            if isinstance(size_estimate, Rejection):
+                request.answer = CandidateEstimate(request.candidate, reasons=size_estimate.reasons)
             else:
-                each.answer = CandidateEstimate(each.candidate, found)
+                request.answer = CandidateEstimate(request.candidate, size_estimate)
 
 
 def _batch_by_compiler(requests: Sequence[_EstimateRequest]) -> list[list[_EstimateRequest]]:
     by_compiler: dict[str, list[_EstimateRequest]] = {}
     # Those with the same options follow each other, and so share the first stages.
-    for each in sorted(requests, key=lambda each: sorted(each.candidate.options.items())):
-        by_compiler.setdefault(each.candidate.compiler.name, []).append(each)
-    return [batch for own in by_compiler.values() for batch in _split_evenly(own)]
+    for request in sorted(
+        requests, key=lambda queued_request: sorted(queued_request.candidate.options.items())
+    ):
+        by_compiler.setdefault(request.candidate.compiler.name, []).append(request)
+    return [
+        batch
+        for compiler_requests in by_compiler.values()
+        for batch in _split_evenly(compiler_requests)
+    ]
 
 
 def _split_evenly(requests: list[_EstimateRequest]) -> list[list[_EstimateRequest]]:

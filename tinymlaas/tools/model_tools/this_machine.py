@@ -69,14 +69,14 @@ def list_compilers() -> CompilerList:
 
 
 def _compiler_entries(registry: Registry) -> tuple[CompilerEntry, ...]:
-    found = sorted(registry.compilers.items())
+    named_compilers = sorted(registry.compilers.items())
     return tuple(
         CompilerEntry(
-            description=each.describe(),
-            origin=each.origin,
-            sources=tuple(map(str, source_trees(each))),
+            description=compiler.describe(),
+            origin=compiler.origin,
+            sources=tuple(map(str, source_trees(compiler))),
         )
-        for _, each in found
+        for _, compiler in named_compilers
     )
 
 
@@ -136,10 +136,10 @@ class LocalMachine:
 
         compilers = self._registry.select_compilers(options.compiler).values()
         # First, since this imports much, and the sandbox may still be starting.
-        described = [each.describe() for each in compilers]
+        descriptions = [compiler.describe() for compiler in compilers]
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         name = symbol_prefix(module_name(Path(model.name).stem))
         return Estimator(self._registry, options, inspection, data, name).estimate(
-            described, groups
+            descriptions, groups
         )

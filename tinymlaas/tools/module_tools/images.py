@@ -47,7 +47,7 @@ def link_image(archive: Archive, address: int | None = None) -> UnsignedImage:
     return make_image(archive, from_environment().toolchain_cache, address)
 
 
-def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> Image:
+def describe_image(module_image: Image, archive: Archive, output_task: OutputTask | None) -> Image:
     """Return an image that says whether its module keeps state, and what its job knew of it.
 
     The signer adds this, so that the image in a farm's provenance is the same for every job.
@@ -56,12 +56,16 @@ def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> I
     from tinymlaas.module.golden_vectors import decode_golden
     from tinymlaas.verify.replay.archive_run import may_keep_state
 
-    made = image_meaning.with_inferred_task(made, archive.manifest, decode_golden(archive.members))
-    if known is not None:
-        made = image_meaning.with_meaning(made, known.meaning, known.task)
+    module_image = image_meaning.with_inferred_task(
+        module_image, archive.manifest, decode_golden(archive.members)
+    )
+    if output_task is not None:
+        module_image = image_meaning.with_meaning(
+            module_image, output_task.meaning, output_task.task
+        )
     keeps_state = may_keep_state(archive) or archive.manifest.is_streaming
     return replace(
-        made,
+        module_image,
         stateless=not keeps_state,
         short_hop=bool(warn_of_short_hop(archive)),
         takes_frame=image.can_take_frame(archive.manifest),
@@ -89,8 +93,8 @@ def find_ota_obstacle(archive: Archive) -> str | None:
         return image.find_module_obstacle(archive.manifest)
     if compiler in image.COMPILERS or target.core.hosted or record_of(target.core).small:
         return None
-    if known := image.unsupported_reason(target, compiler):
-        return known
+    if reason := image.unsupported_reason(target, compiler):
+        return reason
     with contextlib.suppress(Failure, ImportError):  # a farm's client may have no toolchain
         if has_job_runner():
             configure_sandbox()
@@ -109,7 +113,7 @@ def own_public_key() -> tuple[PublicKey, tuple[str, ...]]:
     return signer.public_key, new_key_notice(signer.new_key_report)
 
 
-def sign(made: Image, key: str | None = None) -> tuple[bytes, tuple[str, ...]]:
+def sign(module_image: Image, key: str | None = None) -> tuple[bytes, tuple[str, ...]]:
     """Sign a module's loadable image; return the encoded file, and notes for the user.
 
     `key` is a key's name, fingerprint or file, or a signer's socket; by default the user's own key.
@@ -118,12 +122,12 @@ def sign(made: Image, key: str | None = None) -> tuple[bytes, tuple[str, ...]]:
         UsageError: its version is out of range, or there is no such key.
         VerificationError: the key is revoked.
     """
-    least = 1 if made.code_id is None else 2  # the linked weights count as version 1
-    if not least <= made.version <= _MAX_VERSION:
+    least = 1 if module_image.code_id is None else 2  # the linked weights count as version 1
+    if not least <= module_image.version <= _MAX_VERSION:
         raise UsageError(f"an image's version is a whole number from {least} to {_MAX_VERSION:,}")
     remarks: list[str] = []
     signer = ImageKeys(from_environment(), remarks).find_signers(key)[0]
-    return image.encode(image_signature.sign(made, signer)), tuple(remarks)
+    return image.encode(image_signature.sign(module_image, signer)), tuple(remarks)
 
 
 def write_image(
@@ -148,23 +152,25 @@ def write_image(
         UsageError: the file cannot be written, or `version` is out of range.
     """
     check_directory(target.parent)
-    stated = parse_stated_meaning(meaning)
+    stated_meaning = parse_stated_meaning(meaning)
     archive = checked.archive
     record = read_record(archive, module)
     if record.updatable is None:
         linked = link_image(archive, address)
         unsigned = linked.image
-        ran = linked.ran
+        test_run = linked.ran
     elif address is not None:
         raise UsageError("an image of weights lies at any address: leave --address out")
     else:
         configure_sandbox()
         from tinymlaas.workers.build.updates.image_of_weights import make_own_weights_image
 
-        unsigned, ran = make_own_weights_image(archive, from_environment().toolchain_cache)
-    made = describe_image(unsigned, archive, record.task)
+        unsigned, test_run = make_own_weights_image(archive, from_environment().toolchain_cache)
+    module_image = describe_image(unsigned, archive, record.task)
     notes = (*checked.remarks, *warn_of_short_hop(archive))
-    report = sign_and_write(made, ran, target, version, stated, sign_with, notes)
+    report = sign_and_write(
+        module_image, test_run, target, version, stated_meaning, sign_with, notes
+    )
     return report.model_copy(update={"unsigned_digest": sha256(image.encode(unsigned))})
 
 
@@ -176,20 +182,20 @@ def parse_stated_meaning(meaning: str | None) -> StatedMeaning | None:
 
 
 def sign_and_write(
-    made: Image,
-    ran: RunResult,
+    module_image: Image,
+    test_run: RunResult,
     target: Path,
     version: int | None,
-    stated: StatedMeaning | None,
+    stated_meaning: StatedMeaning | None,
     sign_with: str | None,
     notes: Sequence[str],
 ) -> ImageReport:
-    """Write an image that the run `ran` has verified to `target`; see `write_image`."""
+    """Write an image that `test_run` has verified to `target`; see `write_image`."""
     from tinymlaas.module import image_meaning
 
-    versioned = replace(made, version=int(time.time()) if version is None else version)
-    if stated is not None:
-        versioned = image_meaning.with_meaning(versioned, *stated)
+    versioned = replace(module_image, version=int(time.time()) if version is None else version)
+    if stated_meaning is not None:
+        versioned = image_meaning.with_meaning(versioned, *stated_meaning)
     data, remarks = sign(versioned, sign_with)
     try:
         files.replace(target, data, target.parent)
@@ -198,15 +204,17 @@ def sign_and_write(
         raise UsageError(f"cannot write {target}: {error.strerror or error}") from None
     return ImageReport(
         file=str(target),
-        name=made.name,
+        name=module_image.name,
         version=versioned.version,
         bytes=len(data),
         digest=sha256(data),
         unsigned_digest=sha256(
-            image.encode(replace(made, task=0, stateless=False, short_hop=False, takes_frame=False))
+            image.encode(
+                replace(module_image, task=0, stateless=False, short_hop=False, takes_frame=False)
+            )
         ),
-        machine=ran.machine,
-        instructions=ran.instructions,
+        machine=test_run.machine,
+        instructions=test_run.instructions,
         remarks=(*notes, *remarks),
-        code_id=made.code_id,
+        code_id=module_image.code_id,
     )

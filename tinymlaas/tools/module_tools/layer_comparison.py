@@ -54,13 +54,17 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
     job = make_rebuild_job(archive, checked.asked, source, tools)
     golden = decode_golden(archive.members)
     progress.stage("module", "running it")
-    ran = archive_run.run_archive(archive, split_samples(golden.inputs, golden.samples), cache)
+    golden_run = archive_run.run_archive(
+        archive, split_samples(golden.inputs, golden.samples), cache
+    )
     progress.stage("module", "comparing layer by layer")
     before = archive.manifest.verification
     exact_references = tflm_host.DISTRIBUTION, interpreter.NAME
     by_bits = before is not None and before.reference.startswith(exact_references)
     exact = by_bits and promises_exactness(compiler.describe(), job.task.summary, job.task.kernels)
     data = tools.store.get(keys.blob(job.static_digest))
-    found = LayerProbe(job, compiler, data, exact, cache).compare_by_layer(golden, ran.outputs)
+    comparison = LayerProbe(job, compiler, data, exact, cache).compare_by_layer(
+        golden, golden_run.outputs
+    )
     progress.end("module", "compared")
-    return found
+    return comparison

@@ -63,7 +63,7 @@ class BuiltModel:
 
 
 def find_built_model(
-    archive: Archive, given: GivenFiles, tools: BuildTools, *, takes_samples: bool = True
+    archive: Archive, source_files: GivenFiles, tools: BuildTools, *, takes_samples: bool = True
 ) -> BuiltModel:
     """Return the model that `archive` was built from.
 
@@ -82,19 +82,21 @@ def find_built_model(
     embedded = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
     if embedded is not None and sha256(embedded) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
-    files = _open_named_files(given, record, is_former=not has_record(archive))
+    files = _open_named_files(source_files, record, is_former=not has_record(archive))
     given_model = None
-    name = given.model.name if given.model else "model"
-    if given.model is not None and (embedded is None or record.compressed_from is not None):
-        given_model = read_model(given.model, DEFAULT_LIMITS.file_bytes)
+    name = source_files.model.name if source_files.model else "model"
+    if source_files.model is not None and (embedded is None or record.compressed_from is not None):
+        given_model = read_model(source_files.model, DEFAULT_LIMITS.file_bytes)
         if sha256(given_model) == digest:
             return BuiltModel(given_model, name, step.kind if step else None)
         if sha256(given_model) != original:
-            raise UsageError(_explain_other_model(given.model, record))
+            raise UsageError(_explain_other_model(source_files.model, record))
     needs_only_model = step is not None and "samples" not in step.parameters
-    if step is not None and (given.calibration is not None or (needs_only_model and given_model)):
+    if step is not None and (
+        source_files.calibration is not None or (needs_only_model and given_model)
+    ):
         model = UserFile.of(given_model or _require_stored(original), name)
-        return _repeat_step(step, model, files, given, record, tools)
+        return _repeat_step(step, model, files, source_files, record, tools)
     if step is None:
         return BuiltModel(embedded or _require_stored(digest))
     if (derived := embedded or _read_stored(digest)) is None:
@@ -119,13 +121,15 @@ def list_needed_options(record: ModuleRecord) -> str:
     return " ".join(words)
 
 
-def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleRecord) -> UserFile:
+def open_given_file(
+    option: str, source_files: GivenFiles, digest: str, record: ModuleRecord
+) -> UserFile:
     """Open the user's file for an `option` such as "calibration", and check its `digest`.
 
     Raises:
         UsageError: it is not given, or is another one.
     """
-    path: Path | None = getattr(given, option)
+    path: Path | None = getattr(source_files, option)
     if path is None:
         raise UsageError(
             f"the module was made with the file {digest[:12]}…: give that file as --{option}"
@@ -134,18 +138,22 @@ def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleR
         candidates = iter([UserFile.of(read_model(path, DEFAULT_LIMITS.file_bytes), path.name)])
     else:
         candidates = read_samples_each_way(
-            path, record.classes, is_data=option == "data", pattern=given.file_pattern
+            path, record.classes, is_data=option == "data", pattern=source_files.file_pattern
         )
-    if (found := next((each for each in candidates if each.digest == digest), None)) is None:
+    if (
+        matching_file := next(
+            (candidate for candidate in candidates if candidate.digest == digest), None
+        )
+    ) is None:
         raise UsageError(
             f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
             f"as --{option}" + (", with the job's --file-pattern if any" if path.is_dir() else "")
         )
-    return found
+    return matching_file
 
 
 def _open_named_files(
-    given: GivenFiles, record: ModuleRecord, *, is_former: bool
+    source_files: GivenFiles, record: ModuleRecord, *, is_former: bool
 ) -> list[UserFile]:
     """Open the given calibration, data and student files, and check their digests in `record`.
 
@@ -154,17 +162,17 @@ def _open_named_files(
     Raises:
         UsageError: a file is not the one that the module was made with.
     """
-    named = record.sources
+    source_digests = record.sources
     opened = []
     for option in ("calibration", "data", "student"):
-        if (path := getattr(given, option)) is None:
+        if (path := getattr(source_files, option)) is None:
             continue
-        digest = named.get(option)
+        digest = source_digests.get(option)
         if digest is None and record.origin is not None and record.origin.steps:
             task_file = _list_files(_parse_task(record.origin.steps[0])).get(option)
             digest = task_file.digest if task_file else None  # one file may serve twice
         if digest is not None:
-            opened.append(open_given_file(option, given, digest, record))
+            opened.append(open_given_file(option, source_files, digest, record))
         elif not (is_former and option == "calibration"):
             raise UsageError(
                 f"{path} cannot be checked, as the module's record names no such file: leave out "
@@ -197,11 +205,11 @@ def _parse_task(step: OriginStep) -> QuantiseTask:
 
 def _list_files(task: QuantiseTask) -> dict[str, ModelFile]:
     """Return the "calibration", "data" and "student" files of `task` by name, if it has them."""
-    asked = task.compressing
+    compression = task.compressing
     files = {
         "calibration": task.samples,
-        "data": asked.data if asked else task.data,
-        "student": asked.student if asked else None,
+        "data": compression.data if compression else task.data,
+        "student": compression.student if compression else None,
     }
     return {option: file for option, file in files.items() if file is not None}
 
@@ -210,23 +218,23 @@ def _repeat_step(
     step: OriginStep,
     model: UserFile,
     opened: list[UserFile],
-    given: GivenFiles,
+    source_files: GivenFiles,
     record: ModuleRecord,
     tools: BuildTools,
 ) -> BuiltModel:
     """Repeat the job's quantisation or compression of `model`, and note if the result differs.
 
-    `opened` are the `given` files that were read already.
+    `opened` are the `source_files` that were read already.
 
     Raises:
         UsageError: a file that the step needs is missing, or is not the original.
         Rejection, Failure: the step gives no model today.
     """
     work = _parse_task(step)
-    files = {each.digest: each for each in (model, *opened)}
+    files = {user_file.digest: user_file for user_file in (model, *opened)}
     for option, file in _list_files(work).items():
         if file.digest not in files:  # one file may serve twice
-            files[file.digest] = open_given_file(option, given, file.digest, record)
+            files[file.digest] = open_given_file(option, source_files, file.digest, record)
     action = digest_of(step.parameters)
     task = PoolTask(
         task_id=action[:32],
@@ -237,14 +245,16 @@ def _repeat_step(
         work=work,
     )
     end = execute_task(task, "rebuild", replace(tools, given=files))
-    made = (
-        [each.inspection.source_digest for each in end.compression.forms] if end.compression else []
+    model_digests = (
+        [variant.inspection.source_digest for variant in end.compression.forms]
+        if end.compression
+        else []
     )
-    made += [end.quantisation.model_digest] if end.quantisation else []
-    if not made:
+    model_digests += [end.quantisation.model_digest] if end.quantisation else []
+    if not model_digests:
         reasons = end.reasons or (f"no {step.kind} model meets the job's limits today",)
         raise (Rejection if end.refused or not end.reasons else Failure)(*reasons)
-    digest = step.result if step.result in made else made[0]
+    digest = step.result if step.result in model_digests else model_digests[0]
     other = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
     return BuiltModel(
         tools.store.get(keys.blob(digest)),
@@ -261,8 +271,8 @@ def _read_stored(digest: str) -> bytes | None:
 
 
 def _require_stored(digest: str) -> bytes:
-    if (found := _read_stored(digest)) is None:
+    if (content := _read_stored(digest)) is None:
         raise UsageError(
             f"the store does not have the model {digest[:12]}… any more: give --model FILE"
         )
-    return found
+    return content

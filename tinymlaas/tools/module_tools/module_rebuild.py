@@ -103,10 +103,10 @@ def describe_skipped_steps(report: RebuildReport) -> tuple[str, ...]:
 
 
 def require_built_model(
-    archive: Archive, given: GivenFiles, progress: Progress = _SILENT
+    archive: Archive, source_files: GivenFiles, progress: Progress = _SILENT
 ) -> BuiltModel:
     """Return exactly the model that `archive` was built from; see `find_built_model`."""
-    model = find_built_model(archive, given, _make_scratch_workbench(progress))
+    model = find_built_model(archive, source_files, _make_scratch_workbench(progress))
     if model.difference is not None:
         raise UsageError(
             f"the {model.step} model can no longer be reproduced byte for byte: compile your model "
@@ -117,7 +117,7 @@ def require_built_model(
 
 def with_detector(
     archive: Archive,
-    asked: ExternalParameters,
+    parameters: ExternalParameters,
     detector: HeaderDetector,
     model: BuiltModel,
     progress: Progress = _SILENT,
@@ -127,7 +127,7 @@ def with_detector(
     The new module is verified like any other, and signed with the user's own key.
     """
     tools = _make_scratch_workbench(progress)
-    job = make_rebuild_job(archive, asked, model, tools, detector)
+    job = make_rebuild_job(archive, parameters, model, tools, detector)
     outcome, built = _run_build_job(job, tools)
     facts = read_record(archive).job_facts
     if facts.training is not None:
@@ -144,11 +144,11 @@ def _with_job_facts(built: bytes, facts: JobFacts, source: Archive) -> bytes:
 
 def has_different_sources(before: Archive, now: bytes) -> bool:
     """Return whether the files under ``src/`` differ between the archives `before` and `now`."""
-    ours, theirs = (
-        {path: content for path, content in each.members.items() if path.startswith("src/")}
-        for each in (before, read_archive(now))
+    old_sources, new_sources = (
+        {path: content for path, content in archive.members.items() if path.startswith("src/")}
+        for archive in (before, read_archive(now))
     )
-    return ours != theirs
+    return old_sources != new_sources
 
 
 def _make_scratch_workbench(progress: Progress) -> BuildTools:
@@ -170,7 +170,7 @@ def _run_build_job(job: CandidateJob, tools: BuildTools) -> tuple[Outcome, str]:
 
 def make_rebuild_job(
     archive: Archive,
-    asked: ExternalParameters,
+    parameters: ExternalParameters,
     model: BuiltModel,
     tools: BuildTools,
     detector: HeaderDetector | None = None,
@@ -184,36 +184,36 @@ def make_rebuild_job(
         Rejection: the model is refused today; says why.
     """
     name, kernels = compiler_and_kernels_of(archive)
-    described = tools.compilers.get(name).describe()
+    description = tools.compilers.get(name).describe()
     record = read_record(archive)
     service = service_digest()
     source = ModelSource(sha256(model.data), model.name, lambda: model.data)
     inspection = inspect_cached(
         source,
-        shapes=asked.shapes,
+        shapes=parameters.shapes,
         service=service,
         store=tools.store,
         progress=tools.progress,
-        signature=asked.signature,
-        stream=asked.stream,
+        signature=parameters.signature,
+        stream=parameters.stream,
     )
-    own = record.own_arithmetic
+    arithmetic = record.own_arithmetic
     job = make_job(
-        Candidate(described, kernels, dict(asked.options)),
-        inspection.with_features(asked.features),
-        name=asked.name,
-        target=asked.target,
-        shapes=dict(asked.shapes),
+        Candidate(description, kernels, dict(parameters.options)),
+        inspection.with_features(parameters.features),
+        name=parameters.name,
+        target=parameters.target,
+        shapes=dict(parameters.shapes),
         service=service,
         settings=ModuleSettings(
-            classes=asked.classes,
-            anomaly=_anomaly_score(record, asked, inspection.summary),
+            classes=parameters.classes,
+            anomaly=_anomaly_score(record, parameters, inspection.summary),
             sensor=record.sensor,
             detector=detector or record.detector,
             logit=record.logit,
-            **asked.build_options(),
+            **parameters.build_options(),
         ),
-        calibration=own.calibration if own else None,
+        calibration=arithmetic.calibration if arithmetic else None,
     )
     is_compressed = MODEL_PATH in archive.members  # only such a module includes its model there
     if not is_compressed:
@@ -225,25 +225,25 @@ def make_rebuild_job(
 
 
 def _anomaly_score(
-    record: ModuleRecord, asked: ExternalParameters, summary: ModelSummary
+    record: ModuleRecord, parameters: ExternalParameters, summary: ModelSummary
 ) -> AnomalyScore | None:
     """Return the anomaly-score settings for a rebuild, reusing the module's threshold.
 
     The threshold cannot be computed again, because the samples are not kept.
     """
-    if asked.normal_samples is None:
+    if parameters.normal_samples is None:
         return None
-    if (known := record.anomaly_threshold) is None:
+    if (threshold := record.anomaly_threshold) is None:
         raise UsageError("the module's record lacks the threshold of its anomaly score")
-    known = known.model_copy(update={"output": find_reconstruction_output(summary)})
-    return AnomalyScore(samples=asked.normal_samples, known=known)
+    threshold = threshold.model_copy(update={"output": find_reconstruction_output(summary)})
+    return AnomalyScore(samples=parameters.normal_samples, known=threshold)
 
 
 def compiler_and_kernels_of(archive: Archive) -> tuple[str, str]:
     """Return the current names of the compiler and kernel library that built a module."""
-    (compiler, *others), _ = list_build_components(archive)
+    (compiler, *libraries), _ = list_build_components(archive)
     if compiler.name == NATIVE:
-        return NATIVE, WITH_TVM if others else PORTABLE
+        return NATIVE, WITH_TVM if libraries else PORTABLE
     if compiler.name == TFLM and "tree." not in compiler.version:  # once recorded as "reference"
         return TFLM, TFLM_SOURCE
     return compiler.name, archive.manifest.compiler.kernels.partition(" ")[0]
@@ -256,33 +256,37 @@ def differences(before: Archive, now: Archive) -> list[Difference]:
     """
     paths = sorted({*before.members, *now.members})
     changed = [path for path in paths if before.members.get(path) != now.members.get(path)]
-    found = list(_differences("compiler", before.manifest.compiler, now.manifest.compiler))
-    if not found and before.manifest.action_digest != now.manifest.action_digest:
+    changes = list(_differences("compiler", before.manifest.compiler, now.manifest.compiler))
+    if not changes and before.manifest.action_digest != now.manifest.action_digest:
         files = "" if changed else "; all files are the same"
-        found += _differences(
+        changes += _differences(
             f"the build's digest, because the version of tinymlaas differs{files}",
             before.manifest.action_digest,
             now.manifest.action_digest,
         )
     for fact in _COMPARED_FIELDS:
-        found += _differences(fact, getattr(before.manifest, fact), getattr(now.manifest, fact))
+        changes += _differences(fact, getattr(before.manifest, fact), getattr(now.manifest, fact))
     for path in changed[:_MAX_LISTED_FILES]:
-        found.append(Difference(what=path, before=_summary(before, path), now=_summary(now, path)))
+        changes.append(
+            Difference(what=path, before=_summary(before, path), now=_summary(now, path))
+        )
     if len(changed) > _MAX_LISTED_FILES:
         rest = str(len(changed) - _MAX_LISTED_FILES)
-        found.append(Difference(what="further files", before=rest, now=rest))
-    if not found and before.digest != now.digest:
-        found += _differences("manifest.json", before.manifest_digest, now.manifest_digest)
-    return found
+        changes.append(Difference(what="further files", before=rest, now=rest))
+    if not changes and before.digest != now.digest:
+        changes += _differences("manifest.json", before.manifest_digest, now.manifest_digest)
+    return changes
 
 
-def _differences(what: str, before: object, now: object) -> Iterator[Difference]:
+def _differences(field_name: str, before: object, now: object) -> Iterator[Difference]:
     """Yield the differences between two values of a manifest field, and of its nested fields."""
     if isinstance(before, Model) and type(before) is type(now):
         for name in type(before).model_fields:
-            yield from _differences(f"{what} {name}", getattr(before, name), getattr(now, name))
+            yield from _differences(
+                f"{field_name} {name}", getattr(before, name), getattr(now, name)
+            )
     elif before != now:
-        yield Difference(what=what, before=_format_value(before), now=_format_value(now))
+        yield Difference(what=field_name, before=_format_value(before), now=_format_value(now))
 
 
 def _format_value(value: object) -> str:

@@ -96,22 +96,22 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     Raises:
         UsageError: the module can have no image, or there is no signed one and this is not Linux.
     """
-    beside = path.with_name(image_name(path.name))
+    image_path = path.with_name(image_name(path.name))
     manifest = checked.archive.manifest
     if obstacle := image.find_module_obstacle(manifest):
         raise UsageError(
             "a debug probe runs the module's image, but no image can be made of this module: "
             f"{obstacle}"
         )
-    if checked.image_digest is not None and beside.exists():
-        data = read_input(beside, "image", MAX_ARCHIVE_BYTES)
+    if checked.image_digest is not None and image_path.exists():
+        data = read_input(image_path, "image", MAX_ARCHIVE_BYTES)
         if sha256(data) == checked.image_digest:
             return image.decode(data), decode_entries(checked.image_layers, checked.archive)
     if not has_job_runner():
         raise UsageError(
-            f"a probe runs the module's image, and {beside.name} is missing or not the one that "
-            "the farm has signed: download the module on this machine with 'tinymlaas compile "
+            f"a probe runs the module's image, and {image_path.name} is missing or not the one "
+            "that the farm has signed: download the module on this machine with 'tinymlaas compile "
             "--farm' or 'tinymlaas fetch', which write both"
         )
-    made = images.link_image(checked.archive)
-    return made.image, made.layers
+    link_result = images.link_image(checked.archive)
+    return link_result.image, link_result.layers

@@ -23,12 +23,12 @@ def check_directory(directory: Path) -> None:
         str(directory).encode()
     except UnicodeEncodeError:
         raise UsageError(f"cannot write into {directory}: its name is not UTF-8 text") from None
-    there = directory.absolute()
-    while not there.exists() and there != there.parent:
-        there = there.parent
-    if not there.is_dir():
-        raise UsageError(f"cannot write into {directory}: {there} is not a folder")
-    if not os.access(there, os.W_OK | os.X_OK):
+    existing_part = directory.absolute()
+    while not existing_part.exists() and existing_part != existing_part.parent:
+        existing_part = existing_part.parent
+    if not existing_part.is_dir():
+        raise UsageError(f"cannot write into {directory}: {existing_part} is not a folder")
+    if not os.access(existing_part, os.W_OK | os.X_OK):
         raise UsageError(f"cannot write into {directory}: permission denied")
 
 
@@ -41,7 +41,9 @@ def check_file(path: Path, keep: Iterable[Path | None] = ()) -> None:
     check_directory(path.parent)
     if path.exists() and not path.is_file():
         raise UsageError(f"cannot write {path}: it is a folder or a device; name a file")
-    if any(each is not None and each.resolve() == path.resolve() for each in keep):
+    if any(
+        input_file is not None and input_file.resolve() == path.resolve() for input_file in keep
+    ):
         raise UsageError(f"cannot write {path}: it is an input; name another file")
 
 
@@ -81,22 +83,22 @@ def write_module(archive: bytes, envelope: bytes, path: Path) -> None:
     Raises:
         Failure: they cannot be written; `check_directory` had found no reason why.
     """
-    beside = path.with_name(envelope_name(path.name))
+    envelope_path = path.with_name(envelope_name(path.name))
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with guardian.scratch_folder("delivery", path.parent) as folder:
             (folder / "module").write_bytes(archive)
             (folder / "envelope").write_bytes(envelope)
-            if beside.is_file():  # a folder of that name is not ours to remove
-                _move(beside, folder / "former")
-            beside.unlink(missing_ok=True)
+            if envelope_path.is_file():  # a folder of that name is not ours to remove
+                _move(envelope_path, folder / "former")
+            envelope_path.unlink(missing_ok=True)
             try:
                 _move(folder / "module", path)
             except OSError:  # on Windows another program may have the old archive open
                 with contextlib.suppress(FileNotFoundError):
-                    _move(folder / "former", beside)
+                    _move(folder / "former", envelope_path)
                 raise
-            _move(folder / "envelope", beside)
+            _move(folder / "envelope", envelope_path)
     except OSError as error:
         raise Failure(f"cannot write {path}: {error.strerror or error}") from None
 
@@ -109,10 +111,10 @@ def move_module(path: Path, directory: Path) -> None:
     """
     envelope = path.with_name(envelope_name(path.name))
     write_module(path.read_bytes(), envelope.read_bytes(), directory / path.name)
-    for each in sorted(path.parent.iterdir()):
-        if each not in (path, envelope):
-            write_file(directory / each.name, each.read_bytes())
-        each.unlink()
+    for file in sorted(path.parent.iterdir()):
+        if file not in (path, envelope):
+            write_file(directory / file.name, file.read_bytes())
+        file.unlink()
 
 
 def _move(source: Path, target: Path) -> None:

@@ -113,17 +113,19 @@ def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[
     One warns that a system cannot use the module's vector kernels. Another says that the sensor's
     axes have different step sizes.
     """
-    others = [system.name for system in systems if not system.uses_esp_idf]
+    scalar_systems = [system.name for system in systems if not system.uses_esp_idf]
     notes: list[str] = [
-        Code.VECTOR_UNIT_UNUSED(system=name) for name in others if has_vector_kernels(archive)
+        Code.VECTOR_UNIT_UNUSED(system=name)
+        for name in scalar_systems
+        if has_vector_kernels(archive)
     ]
     name = archive.manifest.name
     if steps := differing_steps(archive.manifest.front_end):
         if read_record(archive).readings and MICROPYTHON not in systems:
             notes.append(Code.AXES_HAVE_OWN_STEPS(name=name))
         else:
-            listed = ", ".join(f"{each:.9g}" for each in steps)
-            notes.append(Code.DIVIDE_BY_STEPS(name=name, steps=listed))
+            step_list = ", ".join(f"{step:.9g}" for step in steps)
+            notes.append(Code.DIVIDE_BY_STEPS(name=name, steps=step_list))
     return notes
 
 
@@ -164,9 +166,9 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
     if board := esp32_memory.find_board(archive):
         return esp32_memory.check_memory(board, archive, system)
     if system.name in teensy.SYSTEMS:
-        found = teensy.check_memory(archive.manifest, files)
+        memory_check = teensy.check_memory(archive.manifest, files)
         # The others also build with frameworks that divide the chip's RAM otherwise.
-        return found if system.name == "arduino" else MemoryCheck(found.note)
+        return memory_check if system.name == "arduino" else MemoryCheck(memory_check.note)
     return MemoryCheck()
 
 
@@ -181,8 +183,10 @@ def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, by
     from tinymlaas.workers.build.delivery.device_image import link_glue, make_image
 
     cache = from_environment().toolchain_cache
-    made = make_image(archive, cache).image
-    return micropython.make_files(archive, release, made, link_glue(archive, made, cache))
+    module_image = make_image(archive, cache).image
+    return micropython.make_files(
+        archive, release, module_image, link_glue(archive, module_image, cache)
+    )
 
 
 def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
@@ -190,7 +194,7 @@ def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
     folders = {folder for path in files for folder in Path(below + path).parents[:-1]}
     with zipfile.ZipFile(sink, "w") as archive:
         # Folders get entries of their own, since Arduino IDE 1 does not create them by itself.
-        for folder in sorted(folders, key=lambda each: each.parts):
+        for folder in sorted(folders, key=lambda folder_path: folder_path.parts):
             archive.mkdir(folder.as_posix(), 0o755)
         for path, content in files.items():
             member = zipfile.ZipInfo(below + path)
@@ -230,15 +234,15 @@ def _hash_line_end_variants(file: Path) -> set[str]:
     """Return the digests of a file as it is and with either line end, since git changes them."""
     content = file.read_bytes()
     unix = content.replace(b"\r\n", b"\n")
-    return {sha256(each) for each in (content, unix, unix.replace(b"\n", b"\r\n"))}
+    return {sha256(variant) for variant in (content, unix, unix.replace(b"\n", b"\r\n"))}
 
 
 def _read_sums(folder: Path) -> dict[str, str]:
     file = folder / _SUMS
     lines = file.read_text("utf-8", "replace").splitlines() if file.is_file() else []
-    listed = (line.partition("  ") for line in lines)
+    line_parts = (line.partition("  ") for line in lines)
     return {
         path: digest
-        for digest, _, path in listed
+        for digest, _, path in line_parts
         if folder.resolve() in (folder / path).resolve().parents
     }

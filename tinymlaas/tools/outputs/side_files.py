@@ -21,8 +21,8 @@ def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
     Raises:
         UsageError: a file cannot be written.
     """
-    kept = JobFacts() if has_job_facts(archive) else facts
-    for path, content in encode_side_files(archive.digest, kept, module).items():
+    side_facts = JobFacts() if has_job_facts(archive) else facts
+    for path, content in encode_side_files(archive.digest, side_facts, module).items():
         if content is not None:
             write_file(path, content)
         elif path.is_file():
@@ -34,8 +34,10 @@ def find_headings(options: Options) -> tuple[str, ...]:
 
     The result is empty if neither has headings, or if the job has the option `columns`.
     """
-    given = (each for each in (options.calibration, options.data) if each is not None)
-    return () if options.columns else next(filter(None, map(_read_headings, given)), ())
+    sample_files = (
+        samples for samples in (options.calibration, options.data) if samples is not None
+    )
+    return () if options.columns else next(filter(None, map(_read_headings, sample_files)), ())
 
 
 def _read_headings(samples: object) -> tuple[str, ...]:

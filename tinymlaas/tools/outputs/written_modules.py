@@ -77,8 +77,10 @@ class OutputGuard:
         with contextlib.suppress(OSError, UnicodeEncodeError):
             files.make_private_folder(self._folder)
             files.replace(self._record_path(), written.model_dump_json().encode(), self._folder)
-            kept = sorted(self._folder.glob("*.json"), key=lambda path: path.stat().st_mtime)
-            for old in kept[:-_KEPT]:
+            record_files = sorted(
+                self._folder.glob("*.json"), key=lambda path: path.stat().st_mtime
+            )
+            for old in record_files[:-_KEPT]:
                 old.unlink(missing_ok=True)
 
     def _previous_model_path(self) -> Path | None:
@@ -97,10 +99,10 @@ class OutputGuard:
 def farm_overwrite_guard(module: Path, order: CompileOrder) -> OutputGuard | None:
     """Return the overwrite guard for a module from a farm, or None without a local store."""
     try:
-        kept = from_environment().store
+        store_folder = from_environment().store
     except UsageError:
         return None
     model = Path(order.model.filename)
     return OutputGuard(
-        kept, module, model, named=order.name != module_name(model.stem), on_farm=True
+        store_folder, module, model, named=order.name != module_name(model.stem), on_farm=True
     )

@@ -167,7 +167,9 @@ class BatchRunner:
             nonlocal loaded, total
             for loaded, total in parts:  # noqa: B007 - the last part has the labels and remarks
                 starts = set(loaded.starts if self.manifest.is_streaming else ())
-                yield from ((sample, at in starts) for at, sample in enumerate(loaded.samples))
+                yield from (
+                    (sample, index in starts) for index, sample in enumerate(loaded.samples)
+                )
 
         def announce(first: int, end: int) -> None:
             if end - first < total or file.size > _PIECE_BYTES:
@@ -187,29 +189,29 @@ class BatchRunner:
         starts = list[int]()
         ends = list[int]()
         offset = 0
-        for each in outcomes:
-            starts += [offset + number for number in each.loaded.starts]
-            if isinstance(each.loaded, Recording):
-                ends += [offset + number for number in each.loaded.ends or ()]
-            offset += len(each.ran.outputs)
+        for batch_outcome in outcomes:
+            starts += [offset + number for number in batch_outcome.loaded.starts]
+            if isinstance(batch_outcome.loaded, Recording):
+                ends += [offset + number for number in batch_outcome.loaded.ends or ()]
+            offset += len(batch_outcome.ran.outputs)
         remarks = [f"{folder.name}: {note}" for note in folder.notes]
-        remarks += [remark for each in outcomes for remark in each.loaded.remarks]
+        remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
         loaded = Recording(
-            [sample for each in outcomes for sample in each.loaded.samples],
+            [sample for outcome in outcomes for sample in outcome.loaded.samples],
             classes.labels,
             tuple(dict.fromkeys([*remarks, *classes.remarks])),
             classes.unlabelled,
             classes.output or outcomes[0].loaded.output,
             starts=tuple(starts),
             ends=ends or None,
-            truth=classes.truth or join_truths([each.loaded.truth for each in outcomes]),
+            truth=classes.truth or join_truths([outcome.loaded.truth for outcome in outcomes]),
         )
         if folder.groups is not None:
             groups = number_groups(folder.groups)
             loaded = replace(loaded, groups=groups.numbers, group_names=groups.names)
-        expected = zip(*(each.expected or () for each in outcomes), strict=True)
-        ran = merge_runs([each.ran for each in outcomes])
-        return RunOutcome(loaded, ran, list(map(np.concatenate, expected)) or None)
+        expected = zip(*(outcome.expected or () for outcome in outcomes), strict=True)
+        merged_run = merge_runs([outcome.ran for outcome in outcomes])
+        return RunOutcome(loaded, merged_run, list(map(np.concatenate, expected)) or None)
 
     def _run_on_batches(
         self, pieces: Sequence[Folder | PictureFolder], report: Report
@@ -236,10 +238,10 @@ class BatchRunner:
             return self._run_on_file(piece.pack(padded=False), report)
         # So long a recording is a piece of its own, and is read in parts like a single file.
         outcome = self._run_on_file(open_samples(first.path, "data"), report, aligned=True)
-        found = outcome.loaded
+        file_samples = outcome.loaded
         last = len(outcome.ran.outputs) - 1
-        remarks = (*found.remarks, about_file(piece.name, Code.JUDGED_AT_END()))
-        loaded = Recording(found.samples, None, remarks, starts=(0,), ends=[last])
+        remarks = (*file_samples.remarks, about_file(piece.name, Code.JUDGED_AT_END()))
+        loaded = Recording(file_samples.samples, None, remarks, starts=(0,), ends=[last])
         return replace(outcome, loaded=loaded)
 
 

@@ -27,7 +27,9 @@ from tinymlaas.workers.build.inspection.model_inspection import ModelSource, ins
 from tinymlaas.workers.build.verification.reference_outputs import compute_model_outputs
 
 
-def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameters) -> ModelFiles:
+def open_original(
+    path: Path, manifest: ModuleManifest, parameters: ExternalParameters
+) -> ModelFiles:
     """Inspect the model at `path` in the sandbox, with the features and the stream of a module.
 
     Raises:
@@ -36,25 +38,27 @@ def open_original(path: Path, manifest: ModuleManifest, asked: ExternalParameter
     data = read_model(path, limit=MAX_FILE_BYTES)
     store = MemoryStore()
     source = ModelSource(sha256(data), path.name, lambda: data)
-    found = inspect_cached(
+    inspection = inspect_cached(
         source,
-        shapes=asked.shapes,
+        shapes=parameters.shapes,
         service=service_digest(),
         store=store,
         progress=Silent(),
-        signature=asked.signature,
-        stream=asked.stream,
+        signature=parameters.signature,
+        stream=parameters.stream,
     )
-    summary = found.summary
-    inputs = [each.spec for each in manifest.inputs]
+    summary = inspection.summary
+    inputs = [tensor.spec for tensor in manifest.inputs]
     if manifest.front_end is not None:
         inputs[0] = manifest.front_end.feeds
     _check_shapes(path.name, "inputs", summary.inputs, inputs)
-    _check_shapes(path.name, "outputs", summary.outputs, [each.spec for each in manifest.outputs])
+    _check_shapes(
+        path.name, "outputs", summary.outputs, [tensor.spec for tensor in manifest.outputs]
+    )
     if manifest.front_end is not None:
         summary = summary.behind(manifest.front_end.model_copy(update={"feeds": summary.inputs[0]}))
-    static = store.get(keys.blob(found.static_digest))
-    return ModelFiles(summary, static, None if static == data else data, asked.signature)
+    static = store.get(keys.blob(inspection.static_digest))
+    return ModelFiles(summary, static, None if static == data else data, parameters.signature)
 
 
 def _check_shapes(
@@ -64,12 +68,12 @@ def _check_shapes(
         return [[size for size in spec.shape if size != 1] for spec in specs]
 
     if lengths(original) != lengths(module):
-        its, ours = (
-            ", ".join(format_shape(x.shape) for x in each[:8]) for each in (original, module)
+        its, module_shapes = (
+            ", ".join(format_shape(x.shape) for x in tensors[:8]) for tensors in (original, module)
         )
         raise UsageError(
-            f"--original: the {side} of {name} are {its}, but those of the module are {ours}: "
-            "give the model that the module was compiled from"
+            f"--original: the {side} of {name} are {its}, but those of the module are "
+            f"{module_shapes}: give the model that the module was compiled from"
         )
 
 
@@ -89,9 +93,12 @@ def original_outputs(
     Raises:
         Rejection: no reference can run the model on them.
     """
-    wanted = original.summary.inputs
+    input_specs = original.summary.inputs
     samples = [
-        [quantised(x, spec).reshape(spec.shape) for x, spec in zip(sample, wanted, strict=True)]
+        [
+            quantised(x, spec).reshape(spec.shape)
+            for x, spec in zip(sample, input_specs, strict=True)
+        ]
         for sample in read_unquantised(tensors, loaded.samples, read)
     ]
     outputs = compute_model_outputs(original, samples, sequence=sequence, resets=loaded.starts)

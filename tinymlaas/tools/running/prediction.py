@@ -67,18 +67,18 @@ def predict(
     tensors = replace(tensors.with_columns(None, headings), any_labels=True)
     number = None if output is None else _find_output(tensors.outputs, output)
     is_row = _is_named_row(samples)
-    given = samples.to_frame().T.infer_objects() if is_row else samples
-    given = name_inputs(given, len(tensors.inputs))
+    sample_source = samples.to_frame().T.infer_objects() if is_row else samples
+    sample_source = name_inputs(sample_source, len(tensors.inputs))
     configure_sandbox()
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
     pack = partial(pack_samples, name=_SAMPLES, known=tensors.column_order)
     cuts: Sequence[str] = ()
-    if is_iterable_source(given):
-        shapes = [each.spec.shape for each in archive.manifest.inputs]
-        given, cuts = collect_samples(given, _SAMPLES, shapes, in_order=True)
-    file = Path(given) if isinstance(given, str | PathLike) else pack(given)
+    if is_iterable_source(sample_source):
+        shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]
+        sample_source, cuts = collect_samples(sample_source, _SAMPLES, shapes, in_order=True)
+    file = Path(sample_source) if isinstance(sample_source, str | PathLike) else pack(sample_source)
     done = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
         file, None
     )
@@ -87,10 +87,12 @@ def predict(
         values = [values[number]]
     elif (classes := _find_classes(values, tensors, task)) is not None:
         values = [classes]
-    if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, tensors.inputs[0])):
-        values = [each[0] if each.ndim > 1 else each[0].item() for each in values]
+    if len(done.ran.outputs) == 1 and (
+        is_row or _lacks_batch_axis(sample_source, tensors.inputs[0])
+    ):
+        values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
     remarks = [*cuts, *done.loaded.remarks]
-    remarks += describe_use_by_position(list_lost_headings(given), tensors.column_order)
+    remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
     if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "
@@ -99,14 +101,14 @@ def predict(
     return (values[0] if len(values) == 1 else tuple(values)), remarks
 
 
-def _find_output(outputs: Sequence[TensorSpec], wanted: str | int) -> int:
-    names = [each.name for each in outputs]
-    if wanted in names:
-        return names.index(str(wanted))
-    if isinstance(wanted, int) and 0 <= wanted < len(names):
-        return wanted
+def _find_output(outputs: Sequence[TensorSpec], name_or_number: str | int) -> int:
+    names = [output.name for output in outputs]
+    if name_or_number in names:
+        return names.index(str(name_or_number))
+    if isinstance(name_or_number, int) and 0 <= name_or_number < len(names):
+        return name_or_number
     raise UsageError(
-        f"the module has no output {str(wanted)[:80]!r}: give its number from 0, or one of "
+        f"the module has no output {str(name_or_number)[:80]!r}: give its number from 0, or one of "
         f"{name_list([name[:80] for name in names])}"
     )
 
@@ -114,7 +116,7 @@ def _find_output(outputs: Sequence[TensorSpec], wanted: str | int) -> int:
 def _is_named_row(samples: Any) -> bool:
     """Return whether `samples` is a Series with headings, as `frame.iloc[0]` is."""
     index = getattr(samples, "index", ()) if hasattr(samples, "to_frame") else ()
-    return len(index) > 1 and all(isinstance(each, str) for each in index)
+    return len(index) > 1 and all(isinstance(heading, str) for heading in index)
 
 
 def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
@@ -152,8 +154,8 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
     if _holds_class(first) and (alone or first.name.endswith(_LABEL)):
         if not names or class_names.are_output_numbers(names, tensors.outputs):
             return values[0]
-        named = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
-        return np.array([named[number] for number in values[0].tolist()])
+        name_by_number = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
+        return np.array([name_by_number[number] for number in values[0].tolist()])
     if not names or not alone or task not in _ONE_CLASS_TASKS:
         return None
     scores = values[0].reshape(len(values[0]), -1)

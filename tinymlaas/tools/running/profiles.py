@@ -40,8 +40,8 @@ def profile_of(archive: Archive, board: DeviceProfile) -> ModuleProfile | None:
     )
 
 
-def _profile_layer(layer: LayerWork, board: DeviceProfile, whole: Work) -> LayerProfile:
-    cycles = speed.estimate_cycles(layer.work, board, whole)
+def _profile_layer(layer: LayerWork, board: DeviceProfile, total_work: Work) -> LayerProfile:
+    cycles = speed.estimate_cycles(layer.work, board, total_work)
     return LayerProfile(
         **layer.model_dump(exclude={"work", "function", "calls"}),
         cycles=cycles,
@@ -93,14 +93,14 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
             raise UsageError(f"the module is for a {target.core}; {board.name} has a {board.core}")
         return board
     alike = [board for board in catalog.all_boards() if board.capability_class() == target]
-    named = [  # a later release may have corrected the board's memory
+    named_boards = [  # a later release may have corrected the board's memory
         board
         for board in catalog.all_boards()
         if file_name.endswith(f"-{board.name}.zip")
         and board.capability_class().model_copy(update={"memory": target.memory}) == target
     ]
-    if named:
-        return max(named, key=lambda board: len(board.name))
+    if named_boards:
+        return max(named_boards, key=lambda board: len(board.name))
     part = re.fullmatch(rf"{archive.manifest.name}-([a-z0-9-]+)\.zip", file_name)
     if part is not None:
         with contextlib.suppress(Rejection):  # it is no part number

@@ -47,7 +47,7 @@ def predict_recordings(
     if objects.has_headings(x):
         options = ReadOptions(columns=training.columns or None, rate=training.rate)
         read = read_recordings(x, None, options).recordings
-        x = [each.readings for each in read]
+        x = [log.readings for log in read]
         x = x if read[0].is_window else np.concatenate(x)
     is_list = is_list_of_recordings(x)
     x = x if is_list else objects.to_array(x, "x")
@@ -58,8 +58,8 @@ def predict_recordings(
     # One recording has the shape (steps,) or (steps, axes); anything else holds several.
     is_single = len(shape) == 1 or (len(shape) == 2 and (axes > 1 or shape[1] == 1))
     parts = []
-    for at, each in enumerate([x] if is_single else x):
-        steps = to_steps(each, axes, "x" if is_single else f"x[{at}]")
+    for index, recording in enumerate([x] if is_single else x):
+        steps = to_steps(recording, axes, "x" if is_single else f"x[{index}]")
         unit = training.resolution if steps.dtype.kind in "iu" else None
         steps = steps.astype(np.float32) * np.float32(unit or 1)
         padding = ((0, max(length - len(steps), 0)), (0, 0))
@@ -68,7 +68,7 @@ def predict_recordings(
     results = run(np.concatenate(parts))
     results = results.reshape(len(results), -1)
     if not is_single:
-        counts = np.array([len(each) for each in parts])
+        counts = np.array([len(windows) for windows in parts])
         results = np.add.reduceat(results, counts.cumsum() - counts) / counts[:, None].astype("f4")
     results = results if scores else to_answers(results, training)
     return results[0] if is_single and len(results) == 1 else results
@@ -88,7 +88,7 @@ def _to_labels(classes: tuple[str, ...]) -> Array:
 
     ("False", "True") gives booleans, and other names stay strings.
     """
-    if all(each.removeprefix("-").isdecimal() and len(each) < 19 for each in classes):
-        numbers = [int(each) for each in classes]
+    if all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in classes):
+        numbers = [int(name) for name in classes]
         return np.array(numbers if tuple(map(str, numbers)) == classes else classes)
     return np.array([False, True] if classes == ("False", "True") else classes)
