@@ -135,9 +135,11 @@ class _RootCommand(LazyGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments, accepting ``--no-sandbox`` after a subcommand's name too."""
-        given = [flag for flag in (sandbox_choice.FLAG, UNSAFE_FLAG) if flag in args]
+        sandbox_flags = [flag for flag in (sandbox_choice.FLAG, UNSAFE_FLAG) if flag in args]
         ctx.meta[_ASKS_FOR_HELP] = not {"-h", "--help"}.isdisjoint(args)
-        return super().parse_args(ctx, [*given, *(arg for arg in args if arg not in given)])
+        return super().parse_args(
+            ctx, [*sandbox_flags, *(arg for arg in args if arg not in sandbox_flags)]
+        )
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Find the subcommand. Typer has no optional values, so `train --stream` gets one here."""
@@ -183,8 +185,8 @@ app = typer.Typer(
 )
 
 
-def _print_version(wanted: bool) -> None:
-    if wanted:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         Output().line(f"tinymlaas {__version__}")
         raise typer.Exit
 

@@ -53,8 +53,8 @@ def evidence(
 
     output = Output(as_json)
     if verify:
-        found = audit.verify(module, key)
-        headline = f"ok: {module.name} is signed by key {found.signer} and unchanged"
+        evidence_index = audit.verify(module, key)
+        headline = f"ok: {module.name} is signed by key {evidence_index.signer} and unchanged"
     else:
         require_job_runner()
         if module.name.endswith(".evidence.zip"):
@@ -62,22 +62,24 @@ def evidence(
         checked = modules.verify(module, key)
         file = file or module.with_suffix(".evidence.zip")
         check_file(file, keep=(module, model, calibration, data, student))
-        given = GivenFiles(model, calibration, data, student, file_pattern)
+        source_files = GivenFiles(model, calibration, data, student, file_pattern)
         signer = UserSigner(from_environment())
         with output.progress() as progress:
-            found, content = audit.make_evidence(checked, module, given, signer, progress)
+            evidence_index, content = audit.make_evidence(
+                checked, module, source_files, signer, progress
+            )
         write_file(file, content)
         output.notices((*checked.remarks, *new_key_notice(signer.new_key_report)))
         headline = f"evidence    {file}"
-    checks = {"tests": found.tests, "rebuild": found.rebuild}
+    checks = {"tests": evidence_index.tests, "rebuild": evidence_index.rebuild}
     if as_json:
-        output.json(found)
+        output.json(evidence_index)
     else:
         output.line(headline)
         output.facts(
             (k, one_line(": ".join((c.outcome, *c.reasons[:1])))) for k, c in checks.items()
         )
-    if any(each.outcome == "failed" for each in checks.values()):
+    if any(check.outcome == "failed" for check in checks.values()):
         raise typer.Exit(1)
 
 
@@ -136,30 +138,31 @@ def affected(
     output = Output(as_json)
     if not compiler and (source is None or version):
         raise UsageError("give --compiler NAME, or --from FILE with a model or samples")
-    store, found = _search_stored_modules(local, compiler, version, build)
+    store, findings = _search_stored_modules(local, compiler, version, build)
     if source is not None:
-        found = keep_made_from(found, source, file_pattern, index)
+        findings = keep_made_from(findings, source, file_pattern, index)
     if directory is not None:
-        write_modules(store, found.modules, directory)
+        write_modules(store, findings.modules, directory)
     if as_json:
-        output.json(found)
+        output.json(findings)
     else:
-        for each in found.modules:
-            output.line(one_line(_describe_module(each)))
+        for module in findings.modules:
+            output.line(one_line(_describe_module(module)))
         output.line(
-            f"affected: {len(found.modules):,} of {found.searched:,} modules in {found.store}"
+            f"affected: {len(findings.modules):,} of {findings.searched:,} "
+            f"modules in {findings.store}"
         )
-        if compiler and found.compilers and not found.modules:
+        if compiler and findings.compilers and not findings.modules:
             output.notices(
-                (one_line(f"the stored modules were made by {', '.join(found.compilers)}"),)
+                (one_line(f"the stored modules were made by {', '.join(findings.compilers)}"),)
             )
-    if found.sources_unknown:
-        unknown = f"modules with no record of their sources: {found.sources_unknown:,}"
+    if findings.sources_unknown:
+        unknown = f"modules with no record of their sources: {findings.sources_unknown:,}"
         output.notices(
             (f"{unknown}; an earlier tinymlaas made them, and they may be affected too",)
         )
-    output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
-    if found.unreadable:
+    output.reasons("error", (f"cannot read module {digest}" for digest in findings.unreadable))
+    if findings.unreadable:
         raise typer.Exit(1)
 
 
@@ -177,42 +180,48 @@ def recheck(
 
     output = Output(as_json)
     configure_sandbox()
-    store, found = _search_stored_modules(local, compiler, "", "")
+    store, stored_modules = _search_stored_modules(local, compiler, "", "")
     with output.progress() as progress:
         cache = from_environment().toolchain_cache
-        checked = tuple(audit.recheck(store, found.modules, cache, progress))
-    counts = Counter(each.finding for each in checked)
+        checked = tuple(audit.recheck(store, stored_modules.modules, cache, progress))
+    counts = Counter(rechecked_module.finding for rechecked_module in checked)
     if as_json:
-        output.json(audit.Report(store=found.store, modules=checked, unreadable=found.unreadable))
+        output.json(
+            audit.Report(
+                store=stored_modules.store, modules=checked, unreadable=stored_modules.unreadable
+            )
+        )
     else:
-        for each in checked:
-            if each.reasons:
-                output.line(one_line(f"{each.finding}: {_describe_module(each.module)}"))
-                for reason in each.reasons:
+        for verdict in checked:
+            if verdict.reasons:
+                output.line(one_line(f"{verdict.finding}: {_describe_module(verdict.module)}"))
+                for reason in verdict.reasons:
                     output.line(f"  {one_line(reason)}")
         total = ", ".join(f"{counts[finding]:,} {finding}" for finding in audit.Finding)
-        output.line(f"{total} of {len(checked):,} modules in {found.store}")
-        if holders := sum(each.holds_data for each in checked):
+        output.line(f"{total} of {len(checked):,} modules in {stored_modules.store}")
+        if holders := sum(rechecked_module.holds_data for rechecked_module in checked):
             output.line(f"modules that hold some of their training data: {holders:,}")
-    output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
-    if found.unreadable or counts[audit.Finding.WRONG]:
+    output.reasons(
+        "error", (f"cannot read module {digest}" for digest in stored_modules.unreadable)
+    )
+    if stored_modules.unreadable or counts[audit.Finding.WRONG]:
         raise typer.Exit(1)
 
 
 def _describe_module(module: Module) -> str:
     tenants = f", given to {', '.join(module.tenants)}" if module.tenants else ""
-    makers = " with ".join(f"{each.name} {each.version}" for each in module.made_by)
-    made = f"{makers} ({'; '.join(filter(None, (f'build {module.build[:12]}', module.remark)))})"
-    return f"{module.digest[:16]} {module.name} for {module.core}: {made}{tenants}"
+    makers = " with ".join(f"{maker.name} {maker.version}" for maker in module.made_by)
+    origin = f"{makers} ({'; '.join(filter(None, (f'build {module.build[:12]}', module.remark)))})"
+    return f"{module.digest[:16]} {module.name} for {module.core}: {origin}{tenants}"
 
 
-def _search_stored_modules(local: bool, *wanted: str) -> tuple[ObjectStore, Affected]:
+def _search_stored_modules(local: bool, *criteria: str) -> tuple[ObjectStore, Affected]:
     from tinymlaas.storage.directory import DirectoryStore
     from tinymlaas.tools.audit.affected import search
 
     store, name = open_store(local)
     try:
-        return store, search(store, name, *wanted)
+        return store, search(store, name, *criteria)
     except StoreError as error:
         if isinstance(store, DirectoryStore):
             raise

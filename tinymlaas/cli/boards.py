@@ -38,11 +38,13 @@ def boards(context: typer.Context, as_json: JsonOption = False) -> None:
             output.show(render_catalog.boards_table(profiles))
             for line in render_catalog.unused_npu_lines(profiles):
                 output.line(line)
-        own = catalog.load_user_boards()
+        user_boards = catalog.load_user_boards()
         if not as_json:
-            for board in own.boards.values():
+            for board in user_boards.boards.values():
                 output.line(f"your own: {board.profile.name}, {board.path}")
-        output.notices((*own.remarks, *(str(each) for each in own.broken.values())))
+        output.notices(
+            (*user_boards.remarks, *(str(error) for error in user_boards.broken.values()))
+        )
 
 
 @app.command("show")
@@ -68,18 +70,18 @@ def boards_show(
 
     if (as_toml or file) and as_json:
         raise UsageError("give one of --toml and --json: they select different output formats")
-    found = catalog.find(name, Overrides.of(options.checked(flag)))
+    board = catalog.find(name, Overrides.of(options.checked(flag)))
     output = Output(as_json)
-    output.notices(found.remarks)
+    output.notices(board.remarks)
     if file is not None:
-        _write_profile(found, file)
+        _write_profile(board, file)
         output.line(f"profile     {file}")
     elif as_toml:
-        sys.stdout.write(found.to_toml())
+        sys.stdout.write(board.to_toml())
     elif as_json:
-        output.json(found.profile)
+        output.json(board.profile)
     else:
-        output.show(render_catalog.board_details_table(found.profile))
+        output.show(render_catalog.board_details_table(board.profile))
 
 
 def _write_profile(board: Board, file: Path) -> None:
@@ -105,10 +107,10 @@ def boards_check(
     from tinymlaas.targets import check
     from tinymlaas.tools.model_tools.chip_check import check_chip
 
-    found = [*check.check_file(file, check_chip), *check.find_profile_warnings(file)]
-    for mistake in found:
+    mistakes = [*check.check_file(file, check_chip), *check.find_profile_warnings(file)]
+    for mistake in mistakes:
         terminal.write(sys.stderr, f"{file}:{mistake}")
-    count = sum(not mistake.warning for mistake in found)
+    count = sum(not mistake.warning for mistake in mistakes)
     if count:
         raise InvalidBoard(f"{file}: {count} mistake{'s' if count > 1 else ''} found")
     Output().line(f"ok: {file}")

@@ -50,7 +50,7 @@ def check(
     ):
         report = checking.check(path, client, base, baseline, progress)
     for entry in read_config(path).model:
-        output.reasons("warning", (f"{entry.label}: {TOML(each)}" for each in entry.warnings))
+        output.reasons("warning", (f"{entry.label}: {TOML(warning)}" for warning in entry.warnings))
     output.notices(client.remarks)
     if as_json:
         output.json(report)

@@ -64,19 +64,24 @@ def compile_for_boards(
     Raises:
         Rejection: a board is unknown, two have one name, or no board could be tried.
     """
-    named: dict[str, tuple[str, DeviceProfile]] = {}
-    for given in boards:
-        board = catalog.get(given, Overrides.of(options))
-        if named.setdefault(board.name, (given, board))[1] != board:
+    boards_by_name: dict[str, tuple[str, DeviceProfile]] = {}
+    for board_argument in boards:
+        board = catalog.get(board_argument, Overrides.of(options))
+        if boards_by_name.setdefault(board.name, (board_argument, board))[1] != board:
             raise UsageError(f"--board: two profiles have the name {board.name}; rename one")
     rows = []
     remarks = list[str]()
     errors = []
     with output.progress(details=details) as progress:
-        for given, board in named.values():
+        for board_argument, board in boards_by_name.values():
             try:
                 done = compile_anywhere(
-                    farm, model, given, directory, options, PrefixedProgress(progress, board.name)
+                    farm,
+                    model,
+                    board_argument,
+                    directory,
+                    options,
+                    PrefixedProgress(progress, board.name),
                 )
                 result = done.result if farm else _with_timing(done.result, board)
                 remarks += done.remarks
@@ -99,14 +104,14 @@ def _with_timing(result: CompileResult, board: DeviceProfile) -> CompileResult:
     if result.chosen is None or result.module is None:
         return result
     reports = list(result.candidates)
-    chosen = reports[result.chosen]
-    native = chosen.status is CandidateStatus.VERIFIED and chosen.machine in NATIVE_MACHINES
-    if chosen.milliseconds is not None or not native:
+    winner = reports[result.chosen]
+    native = winner.status is CandidateStatus.VERIFIED and winner.machine in NATIVE_MACHINES
+    if winner.milliseconds is not None or not native:
         return result
     from tinymlaas.module.archive import read_archive
     from tinymlaas.verify.replay.stopwatch import time_modules
 
     archive = read_archive(Path(result.module).read_bytes())
     (took,) = time_modules([archive], from_environment().toolchain_cache)
-    reports[result.chosen] = with_time(chosen, board, took, Level.MEASURED)
+    reports[result.chosen] = with_time(winner, board, took, Level.MEASURED)
     return result.model_copy(update={"candidates": tuple(reports)})

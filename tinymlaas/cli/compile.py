@@ -156,16 +156,16 @@ def compile(
             raise
         from tinymlaas.contract.results.report import CompileResult
 
-        found = explain(error)
-        result = CompileResult(status=found.report.status, reasons=found.report.reasons)
-        print_and_write_result(output, result, board, details=details, hints=found.hints)
+        explanation = explain(error)
+        result = CompileResult(status=explanation.report.status, reasons=explanation.report.reasons)
+        print_and_write_result(output, result, board, details=details, hints=explanation.hints)
     else:
         result = done.result
         from tinymlaas.contract.module.compressed_modules import suggest_compressing
         from tinymlaas.reports.hints import next_steps
         from tinymlaas.reports.summary import notes_to_show
 
-        notes = [each for each in done.remarks if not Code.TRY_COMPRESSING.matches(each)]
+        notes = [remark for remark in done.remarks if not Code.TRY_COMPRESSING.matches(remark)]
         # If there is no module, a compiler that was left out may be the remedy.
         notes = notes_to_show(notes, details=details or as_json or not result.module)
         if result.module:  # otherwise they follow the reasons, which matter more
@@ -279,14 +279,16 @@ def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile
     from tinymlaas.tools.running.profiles import profile_of
 
     archive = read_archive(Path(module).read_bytes())
-    found = profile_of(archive, board)
-    if found is None or record_of(archive.manifest.target.core).small:
-        why = "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc"
-        output.notices((f"no profile by layer: {why}",))
-    elif not found.layers:
+    module_profile = profile_of(archive, board)
+    if module_profile is None or record_of(archive.manifest.target.core).small:
+        requirement = (
+            "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc"
+        )
+        output.notices((f"no profile by layer: {requirement}",))
+    elif not module_profile.layers:
         compiler = archive.manifest.compiler.name
         output.notices((f"no profile by layer: {compiler} does not name this module's layers",))
-    return found
+    return module_profile
 
 
 def print_and_write_result(
@@ -338,7 +340,7 @@ def print_and_write_result(
 def _point_to_details(result: CompileResult) -> str:
     """Return the last note of a refusal, which also explains any names before its reasons."""
     advice = "--details shows the result of each build that was tried"
-    if len({each.compiler for each in result.candidates}) > 1:
+    if len({candidate.compiler for candidate in result.candidates}) > 1:
         return f"a name before a reason is that of a compiler (native is our own); {advice}"
     return advice
 
@@ -356,12 +358,12 @@ def write_report(
     file: Path | None,
     done: CompileOutcome,
     farm: HttpClient | None,
-    given: tuple[Path, str, Options],
+    job_arguments: tuple[Path, str, Options],
     index: Path | None = None,
 ) -> None:
     """Write a job's HTML report, if a `file` is named.
 
-    `given` are model, board and options, and `index` is that of a training.
+    `job_arguments` are the model, board and options, and `index` is that of a training.
     """
     if file is None or done.order is None:
         return
@@ -369,7 +371,7 @@ def write_report(
     from tinymlaas.reports.reproduction import find_typed_values
     from tinymlaas.tools.outputs.delivery import write_file
 
-    typed = find_typed_values(*given) | ({"index": index} if index else {})
+    typed = find_typed_values(*job_arguments) | ({"index": index} if index else {})
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
     write_file(file, job.render_report())
     if not output.as_json:

@@ -22,12 +22,12 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     from tinymlaas.tools.model_tools import this_machine
 
     output = Output(as_json)
-    found = this_machine.list_compilers()
+    compiler_list = this_machine.list_compilers()
     if as_json:
-        output.json(found)
+        output.json(compiler_list)
     else:
-        entries = (*found.compilers, *found.for_accelerators)
-        missing = found.unavailable | found.not_installed
+        entries = (*compiler_list.compilers, *compiler_list.for_accelerators)
+        missing = compiler_list.unavailable | compiler_list.not_installed
         sources = {c.description.name: c.sources for c in entries}
         rows = [(c.description, c.origin) for c in entries]
         output.show(render_catalog.compilers_table(rows, missing, sources))
@@ -58,15 +58,17 @@ def compilers_check(
     silence_logs()
     boards = [name for text in board or () for name in parse_boards(text)]
     with output.progress() as progress:
-        found = check(compiler, boards, model or (), progress)
-    failed = sum(test.mark is Mark.FAILED for test in found.tests)
+        report = check(compiler, boards, model or (), progress)
+    failed = sum(test.mark is Mark.FAILED for test in report.tests)
     if as_json:
-        output.json(found)
+        output.json(report)
     else:
-        for test in found.tests:
+        for test in report.tests:
             output.line(f"{test.mark:8} {test.name}")
-            for line in (*test.reasons, *(f"| {each}" for each in test.log)):
+            for line in (*test.reasons, *(f"| {log_line}" for log_line in test.log)):
                 output.line(f"         {line}")
-        output.line(f"{failed} of {len(found.tests)} tests failed" if failed else f"ok: {compiler}")
+        output.line(
+            f"{failed} of {len(report.tests)} tests failed" if failed else f"ok: {compiler}"
+        )
     if failed:
         raise typer.Exit(1)

@@ -14,8 +14,8 @@ from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATOR
 
 def boards(incomplete: str) -> list[str]:
     """Complete a board's name in the shell, or else the path of a board profile or folder."""
-    found = [name for name in profile_files.list_board_names() if name.startswith(incomplete)]
-    return found or sorted(_matching_profile_paths(incomplete))
+    board_names = [name for name in profile_files.list_board_names() if name.startswith(incomplete)]
+    return board_names or sorted(_matching_profile_paths(incomplete))
 
 
 def compilers(incomplete: str) -> list[str]:
@@ -31,12 +31,12 @@ def objectives(incomplete: str) -> list[str]:
 
 def _matching_profile_paths(incomplete: str) -> Iterator[str]:
     """Yield the board profile files and folders whose paths start with the typed text."""
-    folder, _, begun = incomplete.rpartition("/")
-    before = incomplete[: len(incomplete) - len(begun)]
+    folder, _, name_prefix = incomplete.rpartition("/")
+    before = incomplete[: len(incomplete) - len(name_prefix)]
     try:
         # With no folder, the text is either in the root (`before` is "/") or has no slash.
         for path in Path(folder or (before or ".")).iterdir():
-            if path.name.startswith(begun):
+            if path.name.startswith(name_prefix):
                 if path.is_dir():
                     yield f"{before}{path.name}/"
                 elif profile_files.file_of(path.name):

@@ -81,42 +81,42 @@ def compress(
 
     is_default_board = board is None
     board = _DEFAULT_BOARD if board is None else board
-    shown = Output(as_json)
+    console = Output(as_json)
     options = options.checked(flag)
-    found = catalog.find(board, Overrides.of(options))
-    profile = found.profile
-    if found.made:
-        shown.notices(found.remarks)
+    board_match = catalog.find(board, Overrides.of(options))
+    profile = board_match.profile
+    if board_match.made:
+        console.notices(board_match.remarks)
     typed = options
-    options = with_class_names(options, shown)
+    options = with_class_names(options, console)
     target = output or Path(f"{model.stem}_compressed.tflite")
     check_plot_path(plot)
     request = compression.make_compression_request(
         model, profile, options, target, student, effort, plot is not None
     )
     if is_default_board:
-        shown.notices(
+        console.notices(
             [f"memory, sizes and times are those of {board}; for another board, use --board"]
         )
     # The search appends each new best variant, so that Ctrl-C can save the last one.
     best: list[CompressedVariant] = []
     try:
-        with shown.progress() as progress:
+        with console.progress() as progress:
             result = compression.run(request, progress, best.append)
     except Stopped:
         if best:
             write_model(best[-1].model, target)
-        shown.notices(
+        console.notices(
             [render.describe_saved(best[-1].form, target) if best else "no model was ready yet"]
         )
         raise
     write_model(result.forms[0].model, target)
     report = compression.report(request, result, profile, target)
     if as_json:
-        shown.json(report)
+        console.json(report)
     else:
-        shown.show(*render.report_tables(report))
-        shown.facts(render.summary_rows(report))
+        console.show(*render.report_tables(report))
+        console.facts(render.summary_rows(report))
         if report.met:
             # Another format of file might suggest another axis.
             stream = request.module.summary.stream if request.module else None
@@ -126,9 +126,9 @@ def compress(
                 render.suggest_compile_command(report, request.goal, board),
                 *map(shlex.quote, flags),
             ]
-            shown.line(f"next        {' '.join(step)}")
-    shown.notices(report.notes)
+            console.line(f"next        {' '.join(step)}")
+    console.notices(report.notes)
     compression_plot.draw(plot, report, profile.clock_hz)
     if not report.met:
-        shown.reasons("rejected", report.reasons)
+        console.reasons("rejected", report.reasons)
         raise typer.Exit(2)

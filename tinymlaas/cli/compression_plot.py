@@ -29,11 +29,11 @@ def draw(path: Path | None, report: CompressionReport, clock_hz: int | None) -> 
 
 def pareto_front(points: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
     """Return the Pareto front of (cost, quality) points, the cheapest first."""
-    found: list[tuple[float, float]] = []
-    for point in sorted(points, key=lambda each: (each[0], -each[1])):
-        if not found or point[1] > found[-1][1]:
-            found.append(point)
-    return found
+    front: list[tuple[float, float]] = []
+    for point in sorted(points, key=lambda pair: (pair[0], -pair[1])):
+        if not front or point[1] > front[-1][1]:
+            front.append(point)
+    return front
 
 
 def _accuracy_percent(loss: Loss, lost: float) -> float:
@@ -43,7 +43,7 @@ def _accuracy_percent(loss: Loss, lost: float) -> float:
 def _make_figure(report: CompressionReport, clock_hz: int | None) -> Any:
     from matplotlib.figure import Figure
 
-    judged = [(form, form.loss) for form in distinct_variants(report) if form.loss]
+    variant_losses = [(form, form.loss) for form in distinct_variants(report) if form.loss]
     time = "milliseconds" if clock_hz else "million cycles"
     costs: dict[str, Callable[[Form], float]] = {
         "flash, kB": lambda form: form.flash_bytes / 1000,
@@ -53,16 +53,18 @@ def _make_figure(report: CompressionReport, clock_hz: int | None) -> Any:
     figure = Figure(figsize=(12, 4.2), layout="constrained")
     figure.suptitle(f"{Path(report.model).name} on {report.board}", parse_math=False)
     panels = figure.subplots(1, len(costs), sharey=True)
-    measure = judged[0][1].measure
-    metric = judged[0][1].metric
+    measure = variant_losses[0][1].measure
+    metric = variant_losses[0][1].metric
     panels[0].set_ylabel(
         f"100 − points of {metric.title_text} lost" if metric else _TITLES[measure]
     )
     for axes, (name, cost) in zip(panels, costs.items(), strict=True):
-        points = [(cost(form), _accuracy_percent(loss, loss.value)) for form, loss in judged]
+        points = [
+            (cost(form), _accuracy_percent(loss, loss.value)) for form, loss in variant_losses
+        ]
         axes.step(*zip(*pareto_front(points), strict=True), where="post", color="0.6", zorder=1)
-        axes.axhline(_accuracy_percent(judged[0][1], 0), color="0.6", linestyle=":")
-        for number, ((form, loss), point) in enumerate(zip(judged, points, strict=True)):
+        axes.axhline(_accuracy_percent(variant_losses[0][1], 0), color="0.6", linestyle=":")
+        for number, ((form, loss), point) in enumerate(zip(variant_losses, points, strict=True)):
             axes.errorbar(
                 *point,
                 yerr=[[100 * (loss.high - loss.value)], [100 * (loss.value - loss.low)]],

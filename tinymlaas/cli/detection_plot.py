@@ -27,8 +27,8 @@ def draw(path: Path | None, report: DetectionReport, name: str) -> None:
 
 def _metrics_at_threshold(point: OperatingPoint, events: int) -> dict[str, float]:
     """Return a detector's figures at one threshold, by name. Unknown ones are NaN and not drawn."""
-    found = dict(point) | {"misses": 100 * point.misses / events if events else None}
-    return {name: float("nan") if value is None else value for name, value in found.items()}
+    figures = dict(point) | {"misses": 100 * point.misses / events if events else None}
+    return {name: float("nan") if value is None else value for name, value in figures.items()}
 
 
 def _make_figure(report: DetectionReport, name: str) -> Any:

@@ -21,8 +21,8 @@ def keys(as_json: JsonOption = False) -> None:
     """Show which keys the devices trust, and which still wait for a key list."""
     output = Output(as_json)
     with open_fleet(output) as fleet:
-        found = fleet.keys()
-    _show_fleet_keys(output, found, as_json)
+        fleet_keys = fleet.keys()
+    _show_fleet_keys(output, fleet_keys, as_json)
 
 
 def trust(
@@ -48,8 +48,8 @@ def trust(
     """Send the devices a signed list of the keys that may sign the images they install."""
     output = Output(as_json)
     with open_fleet(output) as fleet:
-        found = fleet.trust(key or (), former_root=former_root)
-    _show_fleet_keys(output, found, as_json)
+        fleet_keys = fleet.trust(key or (), former_root=former_root)
+    _show_fleet_keys(output, fleet_keys, as_json)
 
 
 def format_trusted_keys(reported: DeviceKeys | None) -> str:
@@ -62,41 +62,43 @@ def format_trusted_keys(reported: DeviceKeys | None) -> str:
     return f"{' '.join(reported.keys)}; {changed_by}"
 
 
-def _show_fleet_keys(output: Output, found: FleetKeys, as_json: bool) -> None:
+def _show_fleet_keys(output: Output, fleet_keys: FleetKeys, as_json: bool) -> None:
     from tinymlaas.devices.management.fleet_keys import stored_key_lists
 
     if as_json:
-        output.json(found)
+        output.json(fleet_keys)
         return
-    revoked_keys, warnings = _find_key_problems(found)
-    rows = [_format_group_row(group, revoked_keys) for group in found.groups]
+    revoked_keys, warnings = _find_key_problems(fleet_keys)
+    rows = [_format_group_row(group, revoked_keys) for group in fleet_keys.groups]
     rows = rows or [("devices", "none has registered", "", "")]
     # This runs once for the latest key list, or not at all if there is none.
-    for latest in (each.content for each in stored_key_lists(found)[-1:]):
+    for latest in (key_list.content for key_list in stored_key_lists(fleet_keys)[-1:]):
         revoked = f"revokes {' '.join(latest.revoked)}" if latest.revoked else ""
         rows.insert(0, ("latest list", format_trusted_keys(latest.reported_keys), revoked, ""))
     output.columns(rows)
     output.notices(warnings)
 
 
-def _find_key_problems(found: FleetKeys) -> tuple[set[str], list[str]]:
+def _find_key_problems(fleet_keys: FleetKeys) -> tuple[set[str], list[str]]:
     """Return the revoked keys that devices still trust, and warnings about outdated key lists."""
     from tinymlaas.devices.management.fleet_keys import outdated_key_warnings, revoked_but_trusted
     from tinymlaas.settings import from_environment
     from tinymlaas.signing.image_keys import ImageKeys
 
     try:
-        own = ImageKeys(from_environment(), [])
+        local_keys = ImageKeys(from_environment(), [])
     except (StoreError, UsageError, VerificationError) as error:
         return set(), [f"the devices' keys were not compared with your keyring: {error}"]
-    return revoked_but_trusted(found, own), outdated_key_warnings(found, own, datetime.now(UTC))
+    return revoked_but_trusted(fleet_keys, local_keys), outdated_key_warnings(
+        fleet_keys, local_keys, datetime.now(UTC)
+    )
 
 
 def _format_group_row(group: KeyGroup, revoked: set[str]) -> tuple[str, str, str, str]:
     count = "1 device" if group.devices == 1 else f"{group.devices:,} devices"
-    more = ", …" if group.devices > len(group.examples) else ""
+    ellipsis = ", …" if group.devices > len(group.examples) else ""
     states = ["waiting for a list"] if group.waiting else []
-    if bad := [at for at in (group.keys.keys if group.keys else ()) if at in revoked]:
+    if bad := [key_id for key_id in (group.keys.keys if group.keys else ()) if key_id in revoked]:
         states.insert(0, f"trusting revoked {' '.join(bad)}")
     state = "; ".join(states)
-    return count, format_trusted_keys(group.keys), state, ", ".join(group.examples) + more
+    return count, format_trusted_keys(group.keys), state, ", ".join(group.examples) + ellipsis

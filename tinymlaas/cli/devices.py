@@ -58,12 +58,12 @@ def list_devices(
     """List the devices, and the module that each runs."""
     output = Output(as_json)
     with open_fleet(output) as fleet:
-        found = fleet.devices(split_pairs(to, "--to"), after=after, limit=limit)
-        while found.next and not found.devices:
-            found = fleet.devices(split_pairs(to, "--to"), after=found.next, limit=limit)
+        page = fleet.devices(split_pairs(to, "--to"), after=after, limit=limit)
+        while page.next and not page.devices:
+            page = fleet.devices(split_pairs(to, "--to"), after=page.next, limit=limit)
     if as_json:
-        output.json(found)
-    elif found.devices:
+        output.json(page)
+    elif page.devices:
         output.columns(
             (
                 d.facts.name,
@@ -72,10 +72,10 @@ def list_devices(
                 _module(d),
                 _format_labels(d),
             )
-            for d in found.devices
+            for d in page.devices
         )
-        if found.next:
-            output.notices([f"there may be more: add --after {shlex.quote(found.next)}"])
+        if page.next:
+            output.notices([f"there may be more: add --after {shlex.quote(page.next)}"])
     else:
         output.line("no device matches" if to or after else "no device has registered")
 
@@ -117,13 +117,13 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     lines |= {"labels": _format_labels(device), "state": _status(device)}
     if device.seen:
         lines["seen"] = f"{datetime.fromtimestamp(device.seen, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    if (found := device.registration) is not None and found.relayed:
+    if (registration := device.registration) is not None and registration.relayed:
         lines["address"] = "none: a gateway relays its reports"
-    elif found is not None:
-        way = "DTLS" if found.secure else "plain CoAP"
-        if found.queue_mode:
+    elif registration is not None:
+        way = "DTLS" if registration.secure else "plain CoAP"
+        if registration.queue_mode:
             way += ", queue mode"
-        lines["address"] = f"{found.address[0]} port {found.address[1]}, {way}"
+        lines["address"] = f"{registration.address[0]} port {registration.address[1]}, {way}"
     output.facts((label, text) for label, text in lines.items() if text)
     if device.counters is not None:
         linked = device.facts.runs_linked_weights
@@ -161,8 +161,8 @@ def add(
     if as_json:
         output.json(added)
     else:
-        known = "has a key, which is shown only once: --key replaces it"
-        output.columns((name, each.key or known) for name, each in added.devices.items())
+        placeholder = "has a key, which is shown only once: --key replaces it"
+        output.columns((name, device.key or placeholder) for name, device in added.devices.items())
 
 
 @app.command("import")
@@ -206,23 +206,26 @@ def import_keys(
 
     if key_format is not None and key_format.lower() not in tuple(key_table.KeyFormat):
         raise UsageError(f"--key-format takes hex, base64 or text, not {key_format[:40]!a}")
-    found, understood = key_table.read(
+    device_rows, understood = key_table.read(
         read_input(file, "table", _TABLE_BYTES),
         key_table.Columns(name_column, key_column, label_column or (), identity_column),
         key_table.KeyFormat(key_format.lower()) if key_format else None,
     )
-    if more := _parse_labels(label):
-        found = {
-            n: each.model_copy(update={"labels": each.labels | more}) for n, each in found.items()
+    if extra_labels := _parse_labels(label):
+        device_rows = {
+            n: row.model_copy(update={"labels": row.labels | extra_labels})
+            for n, row in device_rows.items()
         }
     output = Output(as_json)
     output.notices([understood])
     with open_fleet(output) as fleet:
-        imported = fleet.import_keys(found, replace=replace)
+        imported = fleet.import_keys(device_rows, replace=replace)
     if as_json:
         output.json(imported)
     else:
-        output.line("keys: " + ", ".join(f"{count:,} {how}" for how, count in imported if count))
+        output.line(
+            "keys: " + ", ".join(f"{count:,} {outcome}" for outcome, count in imported if count)
+        )
 
 
 @app.command("label")
@@ -240,7 +243,7 @@ def label_devices(
         try:
             names = [fleet.device(name).facts.name]
         except UnknownDevice:
-            names = [each.facts.name for each in fleet.devices([f"name={name}"]).devices]
+            names = [device.facts.name for device in fleet.devices([f"name={name}"]).devices]
         if not names:
             raise UsageError(f"there is no device {name[:120]!a}: see 'tinymlaas devices list'")
         fleet.label(names, _parse_labels(labels))
@@ -357,7 +360,7 @@ def simulate(
     output = Output()
     if len(sensor or ()) > simulation.MAX_SENSORS:
         raise UsageError(f"a simulated device has at most {simulation.MAX_SENSORS} sensors")
-    wanted = simulation.Devices(
+    simulated_devices = simulation.Devices(
         simulation.parse_server_address(server),
         count,
         first,
@@ -378,12 +381,12 @@ def simulate(
     code = updatable_sources(read_updatable_module(module)) if module else None
     if label:
         with open_fleet(output) as fleet:
-            fleet.label(wanted.names, _parse_labels(label))
+            fleet.label(simulated_devices.names, _parse_labels(label))
     remarks: list[str] = []
     keys, root, version = keys_for_firmware((), None, remarks)
     output.notices(remarks)
-    wanted = replace(wanted, root=root, keys_version=version)
-    simulation.run(wanted, keys[0], folder, output.line, code)
+    simulated_devices = replace(simulated_devices, root=root, keys_version=version)
+    simulation.run(simulated_devices, keys[0], folder, output.line, code)
 
 
 def _parse_labels(labels: list[str] | None) -> dict[str, str]:

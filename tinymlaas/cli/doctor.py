@@ -62,19 +62,19 @@ def doctor(
     if no_jobs and (pool or board):
         raise UsageError("--no-jobs cannot be combined with --pool or --board")
     seconds = parse(parse_positive_seconds, timeout, "--timeout")
-    pools = tuple(name.strip().lower() for each in pool or () for name in each.split(","))
+    pools = tuple(name.strip().lower() for pool_list in pool or () for name in pool_list.split(","))
     test = FarmOptions(not no_jobs, pools, board, seconds, tenant)
     silence_logs()
     output = Output(as_json)
-    found = run_checks(test, farm_only=farm_only)
-    found = found.model_copy(
-        update={"connections": (*found.connections, *_scheduler_connections())}
+    diagnosis = run_checks(test, farm_only=farm_only)
+    diagnosis = diagnosis.model_copy(
+        update={"connections": (*diagnosis.connections, *_scheduler_connections())}
     )
     if as_json:
-        output.json(found)
+        output.json(diagnosis)
     else:
-        _show_findings(output, found, test, farm_only=farm_only)
-    raise typer.Exit(0 if found.ok else 1)
+        _show_findings(output, diagnosis, test, farm_only=farm_only)
+    raise typer.Exit(0 if diagnosis.ok else 1)
 
 
 def _scheduler_connections() -> Iterator[Connection]:
@@ -95,8 +95,12 @@ def _routes_to_providers(access_file: str) -> Iterator[Route]:
     from tinymlaas.web.api.oidc import route_to_provider
     from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
 
-    for given in read_access(Path(access_file)).oidc:
-        rule = resolve_kubernetes_rule(given, os.environ) if given.issuer == OWN_CLUSTER else given
+    for file_rule in read_access(Path(access_file)).oidc:
+        rule = (
+            resolve_kubernetes_rule(file_rule, os.environ)
+            if file_rule.issuer == OWN_CLUSTER
+            else file_rule
+        )
         if rule.jwks_file is None:
             yield route_to_provider(rule.jwks_uri or rule.issuer, rule)
 
@@ -109,28 +113,36 @@ def _routes_to_webhook_hosts() -> Iterator[str]:
         yield f"the hosts of {hosts.HOSTS_VARIABLE}, directly; {tls.read_settings().describe()}"
 
 
-def _show_findings(output: Output, found: Diagnosis, test: FarmOptions, *, farm_only: bool) -> None:
+def _show_findings(
+    output: Output, diagnosis: Diagnosis, test: FarmOptions, *, farm_only: bool
+) -> None:
     """Print the findings of `tinymlaas doctor` without wrapping, so that commands can be copied."""
-    output.line(found.system)
-    names = [each.name for each in found.findings] + [each.service for each in found.connections]
+    output.line(diagnosis.system)
+    names = [check.name for check in diagnosis.findings] + [
+        connection.service for connection in diagnosis.connections
+    ]
     width = max(map(len, names))
-    for area, findings in itertools.groupby(found.findings, lambda each: each.area):
+    for area, findings in itertools.groupby(diagnosis.findings, lambda check: check.area):
         output.line(f"\n{area}")
-        for each in findings:
-            need = f"; needed for {each.serves}" if each.serves and not each.ok else ""
-            mark = "ok   " if each.ok else "LACKS"
-            output.line(f"  {mark} {each.name:<{width}}  {each.detail}{need}")
-            if each.remedy:
-                output.line(f"        {'':<{width}}  run: {each.remedy}")
-            for alternative in each.alternatives:
+        for finding in findings:
+            need = f"; needed for {finding.serves}" if finding.serves and not finding.ok else ""
+            mark = "ok   " if finding.ok else "LACKS"
+            output.line(f"  {mark} {finding.name:<{width}}  {finding.detail}{need}")
+            if finding.remedy:
+                output.line(f"        {'':<{width}}  run: {finding.remedy}")
+            for alternative in finding.alternatives:
                 output.line(f"        {'':<{width}}  {alternative}")
-    if found.connections:
+    if diagnosis.connections:
         output.line("\nconnections, as configured")
-    for link in found.connections:
+    for link in diagnosis.connections:
         output.line(f"  {'     ' if link.ok else 'WRONG'} {link.service:<{width}}  {link.detail}")
     output.line("")
-    here = "compiles and verifies" if found.compiles else "cannot compile and verify"
-    facts = [] if farm_only else [("here", f"{here} modules for Cortex-M")]
-    farm = "answers, and finishes jobs" if found.farm and test.jobs else _FARM_STATES[found.farm]
+    ability = "compiles and verifies" if diagnosis.compiles else "cannot compile and verify"
+    facts = [] if farm_only else [("here", f"{ability} modules for Cortex-M")]
+    farm = (
+        "answers, and finishes jobs"
+        if diagnosis.farm and test.jobs
+        else _FARM_STATES[diagnosis.farm]
+    )
     output.facts([*facts, ("farm", farm)])
-    output.notices(found.notes)
+    output.notices(diagnosis.notes)

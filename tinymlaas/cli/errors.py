@@ -49,8 +49,8 @@ def explain(error: Exception) -> Explanation:
     if isinstance(error, UsageException):
         return _explanation("error", error.exit_code, error.format_message())
     if isinstance(error, OSError) and error.strerror:
-        where = f"{error.filename}: " if error.filename else ""
-        return _explanation("error", 1, f"{where}{error.strerror}")
+        file_prefix = f"{error.filename}: " if error.filename else ""
+        return _explanation("error", 1, f"{file_prefix}{error.strerror}")
     return _explain_unexpected_error(error)
 
 

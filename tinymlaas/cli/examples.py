@@ -223,9 +223,9 @@ def format_examples(command: str) -> str:
 
     For a group of commands, it also has the first example of each subcommand.
     """
-    shown = list(EXAMPLES.get(command, {}).items())
+    help_examples = list(EXAMPLES.get(command, {}).items())
     for name, examples in EXAMPLES.items():
         if name.startswith(f"{command} "):
-            shown.append(next(iter(examples.items())))
-    blocks = (f"   # {purpose}\n   tinymlaas {arguments}\n" for purpose, arguments in shown)
+            help_examples.append(next(iter(examples.items())))
+    blocks = (f"   # {purpose}\n   tinymlaas {arguments}\n" for purpose, arguments in help_examples)
     return " Examples:\n\n" + "\n".join(blocks)

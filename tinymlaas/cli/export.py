@@ -60,27 +60,28 @@ def export(
     from tinymlaas.tools.outputs import exporting as writing
 
     output = Output(as_json)
-    wanted = find_build_systems(systems)
+    build_systems = find_build_systems(systems)
     release = Metadata(version.removeprefix("v"), license)
     for flag, file in (("--array", array), ("--features", features)):
-        if file is not None and TFLM not in wanted:
+        if file is not None and TFLM not in build_systems:
             raise UsageError(f"{flag} is for the export that replaces TFLM: add --as tflm")
     checked = modules.verify(module, key)
     output.notices(checked.remarks)
-    for system in wanted:
+    for system in build_systems:
         system.check_core_supported(checked.archive.manifest.target.core)
-    output.notices(writing.find_export_notes(checked.archive, wanted))
+    output.notices(writing.find_export_notes(checked.archive, build_systems))
     folder = directory or module.parent
-    made = tuple(
-        writing.export(checked.archive, each, folder, release, array, features) for each in wanted
+    libraries = tuple(
+        writing.export(checked.archive, build_system, folder, release, array, features)
+        for build_system in build_systems
     )
-    for each in made:
-        _report_memory(output, each)
+    for library in libraries:
+        _report_memory(output, library)
     if as_json:
-        output.json(writing.Exports(exports=made))
+        output.json(writing.Exports(exports=libraries))
         return
-    for each in made:
-        _show_export(output, each)
+    for library in libraries:
+        _show_export(output, library)
 
 
 def resolve_build_systems(names: Sequence[str], core: Core) -> list[BuildSystem]:
@@ -113,14 +114,14 @@ class CompiledExports:
     @property
     def misfits(self) -> list[str]:
         """The systems for whose use of memory the board is too small."""
-        return [*(each.system for each in self.made if not each.fits), *self.too_large]
+        return [*(library.system for library in self.made if not library.fits), *self.too_large]
 
     def show(self, output: Output) -> None:
         """Print the exports with their notes, and raise the `error`."""
-        for each in self.made:
+        for library in self.made:
             if not output.as_json:
-                _show_export(output, each)
-            _report_memory(output, each)
+                _show_export(output, library)
+            _report_memory(output, library)
         if self.error is not None:
             raise self.error
 
@@ -138,26 +139,26 @@ def export_compiled(
 
     module = Path(result.module)
     array = model if model.suffix.lower() in _SOURCE_SUFFIXES else None
-    made = []
+    libraries = []
     try:
         archive = read_archive(module.read_bytes())
         for system in systems:
-            made.append(writing.export(archive, system, module.parent, Metadata(), array))
+            libraries.append(writing.export(archive, system, module.parent, Metadata(), array))
     except ExportTooLarge as error:
-        return CompiledExports(tuple(made), error, too_large=(systems[len(made)].name,))
+        return CompiledExports(tuple(libraries), error, too_large=(systems[len(libraries)].name,))
     except TinymlaasError as error:  # the module's summary is still shown
-        return CompiledExports(tuple(made), error)
-    return CompiledExports(tuple(made))
+        return CompiledExports(tuple(libraries), error)
+    return CompiledExports(tuple(libraries))
 
 
-def _report_memory(output: Output, made: Export) -> None:
-    if not made.fits:  # only a warning: the system may use external RAM that the profile lacks
-        misfit = f"the export for {made.system} does not fit the board: {made.note}"
+def _report_memory(output: Output, library: Export) -> None:
+    if not library.fits:  # only a warning: the system may use external RAM that the profile lacks
+        misfit = f"the export for {library.system} does not fit the board: {library.note}"
         output.reasons("warning", (misfit,))
-    elif made.note:
-        output.notices((made.note,))
+    elif library.note:
+        output.notices((library.note,))
 
 
-def _show_export(output: Output, made: Export) -> None:
-    output.line(f"export      {made.path}")
-    output.line(f"            {made.install}")
+def _show_export(output: Output, library: Export) -> None:
+    output.line(f"export      {library.path}")
+    output.line(f"            {library.install}")

@@ -102,19 +102,19 @@ def declare(
     from tinymlaas.farm import declare as farm
 
     output = Output(as_json)
-    wanted = farm.desired_topology(pool or ())
+    topology = farm.desired_topology(pool or ())
     if not dry_run:
-        farm.declare_topology(wanted)
+        farm.declare_topology(topology)
     if as_json:
-        output.json(farm.topology_report(wanted, declared=not dry_run))
+        output.json(farm.topology_report(topology, declared=not dry_run))
         return
     if dry_run:
-        for line in wanted.describe_as_lines():
+        for line in topology.describe_as_lines():
             output.line(line)
         return
     output.line(
-        f"declared {len(wanted.exchanges)} exchanges, {len(wanted.queues)} queues, "
-        f"{len(wanted.bindings)} bindings"
+        f"declared {len(topology.exchanges)} exchanges, {len(topology.queues)} queues, "
+        f"{len(topology.bindings)} bindings"
     )
 
 
@@ -133,8 +133,8 @@ def show_roles(
     from tinymlaas.farm.roles import build_roles, roles_report
 
     names, pools = declare.broker_names_and_pools(pool or ())
-    found = build_roles(pools, up.parse_tenants(tenant or ()), names, board_pools())
-    typer.echo(json.dumps(roles_report(found, bucket), indent=2))
+    roles = build_roles(pools, up.parse_tenants(tenant or ()), names, board_pools())
+    typer.echo(json.dumps(roles_report(roles, bucket), indent=2))
 
 
 @app.command("token")
@@ -170,7 +170,9 @@ def token(
     from tinymlaas.tools.outputs.delivery import write_file
     from tinymlaas.web.api.access_file import to_expiry, with_new_token
 
-    scopes = [each for text in scope for each in text.replace(",", " ").split()]
-    made, text = with_new_token(file, tenant, name, scopes, parse(to_expiry, expires, "--expires"))
+    scopes = [word for text in scope for word in text.replace(",", " ").split()]
+    new_token, text = with_new_token(
+        file, tenant, name, scopes, parse(to_expiry, expires, "--expires")
+    )
     write_file(file, text.encode())
-    typer.echo(made)
+    typer.echo(new_token)

@@ -61,15 +61,15 @@ def check(
     from tinymlaas.tools.features.comparison import check_features
     from tinymlaas.tools.python_interface import with_cli_flags
 
-    shown = Output(as_json)
+    console = Output(as_json)
     report = with_cli_flags(check_features)(described, clip, expected, columns=columns)
     if as_json:
-        shown.json(report)
+        console.json(report)
     else:
-        shown.facts(_check_report_rows(report, described.name))
+        console.facts(_check_report_rows(report, described.name))
         for change in report.changes:
-            shown.line(_as_toml(change))
-    shown.notices(report.notes)
+            console.line(_as_toml(change))
+    console.notices(report.notes)
     if not report.matches:
         raise typer.Exit(2)
 
@@ -95,9 +95,9 @@ def write(
     from tinymlaas.tools.features.training_files import write_features
     from tinymlaas.tools.python_interface import with_cli_flags
 
-    shown = Output(as_json)
+    console = Output(as_json)
     target = output or Path(f"{folder.resolve().name}.npz")
-    with shown.progress() as progress:
+    with console.progress() as progress:
         report = with_cli_flags(write_features)(
             described,
             folder,
@@ -106,17 +106,19 @@ def write(
             progress=progress,
         )
     if as_json:
-        shown.json(report)
+        console.json(report)
     else:
         clips = f"{report.shape[0]:,} of {report.samples:,} samples"
         facts = [("file", report.path), ("clips", clips), ("x", f"float32{list(report.shape)}")]
-        shown.facts([*facts, ("classes", ", ".join(report.classes))] if report.classes else facts)
-    shown.notices(report.notes)
+        console.facts([*facts, ("classes", ", ".join(report.classes))] if report.classes else facts)
+    console.notices(report.notes)
 
 
 def _check_report_rows(report: FeatureCheck, name: str) -> Iterator[tuple[str, str]]:
-    ours, theirs = (" × ".join(map(str, shape)) for shape in (report.shape, report.their_shape))
-    yield "shape", f"ours {ours}, yours {theirs}"
+    our_shape, user_shape = (
+        " × ".join(map(str, shape)) for shape in (report.shape, report.their_shape)
+    )
+    yield "shape", f"ours {our_shape}, yours {user_shape}"
     if report.error is None:
         yield "result", "no match: the shapes differ"
     else:

@@ -84,8 +84,8 @@ def fit(
             command += [] if typed.signature is None else ["--signature", typed.signature]
             for name in ("clock", "max_time"):
                 command += [] if typed[name] is None else [flag(name), typed[name]]
-            for name, given in (("--shape", typed.shapes), ("--option", typed.options)):
-                command += [part for each in given or () for part in (name, each)]
+            for name, arguments in (("--shape", typed.shapes), ("--option", typed.options)):
+                command += [part for argument in arguments or () for part in (name, argument)]
             output.line(f"next        {shlex.join(command)}")
 
 

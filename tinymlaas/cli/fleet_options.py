@@ -74,15 +74,15 @@ def split_pairs(texts: list[str] | None, option: str) -> tuple[str, ...]:
     Raises:
         UsageError: a text is empty, as an unset variable gives, or is no pair.
     """
-    found = []
+    pairs = []
     for text in texts or ():
         for part in re.split(r"[\s,;]+(?=[\w.-]+\s*=)", text.strip()):
-            name, equals, value = (each.strip() for each in part.partition("="))
+            name, equals, value = (piece.strip() for piece in part.partition("="))
             if not name or not equals or "=" in value:
                 raise UsageError(f"{option} {shlex.quote(part[:80])}: write NAME=VALUE")
             quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
-            found.append(f"{name}={value[1:-1] if quoted else value}")
-    return tuple(found)
+            pairs.append(f"{name}={value[1:-1] if quoted else value}")
+    return tuple(pairs)
 
 
 def parse_share(text: str, option: str) -> float:
@@ -91,9 +91,9 @@ def parse_share(text: str, option: str) -> float:
     Raises:
         UsageError: the text has none of these forms. A bare 1 is refused: it could mean 1% or 100%.
     """
-    found = re.fullmatch(r"([0-9]*[.,]?[0-9]+)\s*(%?)", text.strip())
-    number = float(found[1].replace(",", ".")) if found else -1.0
-    if found and found[2] and number <= 100:
+    match = re.fullmatch(r"([0-9]*[.,]?[0-9]+)\s*(%?)", text.strip())
+    number = float(match[1].replace(",", ".")) if match else -1.0
+    if match and match[2] and number <= 100:
         return number / 100
     if 0 <= number < 1:
         return number

@@ -66,10 +66,12 @@ def image(
         raise UsageError("--address takes a number, as in 0x10000 or 65536") from None
     target = output or module.with_suffix(".tmi")
     if code is None:
-        if given := next((x for x in options.keys() if options[x] != Options()[x]), None):  # noqa: SIM118 - no dictionary
-            raise UsageError(f"{flag(given)} is for a new model: give MODEL --for MODULE.zip")
+        if stray_option := next((x for x in options.keys() if options[x] != Options()[x]), None):  # noqa: SIM118 - no dictionary
+            raise UsageError(
+                f"{flag(stray_option)} is for a new model: give MODEL --for MODULE.zip"
+            )
         checked = modules.verify(module, key)
-        made = images.write_image(
+        report = images.write_image(
             checked, target, version, slot, meaning=meaning, sign_with=sign_with, module=module
         )
     elif slot is not None:
@@ -78,7 +80,7 @@ def image(
         from tinymlaas.client.new_weights import write_weights_image
 
         options = with_class_names(options.checked(flag), printer)
-        made = write_weights_image(
+        report = write_weights_image(
             model=module,
             module=modules.verify(code, key),
             target=target,
@@ -88,9 +90,9 @@ def image(
             sign_with=sign_with,
         )
     if as_json:
-        printer.json(made)
+        printer.json(report)
         return
-    printer.notices(made.remarks)
-    what = f" of weights for the code {made.code_id[:12]}" if made.code_id else ""
-    size = f"{made.bytes:,} bytes{what}"
-    printer.line(f"{made.file}: {size}, version {made.version}, run on {made.machine}")
+    printer.notices(report.remarks)
+    weights_suffix = f" of weights for the code {report.code_id[:12]}" if report.code_id else ""
+    size = f"{report.bytes:,} bytes{weights_suffix}"
+    printer.line(f"{report.file}: {size}, version {report.version}, run on {report.machine}")

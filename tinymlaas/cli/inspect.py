@@ -69,25 +69,25 @@ def inspect(
         _inspect_model(model, options, output)
         return
     writes_index = index is not None and is_new_index(index)
-    found = with_cli_flags(inspect_data)(model, **reading)
+    data_set = with_cli_flags(inspect_data)(model, **reading)
     if as_json:
-        output.json(found)
+        output.json(data_set)
     else:
-        show_data_set(output, found)
-    output.notices(found.notes)
+        show_data_set(output, data_set)
+    output.notices(data_set.notes)
     if writes_index:
         output.notices([f"wrote {index}: correct it, and give it to 'train' with --index"])
     elif index is not None:
         output.notices([f"the data was read as {index} says; to write a new index, delete it"])
 
 
-def show_data_set(output: Output, found: DataSetSummary) -> None:
+def show_data_set(output: Output, data_set: DataSetSummary) -> None:
     """Print how a data set was read, without its notes."""
     from tinymlaas.reports.render.data_sets import list_class_rows, list_data_set_facts
 
-    output.facts(list_data_set_facts(found))
+    output.facts(list_data_set_facts(data_set))
     output.line("")
-    output.columns(list_class_rows(found))
+    output.columns(list_class_rows(data_set))
 
 
 def _inspect_own_file(path: Path, output: Output) -> bool:
@@ -118,9 +118,9 @@ def _inspect_model(model: Path, options: Options, output: Output) -> None:
     from tinymlaas.reports.render import reports as render
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
-    found = LocalMachine().inspect(model, options)
-    output.notices(found.notes)
+    inspection = LocalMachine().inspect(model, options)
+    output.notices(inspection.notes)
     if output.as_json:
-        output.json(found.summary)
+        output.json(inspection.summary)
     else:
-        output.show(render.render_model_summary(model.name, found.summary))
+        output.show(render.render_model_summary(model.name, inspection.summary))

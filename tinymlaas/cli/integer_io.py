@@ -30,20 +30,20 @@ def integer_io(
     """
     from tinymlaas.tools.model_tools import quantisation
 
-    shown = Output(as_json)
+    console = Output(as_json)
     target = output or Path(f"{model.stem}_int8_io.onnx")
     quantisation.check_output(target)
     summary = quantisation.write_with_integer_io(
         model, target, options.checked(flag)["shapes"] or {}
     )
     if as_json:
-        shown.json(summary)
+        console.json(summary)
         return
-    shown.line(f"model   {target}")
+    console.line(f"model   {target}")
     for side, specs in (("input ", summary.inputs), ("output", summary.outputs)):
         for spec in specs:
             steps = spec.quantization
-            how = (
+            scale_text = (
                 f"scale {steps.scale:.6g}, zero point {steps.zero_point}" if steps else "unchanged"
             )
-            shown.line(f"{side}  {spec.name!r} {spec.dtype}{list(spec.shape)}, {how}")
+            console.line(f"{side}  {spec.name!r} {spec.dtype}{list(spec.shape)}, {scale_text}")

@@ -128,16 +128,16 @@ def _resolve_board(
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
-    given = Overrides.of(options or Options())
+    overrides = Overrides.of(options or Options())
     try:
-        found = catalog.find(text, given)
+        board_match = catalog.find(text, overrides)
     except UnknownBoard as error:
-        if given.given_fields() or re.fullmatch(BOARD, text) is None:
+        if overrides.given_fields() or re.fullmatch(BOARD, text) is None:
             raise
         return text, None, tuple(f"{reason}; asking the farm" for reason in error.reasons)
-    if found.shipped:
-        return found.profile.name, None, found.remarks
-    return None, found.profile, found.remarks
+    if board_match.shipped:
+        return board_match.profile.name, None, board_match.remarks
+    return None, board_match.profile, board_match.remarks
 
 
 def status(
@@ -154,14 +154,14 @@ def status(
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
-        found = client.status(job)
+        job_status = client.status(job)
     if as_json:
-        output.json(found)
+        output.json(job_status)
         return
-    for line in render_jobs.status_lines(found):
+    for line in render_jobs.status_lines(job_status):
         output.line(line)
-    if found.final:
-        _show_job_result(output, found, details=True)
+    if job_status.final:
+        _show_job_result(output, job_status, details=True)
 
 
 def watch(
@@ -193,14 +193,14 @@ def cancel(
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
-        found = client.cancel(job)
+        job_status = client.cancel(job)
     if as_json:
-        output.json(found)
+        output.json(job_status)
     else:
-        output.line(f"job         {found.job_id}")
-        output.line(f"status      {found.status}")
-    if found.status is not JobState.CANCELLED:
-        output.reasons("error", (f"job {job} had already ended: it is {found.status}",))
+        output.line(f"job         {job_status.job_id}")
+        output.line(f"status      {job_status.status}")
+    if job_status.status is not JobState.CANCELLED:
+        output.reasons("error", (f"job {job} had already ended: it is {job_status.status}",))
         raise typer.Exit(2)
 
 
@@ -220,12 +220,12 @@ def fetch(
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
-        found = client.fetch(job, directory, key)
+        download = client.fetch(job, directory, key)
     output.notices(client.remarks)
     if as_json:
-        output.json(found)
+        output.json(download)
         return
-    for line in render_jobs.fetched_module_lines(found):
+    for line in render_jobs.fetched_module_lines(download):
         output.line(line)
 
 
@@ -284,28 +284,28 @@ def jobs(
         page = partial(
             client.jobs, state=state or (), board=board, labels=label, since=since, until=until
         )
-        found = page(most, cursor=cursor)
-        while found.next is not None and len(found.ended) < most:  # the search was cut short
-            more = page(most - len(found.ended), cursor=found.next)
-            whole = {"jobs": found.jobs, "ended": found.ended + more.ended}
-            found = more.model_copy(update=whole)
-    output.notices(found.notes)
+        job_list = page(most, cursor=cursor)
+        while job_list.next is not None and len(job_list.ended) < most:  # the search was cut short
+            next_page = page(most - len(job_list.ended), cursor=job_list.next)
+            merged_lists = {"jobs": job_list.jobs, "ended": job_list.ended + next_page.ended}
+            job_list = next_page.model_copy(update=merged_lists)
+    output.notices(job_list.notes)
     if as_json:
-        output.json(found)
+        output.json(job_list)
         return
-    output.show(render_jobs.jobs_table(found))
-    if found.next is not None:
-        output.notices((f"for earlier jobs add --cursor {found.next}",))
+    output.show(render_jobs.jobs_table(job_list))
+    if job_list.next is not None:
+        output.notices((f"for earlier jobs add --cursor {job_list.next}",))
 
 
 def log(job: JobArgument, tenant: TenantOption = None, farm: FarmOption = None) -> None:
     """Print the log of a job's failed or running build."""
     with _open_farm_client(tenant, farm) as client:
-        found = client.log(job)
-    if found is None:
+        log_text = client.log(job)
+    if log_text is None:
         raise Rejection(f"job {job} has no log: one is kept only if a build has failed")
     output = Output()
-    for line in found.splitlines():
+    for line in log_text.splitlines():
         # Write control characters as escapes; the slice removes the quotes that `ascii` adds.
         output.line("".join(c if c.isprintable() else ascii(c)[1:-1] for c in line.expandtabs()))
 
@@ -318,11 +318,11 @@ def usage(
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
-        found = client.usage()
+        tenant_usage = client.usage()
     if as_json:
-        output.json(found)
+        output.json(tenant_usage)
     else:
-        output.show(render_jobs.usage_table(found))
+        output.show(render_jobs.usage_table(tenant_usage))
 
 
 def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
@@ -359,34 +359,38 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
         raise typer.Exit(1 if last.status in (JobState.FAILED, JobState.QUARANTINED) else 2)
 
 
-def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None:
+def _show_job_result(output: Output, job_status: JobStatus, *, details: bool) -> None:
     from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.reports import summary
     from tinymlaas.reports.hints import hints_for_failed_job
     from tinymlaas.reports.render import jobs as render_jobs
     from tinymlaas.reports.render import reports as render
 
-    warnings = found.quantisation.warnings if found.quantisation else ()
-    notes = dict.fromkeys((*found.notes, *warnings))
-    shown = summary.notes_to_show(notes, details=details or found.chosen is None)
-    if found.status is JobState.DONE:  # otherwise they follow the reasons, which matter more
-        output.notices(shown)
-    for line in render.quantisation(found.quantisation) if details and found.quantisation else ():
+    warnings = job_status.quantisation.warnings if job_status.quantisation else ()
+    notes = dict.fromkeys((*job_status.notes, *warnings))
+    visible_notes = summary.notes_to_show(notes, details=details or job_status.chosen is None)
+    if job_status.status is JobState.DONE:  # otherwise they follow the reasons, which matter more
+        output.notices(visible_notes)
+    for line in (
+        render.quantisation(job_status.quantisation) if details and job_status.quantisation else ()
+    ):
         output.line(line)
-    result = render_jobs.compile_result_of_job(found)
+    result = render_jobs.compile_result_of_job(job_status)
     if details:
-        output.show(render.compile_result(result, found.board or "the board"))
+        output.show(render.compile_result(result, job_status.board or "the board"))
         output.facts(summary.winner_rows(result))
-    output.facts(summary.brief(result, _find_board_profile(found.board)))
-    for line in render_jobs.module_and_log_lines(found):
+    output.facts(summary.brief(result, _find_board_profile(job_status.board)))
+    for line in render_jobs.module_and_log_lines(job_status):
         output.line(line)
-    if found.status is JobState.DONE:
-        output.notices((f"'tinymlaas fetch {found.job_id} -o DIR' gets the module",))
+    if job_status.status is JobState.DONE:
+        output.notices((f"'tinymlaas fetch {job_status.job_id} -o DIR' gets the module",))
     else:
-        reasons = tuple(reason for reason in found.reasons if not Code.CANCELLED.matches(reason))
-        output.reasons(str(found.status), reasons)  # "cancelled" is already in the line above
-        output.notices(hints_for_failed_job(found))
-        output.notices(shown)
+        reasons = tuple(
+            reason for reason in job_status.reasons if not Code.CANCELLED.matches(reason)
+        )
+        output.reasons(str(job_status.status), reasons)  # "cancelled" is already in the line above
+        output.notices(hints_for_failed_job(job_status))
+        output.notices(visible_notes)
 
 
 def _find_board_profile(board: str | None) -> DeviceProfile | None:

@@ -73,10 +73,10 @@ def add(
     from tinymlaas.signing import key_report, own_keyring, trust
 
     validity = _parse_validity(valid)
-    (given,) = trust.key_trust(file).trusted
+    (trusted_key,) = trust.key_trust(file).trusted
     folder, now = key_report.folder_and_time()
     changed = own_keyring.add_public_key(
-        folder, given.key, trust.builder_id(builder), validity, now
+        folder, trusted_key.key, trust.builder_id(builder), validity, now
     )
     _print_keys_report(key_report.build_keys_report(folder, now, changed.done), as_json)
 

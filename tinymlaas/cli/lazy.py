@@ -70,8 +70,8 @@ class LazyCommand(TyperCommand):
             app = typer.Typer(add_completion=False)
             app.command(self.name)(getattr(module, str(self.name).replace("-", "_")))
         app.info.cls = _GroupWithExamples
-        for each in app.registered_commands:
-            each.cls = _CommandWithExamples
+        for subcommand in app.registered_commands:
+            subcommand.cls = _CommandWithExamples
         command = typer.main.get_command(app)
         return command
 

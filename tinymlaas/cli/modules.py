@@ -232,12 +232,12 @@ def _set_up_probe(
     return runs
 
 
-def _show_measurement(found: Measurement | None, cycles: int | None, output: Output) -> None:
+def _show_measurement(board_run: Measurement | None, cycles: int | None, output: Output) -> None:
     from tinymlaas.reports.render import measurement
 
-    if found is not None:
-        output.show(*measurement.layer_cycles_table(found, cycles))
-        output.notices(found.remarks)
+    if board_run is not None:
+        output.show(*measurement.layer_cycles_table(board_run, cycles))
+        output.notices(board_run.remarks)
 
 
 def verify(
@@ -365,39 +365,47 @@ def verify(
         _compare_layers(checked, model, module.name, output)
         return
     device = None if serial is None else profiles.board_of(checked.archive, module, board)
-    how = "as its manifest says (--rerun repeats it):"
-    found: Verification | None
+    heading = "as its manifest says (--rerun repeats it):"
+    verification: Verification | None
     if rerun:
-        how = "run again now:"
-        found = modules.rerun(checked)
+        heading = "run again now:"
+        verification = modules.rerun(checked)
     elif serial is not None:
-        how = "run on the board now:"
-        found = modules.replay_on_board(checked, serial, timeout_seconds)
+        heading = "run on the board now:"
+        verification = modules.replay_on_board(checked, serial, timeout_seconds)
     elif connection is not None:
         probe_runner = _set_up_probe(checked, module, connection, board, profile, yes)
         with output.progress() as progress:
-            how = "run on the board now:"
-            found = probe_runner.verify(progress)
+            heading = "run on the board now:"
+            verification = probe_runner.verify(progress)
     elif gpu is not None:
-        found = modules.replay_on_gpu(checked, gpu)
-        how = "executed on the GPU now:" if found.milliseconds else "run now, but not on a GPU:"
+        verification = modules.replay_on_gpu(checked, gpu)
+        heading = (
+            "executed on the GPU now:"
+            if verification.milliseconds
+            else "run now, but not on a GPU:"
+        )
     elif ssh is not None:
-        how = "run on the board now:"
-        found = modules.replay_over_ssh(checked, ssh, timeout_seconds)
+        heading = "run on the board now:"
+        verification = modules.replay_over_ssh(checked, ssh, timeout_seconds)
     elif outputs is not None:
-        how = "from the board's outputs:"
-        found = modules.verify_board_output_file(checked, outputs)
+        heading = "from the board's outputs:"
+        verification = modules.verify_board_output_file(checked, outputs)
     else:
-        found = checked.archive.manifest.verification
-    took, clock_hz = (found.milliseconds, found.clock_hz) if found else (None, None)
+        verification = checked.archive.manifest.verification
+    took, clock_hz = (
+        (verification.milliseconds, verification.clock_hz) if verification else (None, None)
+    )
     check = (
         profiles.check_timing(checked.archive, device, took, clock_hz) if device and took else None
     )
     if as_json:
-        output.json(_report(checked, found, rerun=rerun).model_copy(update={"model_check": check}))
+        output.json(
+            _report(checked, verification, rerun=rerun).model_copy(update={"model_check": check})
+        )
         return
     _print_signature_check(checked, module.name, output)
-    _show_verification(found, how, output)
+    _show_verification(verification, heading, output)
     if serial is not None:
         output.line(render.compare_times(took, check, board_known=bool(device), clock_hz=clock_hz))
 
@@ -410,24 +418,24 @@ def _check_single_run_method(
     `main_options` says whether each of the four options that the message always names was given.
     `other_options` has values by flag; the message names a flag only if its value is not None.
     """
-    given = [name for name, value in other_options.items() if value is not None]
-    if len(given) + sum(main_options) > 1:
-        also = "".join(f"{name}, " for name in given)
+    given_flags = [name for name, value in other_options.items() if value is not None]
+    if len(given_flags) + sum(main_options) > 1:
+        also = "".join(f"{name}, " for name in given_flags)
         raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
 
 
-def _show_verification(found: Verification | None, how: str, output: Output) -> None:
+def _show_verification(verification: Verification | None, heading: str, output: Output) -> None:
     from tinymlaas.reports.render import layers as render_layers
     from tinymlaas.reports.render import reports as render
 
-    if found is None:
+    if verification is None:
         output.line("the module was built but not run, so there are no results")
     else:
-        output.line(how)
-        output.show(render.verification_table(found))
-        if found.layers is not None:
-            output.line(f"first differs at {render_layers.first_difference(found.layers)}")
-        _show_measurement(found.measurement, found.cycles, output)
+        output.line(heading)
+        output.show(render.verification_table(verification))
+        if verification.layers is not None:
+            output.line(f"first differs at {render_layers.first_difference(verification.layers)}")
+        _show_measurement(verification.measurement, verification.cycles, output)
 
 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
@@ -436,16 +444,18 @@ def _compare_layers(checked: CheckedModule, model: Path | None, name: str, outpu
     from tinymlaas.tools.module_tools import layer_comparison
 
     with output.progress() as progress:
-        found = layer_comparison.compare_layers(checked, model, progress)
+        comparison = layer_comparison.compare_layers(checked, model, progress)
     if output.as_json:
         report = _report(checked, checked.archive.manifest.verification, rerun=False)
-        output.json(report.model_copy(update={"layers": found.rows}))
+        output.json(report.model_copy(update={"layers": comparison.rows}))
         return
     _print_signature_check(checked, name, output)
-    output.show(render_layers.layer_table(found.rows, found.layers))
+    output.show(render_layers.layer_table(comparison.rows, comparison.layers))
 
 
-def _report(checked: CheckedModule, found: Verification | None, *, rerun: bool) -> VerifyReport:
+def _report(
+    checked: CheckedModule, verification: Verification | None, *, rerun: bool
+) -> VerifyReport:
     from tinymlaas.contract.results.report import VerifyReport
 
     return VerifyReport(
@@ -454,7 +464,7 @@ def _report(checked: CheckedModule, found: Verification | None, *, rerun: bool) 
         builder=checked.builder,
         remarks=checked.remarks,
         rerun=rerun,
-        verification=found,
+        verification=verification,
         export=checked.export,
     )
 
@@ -576,9 +586,9 @@ def rebuild(
     checked = modules.verify(
         module, demands=modules.SignaturePolicy(key, builders=tuple(builder or ()))
     )
-    given = GivenFiles(model, calibration, data, student, file_pattern)
+    source_files = GivenFiles(model, calibration, data, student, file_pattern)
     with output.progress() as progress:
-        report = module_rebuild.rebuild(checked.archive, checked.asked, given, progress)
+        report = module_rebuild.rebuild(checked.archive, checked.asked, source_files, progress)
     output.notices(module_rebuild.describe_skipped_steps(report))
     if as_json:
         output.json(report)
@@ -586,7 +596,7 @@ def rebuild(
         output.line(f"identical: {module.name} was rebuilt byte for byte")
     else:
         output.line(f"differs: rebuilding {module.name} gives different bytes")
-        for each in report.differences:
-            output.line(f"  {each.what}: was {each.before}, is {each.now}")
+        for difference in report.differences:
+            output.line(f"  {difference.what}: was {difference.before}, is {difference.now}")
     if not report.identical:
         raise typer.Exit(1)

@@ -35,8 +35,8 @@ class RequiresOptionRule:
         """Yield a warning if the option is given without any of the options that it needs."""
         if self.flag in given and not any(other in given for other in self.others):
             *first, last = self.others
-            listed = f"{', '.join(first)} or {last}" if first else last
-            yield no_effect_warning(self.flag, f"without {listed}")
+            alternatives = f"{', '.join(first)} or {last}" if first else last
+            yield no_effect_warning(self.flag, f"without {alternatives}")
 
 
 @dataclass(frozen=True)
@@ -86,39 +86,42 @@ def _name_pairs(texts: Sequence[str]) -> list[tuple[str, str]]:
     return [pair for text in texts for pair in re.findall(_PAIR, text)]
 
 
-def _warn_about_worse_option(given: Given) -> Iterator[str]:
-    for name, value in _name_pairs(given.get("--worse", ())):
+def _warn_about_worse_option(typed_options: Given) -> Iterator[str]:
+    for name, value in _name_pairs(typed_options.get("--worse", ())):
         yield from check_percent(f"--worse {name}=", value)
 
 
-def _warn_about_detect_limits(given: Given) -> Iterator[str]:
-    return option_warnings.metric_limit_warnings(given.get("--limit"))
+def _warn_about_detect_limits(typed_options: Given) -> Iterator[str]:
+    return option_warnings.metric_limit_warnings(typed_options.get("--limit"))
 
 
-def _warn_about_farm_only_options(given: Given) -> Iterator[str]:
+def _warn_about_farm_only_options(typed_options: Given) -> Iterator[str]:
     """Warn about options of `compile` that only a farm uses, if it compiles on this machine."""
-    if "--priority" in given or "--label" in given:
+    if "--priority" in typed_options or "--label" in typed_options:
         from tinymlaas.settings import api_url
 
-        if (given.get("--farm") or api_url() or "none").strip().lower() == "none":
-            job = {"priority": given.get("--priority"), "labels": given.get("--label")}
+        if (typed_options.get("--farm") or api_url() or "none").strip().lower() == "none":
+            job = {
+                "priority": typed_options.get("--priority"),
+                "labels": typed_options.get("--label"),
+            }
             yield from option_warnings.farm_only_option_warnings(job)
 
 
-def _warn_about_label_mixup(given: Given) -> Iterator[str]:
-    if "--label" in given and "--labels" not in given:
+def _warn_about_label_mixup(typed_options: Given) -> Iterator[str]:
+    if "--label" in typed_options and "--labels" not in typed_options:
         from tinymlaas.contract.requests.option_parsers import is_class_name_list
 
-        if is_class_name_list(given["--label"]):
+        if is_class_name_list(typed_options["--label"]):
             yield "--label has no NAME=VALUE, so it is read as --labels, the names of the classes"
 
 
-def _warn_if_doctor_has_no_farm(given: Given) -> Iterator[str]:
+def _warn_if_doctor_has_no_farm(typed_options: Given) -> Iterator[str]:
     from tinymlaas import settings
 
     if settings.api_url() is None and not settings.is_farm_configured():
         for flag in ("--board", "--timeout", "--tenant"):
-            if flag in given:
+            if flag in typed_options:
                 yield no_effect_warning(flag, "without a farm to test: set TINYMLAAS_API_URL")
 
 
@@ -160,16 +163,18 @@ def warnings(command: str, context: Any, occurrences: Sequence[Any]) -> Iterator
 
     `occurrences` has a parameter once for each time that it stands on the command line.
     """
-    counts = Counter(each for each in occurrences if each.param_type_name == "option")
+    counts = Counter(
+        parameter for parameter in occurrences if parameter.param_type_name == "option"
+    )
     for option, count in counts.items():
         if count > 1 and not option.multiple and (option.secondary_opts or not option.is_flag):
             yield _repeated_option_warning(command, option, count)
     if " " in command and context.parent.params.get("as_json"):  # as in `boards --json show`
         yield no_effect_warning("--json", f"before '{context.info_name}'")
     yield from option_warnings.check_job(context.params)
-    given = {_long_flag_name(option): context.params.get(option.name) for option in counts}
+    typed_options = {_long_flag_name(option): context.params.get(option.name) for option in counts}
     for rule in _RULES.get(command, ()):
-        yield from rule(given)
+        yield from rule(typed_options)
 
 
 def _repeated_option_warning(command: str, option: Any, count: int) -> str:
@@ -181,7 +186,9 @@ def _repeated_option_warning(command: str, option: Any, count: int) -> str:
 
 
 def _long_flag_name(option: Any) -> str:
-    return str(next((each for each in option.opts if each.startswith("--")), option.opts[0]))
+    return str(
+        next((spelling for spelling in option.opts if spelling.startswith("--")), option.opts[0])
+    )
 
 
 def _n_times(count: int) -> str:

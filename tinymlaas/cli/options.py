@@ -34,7 +34,7 @@ _TYPES = {
 }
 # The help shows these first, beside the command's own options.
 _COMMON = ("name", "objective", "calibration", "quantised_only", "data", "classes")
-_OPTION_OF_FLAG = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
+_OPTION_OF_FLAG = {f"--{option.flag}": name for name, option in OPTIONS.items() if option.flag}
 
 
 def job_options(*names: str) -> Callable[[Command], Command]:
@@ -43,22 +43,24 @@ def job_options(*names: str) -> Callable[[Command], Command]:
     Only the job options in `names` become flags, or all if none is named. The command receives the
     values as typed, and parses them with ``options.checked(flag)``.
     """
-    chosen = names or [name for name in OPTIONS if name != "race"]  # other flags set `race`
+    option_names = names or [name for name in OPTIONS if name != "race"]  # other flags set `race`
 
     def decorate(command: Command) -> Command:
         @functools.wraps(command)
-        def run(**given: Any) -> None:
-            options = Options(**{name: given.pop(name) for name in chosen})
-            command(options=_separate_class_names(options), **given)
+        def run(**arguments: Any) -> None:
+            options = Options(**{name: arguments.pop(name) for name in option_names})
+            command(options=_separate_class_names(options), **arguments)
 
         parameters: list[inspect.Parameter] = []
-        for each in inspect.signature(command, eval_str=True).parameters.values():
-            if each.name == "options":
-                parameters += (_make_cli_parameter(name, grouped=not names) for name in chosen)
+        for parameter in inspect.signature(command, eval_str=True).parameters.values():
+            if parameter.name == "options":
+                parameters += (
+                    _make_cli_parameter(name, grouped=not names) for name in option_names
+                )
             else:
-                parameters.append(each.replace(kind=each.KEYWORD_ONLY))
+                parameters.append(parameter.replace(kind=parameter.KEYWORD_ONLY))
         vars(run)["__signature__"] = inspect.Signature(parameters)
-        run.__annotations__ = {each.name: each.annotation for each in parameters}
+        run.__annotations__ = {declared.name: declared.annotation for declared in parameters}
         return run
 
     return decorate
@@ -67,12 +69,12 @@ def job_options(*names: str) -> Callable[[Command], Command]:
 def _separate_class_names(options: Options) -> Options:
     """Separate class names from ``NAME=VALUE`` job labels; users mix up --labels and --label."""
     if options.classes is None and is_class_name_list(options.labels):  # --label for --labels
-        (first, *more) = options["labels"]
-        if not more and ("," in first or os.path.isfile(first)):
+        (first, *other_labels) = options["labels"]
+        if not other_labels and ("," in first or os.path.isfile(first)):
             return replace(options, labels=None, classes=first)
     typed: list[str] = options.classes or []
-    pairs = [each for each in typed if is_pair(each) and not os.path.exists(each)]
-    names = [each for each in typed if each not in pairs]
+    pairs = [word for word in typed if is_pair(word) and not os.path.exists(word)]
+    names = [word for word in typed if word not in pairs]
     labels = [*(options.labels or ()), *pairs]
     return replace(
         options, labels=labels or None, classes=names[0] if len(names) == 1 else names or None
@@ -93,11 +95,11 @@ def with_class_names(options: Options, output: Output) -> Options:
     names = classes_of(options.classes, options.classes_encoding)
     if note := encoding_note(options.classes, options.classes_encoding):
         output.notices([note])
-    shown = f"{len(names):,}: {abbreviate_names(names)}"
+    class_summary = f"{len(names):,}: {abbreviate_names(names)}"
     if output.as_json:
-        output.notices([f"classes {shown}"])
+        output.notices([f"classes {class_summary}"])
     else:
-        output.facts([("classes", shown)])
+        output.facts([("classes", class_summary)])
     return replace(options, classes=names)
 
 
@@ -107,7 +109,7 @@ def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
     # An option also answers to its Python name, unless that is the flag of another option.
     flags = dict.fromkeys((flag(name), f"--{name}".replace("_", "-")))
     declared = typer.Option(
-        *(each for each in flags if _OPTION_OF_FLAG.get(each, name) == name),
+        *(spelling for spelling in flags if _OPTION_OF_FLAG.get(spelling, name) == name),
         metavar=option.written or None,
         help=option.help,
         rich_help_panel=option.group if grouped and name not in _COMMON else None,

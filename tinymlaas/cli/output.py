@@ -57,9 +57,9 @@ class Output:
 
         width = max(terminal.terminal_width() - _LABEL_COLUMNS, _LABEL_COLUMNS)
         for label, text in facts:
-            first, *more = textwrap.wrap(text, width, break_on_hyphens=False) or [""]
+            first, *later_lines = textwrap.wrap(text, width, break_on_hyphens=False) or [""]
             self.line(f"{label:<{_LABEL_COLUMNS}}{first}")
-            for part in more:
+            for part in later_lines:
                 self.line(f"{'':<{_LABEL_COLUMNS}}{part}")
 
     def columns(self, rows: Iterable[Sequence[str]]) -> None:

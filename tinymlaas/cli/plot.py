@@ -81,8 +81,10 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     if compressed:
         _draw_time_against_loss(figure.add_subplot(2, 1, 2), compressed)
     axes.set_title(title, parse_math=False)
-    ran = [r for r in result.candidates if r.cycles or r.instructions]
-    level = ran[0].cycle_level if ran and all(r.cycles for r in ran) else None
+    run_reports = [r for r in result.candidates if r.cycles or r.instructions]
+    level = (
+        run_reports[0].cycle_level if run_reports and all(r.cycles for r in run_reports) else None
+    )
     # `speed` is both the axis's label and the field of a report that is drawn along it.
     speed = "cycles" if level else "instructions"
     if any(r.cycle_level is Level.MEASURED and not r.on_board for r in result.candidates):
@@ -90,10 +92,10 @@ def _make_figure(result: CompileResult, title: str) -> Any:
         level = Level.MEASURED
     else:
         axes.xaxis.set_major_formatter(EngFormatter())
-    how = str(level or "simulated")
-    if level and len({report.on_board is None for report in ran}) > 1:
-        how = "the best measured, the others modelled"
-    axes.set_xlabel(f"{speed} per inference ({how})")
+    basis = str(level or "simulated")
+    if level and len({report.on_board is None for report in run_reports}) > 1:
+        basis = "the best measured, the others modelled"
+    axes.set_xlabel(f"{speed} per inference ({basis})")
     axes.set_ylabel("flash in bytes (linked)")
     axes.grid(visible=True, alpha=0.3)
     axes.yaxis.set_major_formatter(EngFormatter())
@@ -122,10 +124,12 @@ def _draw_time_against_loss(axes: Any, report: CandidateReport) -> None:
 
     compression = report.compression
     loss = report.loss
-    for each in sorted(compression.variants if compression else (), key=lambda each: each.cycles):
-        marker = "D" if each.student else "o"
-        lost = 100 * each.expected_loss
-        axes.plot(each.cycles, lost, marker, label=each.name.replace("$", r"\$"))
+    for variant in sorted(
+        compression.variants if compression else (), key=lambda form: form.cycles
+    ):
+        marker = "D" if variant.student else "o"
+        lost = 100 * variant.expected_loss
+        axes.plot(variant.cycles, lost, marker, label=variant.name.replace("$", r"\$"))
     if loss is not None and report.cycles:
         bounds = [[100 * (loss.value - loss.low)], [100 * (loss.high - loss.value)]]
         style = {"marker": "*", "markersize": 14, "color": "black", "linestyle": "none"}

@@ -109,8 +109,12 @@ def probe_connection(
     if flash_range is not None and not flash:
         raise UsageError("--flash-range needs --flash")
     if gdb is None and not (probe or probe_id or probe_target):
-        given = {"--flash": flash or None, "--ram-address": ram_address, "--firmware": firmware}
-        if unused := [name for name, value in given.items() if value is not None]:
+        probe_flags = {
+            "--flash": flash or None,
+            "--ram-address": ram_address,
+            "--firmware": firmware,
+        }
+        if unused := [name for name, value in probe_flags.items() if value is not None]:
             raise UsageError(f"{unused[0]} needs --probe or --gdb")
         return None
     from tinymlaas.verify.probe.connection import ProbeSetup, parse_flash_range

@@ -26,5 +26,5 @@ class LineProgress:
 
     def end(self, who: str, how: str) -> None:
         """Print how the candidate or step `who` has ended, and how many candidates are done."""
-        counted = f" ({self._count})" if self._count.end(who) else ""
-        self.stage(who, f"{how}{counted}")
+        count_suffix = f" ({self._count})" if self._count.end(who) else ""
+        self.stage(who, f"{how}{count_suffix}")

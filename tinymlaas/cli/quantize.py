@@ -55,17 +55,17 @@ def quantize(
     from tinymlaas.reports.render import reports as render
     from tinymlaas.tools.model_tools import quantisation
 
-    shown = Output(as_json)
+    console = Output(as_json)
     target = output or quantisation.default_output_path(model, activations)
-    checked = with_class_names(options.checked(flag), shown)
+    checked = with_class_names(options.checked(flag), console)
     checked = replace(checked, calibration=calibration, activations=activations)
-    with shown.progress() as progress:
+    with console.progress() as progress:
         report, broken = quantisation.quantise_to_file(model, checked, target, progress)
-    shown.notices(report.warnings)
+    console.notices(report.warnings)
     if not as_json:
         for line in render.quantisation(report):
-            shown.line(line)
+            console.line(line)
     if broken:
         raise Rejection(*broken)
     if as_json:
-        shown.json(report)
+        console.json(report)

@@ -187,8 +187,8 @@ def start(
             "give a model, images (.tmi), or --firmware FILE: a rollout sends exactly one of these"
         )
     if (firmware_version is not None or firmware_as_is) and not firmware:
-        given = "--firmware-as-is" if firmware_version is None else "--firmware-version"
-        raise UsageError(f"{given} needs --firmware")
+        stray_flag = "--firmware-as-is" if firmware_version is None else "--firmware-version"
+        raise UsageError(f"{stray_flag} needs --firmware")
     if (data is not None or modules) and firmware:
         raise UsageError(
             "--for is for new weights: leave it out to roll out a firmware"
@@ -265,10 +265,12 @@ def start(
 
 
 def _find_stated_limits(options: Options, *, has_modules: bool) -> dict[str, Any]:
-    stated = {name: options[name] for name in WEIGHTS_LIMITS if options[name] != Options()[name]}
-    if stated and not has_modules:
-        raise UsageError(f"{flag(min(stated))} is for new weights: give --for MODULE.zip")
-    return stated
+    stated_limits = {
+        name: options[name] for name in WEIGHTS_LIMITS if options[name] != Options()[name]
+    }
+    if stated_limits and not has_modules:
+        raise UsageError(f"{flag(min(stated_limits))} is for new weights: give --for MODULE.zip")
+    return stated_limits
 
 
 @app.command("status")
@@ -287,10 +289,10 @@ def watch(rollout_id: RolloutId) -> None:
         fleet.status(rollout_id, limit=0)
         output.notices(fleet.remarks)  # now: without a server the wait has no end
         fleet.remarks.clear()
-        found = view.print_status_changes(output, fleet.watch(rollout_id, limit=0))
-    view.show_details(output, found)
-    if (problem := view.explain_unsuccessful_rollout(found)) is not None:
-        raise Rejection(f"rollout {found.rollout_id} {problem}")
+        final_status = view.print_status_changes(output, fleet.watch(rollout_id, limit=0))
+    view.show_details(output, final_status)
+    if (problem := view.explain_unsuccessful_rollout(final_status)) is not None:
+        raise Rejection(f"rollout {final_status.rollout_id} {problem}")
 
 
 @app.command("list")
@@ -305,13 +307,15 @@ def list_rollouts(
     """List rollouts, the newest first."""
     output = Output(as_json)
     with open_fleet(output) as fleet:
-        found = fleet.rollouts(most, after=after)
+        page = fleet.rollouts(most, after=after)
     if as_json:
-        output.json(found)
-    elif found.rollouts:
-        output.columns((each.rollout_id, each.state, view.counts(each)) for each in found.rollouts)
-        if len(found.rollouts) == most:
-            output.notices([f"there may be more: add --after {found.rollouts[-1].rollout_id}"])
+        output.json(page)
+    elif page.rollouts:
+        output.columns(
+            (summary.rollout_id, summary.state, view.counts(summary)) for summary in page.rollouts
+        )
+        if len(page.rollouts) == most:
+            output.notices([f"there may be more: add --after {page.rollouts[-1].rollout_id}"])
     else:
         output.line("there are no rollouts")
 
@@ -374,11 +378,11 @@ def _device_row_limit(as_json: bool) -> int | None:
 
 
 def _check_approval(fleet: Fleet | HttpFleet, rollout_id: str) -> None:
-    found = fleet.status(rollout_id, limit=0)
-    if found.detail is None or found.detail.hold != "approval":
+    rollout_status = fleet.status(rollout_id, limit=0)
+    if rollout_status.detail is None or rollout_status.detail.hold != "approval":
         raise UsageError(
-            f"{found.rollout_id} is not waiting for approval: see 'tinymlaas rollout status "
-            f"{found.rollout_id}'"
+            f"{rollout_status.rollout_id} is not waiting for approval: see 'tinymlaas rollout "
+            f"status {rollout_status.rollout_id}'"
         )
 
 

@@ -56,9 +56,9 @@ def handle_signals() -> Iterator[None]:
 
 
 def _raise_stopped(number: int, frame: FrameType | None) -> NoReturn:
-    for each in _SIGNALS:
-        if signal.getsignal(each) is _raise_stopped:
-            signal.signal(each, signal.SIG_DFL)  # a second signal ends the process at once
+    for stop_signal in _SIGNALS:
+        if signal.getsignal(stop_signal) is _raise_stopped:
+            signal.signal(stop_signal, signal.SIG_DFL)  # a second signal ends the process at once
     raise Stopped(number)
 
 

@@ -81,12 +81,12 @@ def pin(
     """Keep a module and its evidence in the store, whatever their age."""
     output = Output(as_json)
     with _open_pins(farm, local) as pins:
-        made = pins.add(_job_or_digest(target), note)
+        new_pin = pins.add(_job_or_digest(target), note)
     if as_json:
-        output.json(made)
+        output.json(new_pin)
     else:
-        _show_pins(output, [made], "pinned")
-    if note and made.note != note:
+        _show_pins(output, [new_pin], "pinned")
+    if note and new_pin.note != note:
         output.notices(["the module is pinned already: unpin it first to change its note"])
 
 
@@ -114,11 +114,11 @@ def list_pins(
     """List your pins."""
     output = Output(as_json)
     with _open_pins(farm, local) as pins:
-        found = pins.list()
+        pin_list = pins.list()
     if as_json:
-        output.json(found)
-    elif found.pins:
-        _show_pins(output, found.pins)
+        output.json(pin_list)
+    elif pin_list.pins:
+        _show_pins(output, pin_list.pins)
     else:
         output.line("you have no pins")
 
@@ -205,15 +205,15 @@ def erase(
         raise UsageError(f"{settings.BUCKET_VARIABLE} is not set: load the farm's operator.env")
     output = Output(as_json)
     (bucket, name) = _open_bucket(os.environ)
-    found = erasure.plan_erasure(bucket, tenant, datetime.now(UTC))
-    report = render.make_erasure_report(name, found, erased=False)
+    plan = erasure.plan_erasure(bucket, tenant, datetime.now(UTC))
+    report = render.make_erasure_report(name, plan, erased=False)
     for line in () if as_json else render.plan_lines(report):
         output.line(line)
     if yes:
-        found = erasure.erase(bucket, found, datetime.now(UTC))
+        plan = erasure.erase(bucket, plan, datetime.now(UTC))
         compacted, on_disk = _remove_deleted_bytes(bucket)
-        remains = (*erasure.find_remains(bucket, found), *on_disk)
-        report = render.make_erasure_report(name, found, erased=True)
+        remains = (*erasure.find_remains(bucket, plan), *on_disk)
+        report = render.make_erasure_report(name, plan, erased=True)
         report = report.model_copy(update={"compacted": compacted, "remains": remains})
     if as_json:
         output.json(report)
@@ -283,9 +283,9 @@ def _open_bucket(environment: Mapping[str, str]) -> tuple[S3Store, str]:
     from tinymlaas.storage.s3 import reopen_s3
 
     endpoint = environment.get(settings.ENDPOINT_VARIABLE) or None
-    found = reopen_s3(environment[settings.BUCKET_VARIABLE], endpoint=endpoint)
-    found.may_list_everything = True
-    return found, f"s3://{found.bucket}/{found.prefix}".rstrip("/")
+    bucket_store = reopen_s3(environment[settings.BUCKET_VARIABLE], endpoint=endpoint)
+    bucket_store.may_list_everything = True
+    return bucket_store, f"s3://{bucket_store.bucket}/{bucket_store.prefix}".rstrip("/")
 
 
 def collect_garbage(
@@ -309,19 +309,19 @@ def collect_garbage(
 
     now = datetime.now(UTC)
     (opened, name) = open_store(local, environment)
-    found = sweep(opened, older_than, now, dry_run=dry_run)
+    sweep_report = sweep(opened, older_than, now, dry_run=dry_run)
     aborted = 0
     if isinstance(opened, S3Store) and not dry_run:
         aborted = opened.abort_uploads(now - older_than)
     return StoreReport(
         store=name,
         dry_run=dry_run,
-        removed=len(found.removed),
-        removed_bytes=found.removed_bytes,
-        kept=found.kept,
-        kept_bytes=found.kept_bytes,
+        removed=len(sweep_report.removed),
+        removed_bytes=sweep_report.removed_bytes,
+        kept=sweep_report.kept,
+        kept_bytes=sweep_report.kept_bytes,
         aborted_uploads=aborted,
-        keys=tuple(key.path for key in found.removed),
+        keys=tuple(key.path for key in sweep_report.removed),
     )
 
 
@@ -350,12 +350,12 @@ def _show_pins(output: Output, pins: Sequence[Pin], *verb: str) -> None:
     output.columns(
         (
             *verb,
-            f"{each.kind} {each.digest[:16]}",
-            f"job {each.job_id}" if each.job_id else "",
-            f"{each.time:%Y-%m-%d}" if each.time else "",
-            one_line(each.note),
+            f"{stored_pin.kind} {stored_pin.digest[:16]}",
+            f"job {stored_pin.job_id}" if stored_pin.job_id else "",
+            f"{stored_pin.time:%Y-%m-%d}" if stored_pin.time else "",
+            one_line(stored_pin.note),
         )
-        for each in pins
+        for stored_pin in pins
     )
 
 

@@ -130,11 +130,22 @@ def train(
     farm = open_farm_client(farm_url)
     check_plot_path(plot)
     check_report_file(report_file)
-    asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
-    asked |= {"stream": stream, "background": ",".join(background) if background else None}
-    asked |= {"table": is_table, "regression": regression}
+    training_fields = {"window": window, "normal": normal, "effort": effort, "seed": seed}
+    training_fields |= {
+        "stream": stream,
+        "background": ",".join(background) if background else None,
+    }
+    training_fields |= {"table": is_table, "regression": regression}
     job = prepare_training(
-        data, board, options, asked, axes, earlier, directory, data_notes.extend, index=index
+        data,
+        board,
+        options,
+        training_fields,
+        axes,
+        earlier,
+        directory,
+        data_notes.extend,
+        index=index,
     )
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
@@ -149,7 +160,7 @@ def train(
     report = done.result.training
     result = result.model_copy(update={"notes": tuple(dict.fromkeys((*data_notes, *result.notes)))})
     notes = notes_to_show(
-        (each for each in dict.fromkeys(done.remarks) if each not in data_notes),
+        (remark for remark in dict.fromkeys(done.remarks) if remark not in data_notes),
         details=details or as_json or not result.module,
     )
     for table in list_training_tables(report, device) if report and details and not as_json else ():
@@ -201,14 +212,23 @@ def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
     from tinymlaas.cli.compression_plot import pareto_front
 
     cycles_per_unit = board.clock_hz / 1000 if board.clock_hz else 1
-    tried = [each for each in report.candidates if each.score is not None]
-    points = [(max(each.cycles, 1) / cycles_per_unit, 100 * (each.score or 0)) for each in tried]
+    tried = [candidate for candidate in report.candidates if candidate.score is not None]
+    points = [
+        (max(candidate.cycles, 1) / cycles_per_unit, 100 * (candidate.score or 0))
+        for candidate in tried
+    ]
     figure = Figure(figsize=(8, 5), layout="constrained")
     axes = figure.subplots()
     axes.step(*zip(*pareto_front(points), strict=True), where="post", color="0.6", zorder=1)
-    for each, point in zip(tried, points, strict=True):
-        axes.scatter(*point, marker="*" if each.chosen else "o", s=200 if each.chosen else 30)
-        axes.annotate(each.name, point, xytext=(5, 4), textcoords="offset points", fontsize=7)
+    for scored_candidate, point in zip(tried, points, strict=True):
+        axes.scatter(
+            *point,
+            marker="*" if scored_candidate.chosen else "o",
+            s=200 if scored_candidate.chosen else 30,
+        )
+        axes.annotate(
+            scored_candidate.name, point, xytext=(5, 4), textcoords="offset points", fontsize=7
+        )
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced accuracy"
     axes.set(xscale="log", title=f"Candidates for {board.name}; ★ was chosen")
     axes.set_xlabel(f"{'milliseconds' if board.clock_hz else 'cycles'} (estimated)")

@@ -71,9 +71,9 @@ def _display_live(changes: Iterable[JobStatus], console: Console) -> Iterator[Jo
     with Progress(*columns, console=console, transient=True) as bar:
         task = bar.add_task("asking", total=None, what="")
         for status in changes:
-            state, what = render_jobs.state_and_work(status)
+            state, work_text = render_jobs.state_and_work(status)
             completed, total = _progress_bar_amounts(status)
-            bar.update(task, description=state, what=what, total=total, completed=completed)
+            bar.update(task, description=state, what=work_text, total=total, completed=completed)
             yield status
 
 

@@ -37,11 +37,11 @@ def add(
     """Register a webhook, and print the secret that signs its requests."""
     events = " ".join(event or ()).lower().replace(",", " ").split()
     output = Output(as_json)
-    made = _open_webhooks_client(farm).add(url, events)
+    webhook = _open_webhooks_client(farm).add(url, events)
     if as_json:
-        output.json(made)
+        output.json(webhook)
         return
-    output.columns([("id", made.id), ("secret", made.secret)])
+    output.columns([("id", webhook.id), ("secret", webhook.secret)])
     output.notices([_SHOWN_ONCE])
 
 
@@ -49,11 +49,13 @@ def add(
 def list_webhooks(farm: FarmOption = None, as_json: JsonOption = False) -> None:
     """List your webhooks, each with the problem of its last attempt."""
     output = Output(as_json)
-    found = _open_webhooks_client(farm).list()
+    webhook_list = _open_webhooks_client(farm).list()
     if as_json:
-        output.json(found)
-    elif found.webhooks:
-        output.columns((w.id, w.url, ",".join(w.events), _format_state(w)) for w in found.webhooks)
+        output.json(webhook_list)
+    elif webhook_list.webhooks:
+        output.columns(
+            (w.id, w.url, ",".join(w.events), _format_state(w)) for w in webhook_list.webhooks
+        )
     else:
         output.line("you have no webhooks")
 
@@ -69,10 +71,10 @@ def deliveries(
 ) -> None:
     """List the latest attempts to call a webhook, and how each ended."""
     output = Output(as_json)
-    found = _open_webhooks_client(farm).deliveries(webhook_id, limit)
+    history = _open_webhooks_client(farm).deliveries(webhook_id, limit)
     if as_json:
-        output.json(found)
-    elif found.deliveries:
+        output.json(history)
+    elif history.deliveries:
         output.columns(
             (
                 _format_utc(d.time),
@@ -81,7 +83,7 @@ def deliveries(
                 f"attempt {d.attempt}",
                 _format_outcome(d),
             )
-            for d in found.deliveries
+            for d in history.deliveries
         )
     else:
         output.line("no attempt is recorded for this webhook")
