@@ -89,10 +89,10 @@ class Client(JobClient):
         """
         from tinymlaas.client.farms.remote import RemoteFarm
 
-        found = settings or farm_from_environment()
+        farm_settings = settings or farm_from_environment()
         if tenant is not None:
-            found = replace(found, tenant=valid_tenant(tenant, "--tenant"))
-        self._attach_farm(RemoteFarm(found, patience))
+            farm_settings = replace(farm_settings, tenant=valid_tenant(tenant, "--tenant"))
+        self._attach_farm(RemoteFarm(farm_settings, patience))
 
     @classmethod
     def local(cls, settings: Settings | None = None, *, progress: Progress | None = None) -> Client:
@@ -117,10 +117,10 @@ class Client(JobClient):
 
         With `promising`, the latest request that has passed `check` is sure to get a job record.
         """
-        made = cls.__new__(cls)
-        made._attach_farm(farm)
-        made._access.promising = promising
-        return made
+        client = cls.__new__(cls)
+        client._attach_farm(farm)
+        client._access.promising = promising
+        return client
 
     def _attach_farm(self, farm: Farm) -> None:
         self._farm = farm
@@ -191,9 +191,9 @@ class Client(JobClient):
         """
         if traceparent is not None and not is_valid_traceparent(traceparent):
             raise UsageError("traceparent must be W3C trace context: 00-<32>-<16>-<2> of 0-9a-f")
-        given = Options(board, device, **unalias(keywords))
-        order = self._farm.make_order(model, given)
-        return self._send(order, job_id, traceparent, deadline_seconds(given))
+        options = Options(board, device, **unalias(keywords))
+        order = self._farm.make_order(model, options)
+        return self._send(order, job_id, traceparent, deadline_seconds(options))
 
     def check(self, job_id: str) -> None:
         """Check that the scheduler accepts the job that this client has submitted with this id.
@@ -252,13 +252,13 @@ class Client(JobClient):
     def result(self, job_id: str, timeout: float | None = None) -> JobStatus:
         """Wait for a compile job to end, and return its final status. Raises as `watch` does."""
         key = self._access.job_key(job_id)
-        begun = time.monotonic()
+        start_time = time.monotonic()
         if self._access.has_sent(key):  # the sender gets the final event without asking for it
             soon = _QUICK_END_SECONDS if timeout is None else min(_QUICK_END_SECONDS, timeout)
             end = self._wait_for_end(key, soon)
             if end is not None:
                 return self._access.to_status(end)
-        left = None if timeout is None else timeout - (time.monotonic() - begun)
+        left = None if timeout is None else timeout - (time.monotonic() - start_time)
         for status in self.watch(job_id, left):
             if status.final:
                 return status
@@ -347,13 +347,13 @@ class Client(JobClient):
         self, job_id: str
     ) -> tuple[CompileOrder | None, tuple[CandidateStanding, ...]]:
         """Return a job's order and the status of its candidate builds, even while it runs."""
-        found = self._access.details(self._access.job_key(job_id), _ANSWER_SECONDS)
-        if not isinstance(found, JobEnded):
-            return (None, ()) if found is None else (found.order, found.candidates)
-        reports = found.data.result.candidates if found.data.result else ()
-        return found.data.order, tuple(
-            CandidateStanding(name=name_of(each), status=each.status, report=each)
-            for each in reports
+        details = self._access.details(self._access.job_key(job_id), _ANSWER_SECONDS)
+        if not isinstance(details, JobEnded):
+            return (None, ()) if details is None else (details.order, details.candidates)
+        reports = details.data.result.candidates if details.data.result else ()
+        return details.data.order, tuple(
+            CandidateStanding(name=name_of(report), status=report.status, report=report)
+            for report in reports
         )
 
     def log(self, job_id: str) -> str | None:
@@ -361,12 +361,12 @@ class Client(JobClient):
 
         The result is None if there is neither. Raises as `status` does.
         """
-        found = self._access.details(self._access.job_key(job_id), _ANSWER_SECONDS)
-        if not isinstance(found, JobEnded):
-            return None if found is None else found.tail
-        if found.data.log is not None:
+        details = self._access.details(self._access.job_key(job_id), _ANSWER_SECONDS)
+        if not isinstance(details, JobEnded):
+            return None if details is None else details.tail
+        if details.data.log is not None:
             with contextlib.suppress(ObjectNotFound):
-                data = self._farm.read(keys.tenant_log(self.tenant, found.data.log))
+                data = self._farm.read(keys.tenant_log(self.tenant, details.data.log))
                 return data.decode(errors="replace")
         return None
 
@@ -410,17 +410,19 @@ class Client(JobClient):
             UsageError: an argument is malformed.
             NoScheduler: none answers within `timeout` seconds.
         """
-        wanted = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
+        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
 
         def view(count: int, only: JobFilter) -> FarmView:
-            found = self._query_farm_view(timeout, jobs=count, wanted=only)
-            if found is None:
+            farm_view = self._query_farm_view(timeout, jobs=count, wanted=only)
+            if farm_view is None:
                 raise self._access.no_scheduler_error("jobs cannot be listed without one")
-            return found
+            return farm_view
 
         from tinymlaas.client.jobs import job_lists
 
-        return job_lists.list_jobs(self._farm, view, wanted, cursor, max(0, min(most, MAX_LISTED)))
+        return job_lists.list_jobs(
+            self._farm, view, job_filter, cursor, max(0, min(most, MAX_LISTED))
+        )
 
     def usage(self) -> Usage:
         """Return the tenant's monthly use of the farm and its limits. The data lags by a second."""
@@ -434,11 +436,13 @@ class Client(JobClient):
         Only an operator may see the jobs of all tenants, with `everybody`.
         """
         overview = self._query_farm_view(timeout, everybody=everybody)
-        found = overview or QueueOverview()
-        unread, dead = self._access.connection.queue_depths([pool.pool for pool in found.pools])
+        queue_state = overview or QueueOverview()
+        unread, dead = self._access.connection.queue_depths(
+            [pool.pool for pool in queue_state.pools]
+        )
         return QueueReport(
-            tenants=found.tenants,
-            pools=found.pools,
+            tenants=queue_state.tenants,
+            pools=queue_state.pools,
             scheduler=overview is not None,
             unread=unread or 0,
             dead=dead,
@@ -458,8 +462,8 @@ class Client(JobClient):
         name = uuid.uuid4().hex
 
         def ask() -> None:
-            asked = QueueQuestion(reply=connection.reply, jobs=jobs)
-            question = QueueAsked(id=name, source=SOURCE, data=asked, jobfilter=only)
+            question_body = QueueQuestion(reply=connection.reply, jobs=jobs)
+            question = QueueAsked(id=name, source=SOURCE, data=question_body, jobfilter=only)
             connection.send(question, None if everybody else self.tenant)
 
         with connection.open_job_inbox(("", name), events=False) as inbox:

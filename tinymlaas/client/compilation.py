@@ -133,18 +133,18 @@ def compile(
         Failure: something broke on this machine or on the farm.
     """
     check_argument_types(directory, farm, progress)
-    given = Options(None, None, **unalias(keywords))
-    checked = given.checked()
+    options = Options(None, None, **unalias(keywords))
+    checked = options.checked()
     client = open_farm_client(farm, token)
     if client is None:
-        warn(farm_only_option_warnings(vars(given)), stacklevel=4)
-    with open_progress(progress) as shown:
-        given, sample_notes = collect_samples_for(model, given, example)
+        warn(farm_only_option_warnings(vars(options)), stacklevel=4)
+    with open_progress(progress) as display:
+        options, sample_notes = collect_samples_for(model, options, example)
         is_read_later = example is None and not is_address(model)
-        source = model if is_read_later else load_job_model(model, given, example)
-        outcome = compile_anywhere(client, source, str(board), Path(directory), given, shown)
+        source = model if is_read_later else load_job_model(model, options, example)
+        outcome = compile_anywhere(client, source, str(board), Path(directory), options, display)
         if outcome.result.module is None or outcome.order is None or outcome.board is None:
-            raise _make_error(outcome, given, str(board))
+            raise _make_error(outcome, options, str(board))
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(model, board, checked, example)
@@ -157,8 +157,8 @@ def compile(
 def check_argument_types(directory: object, farm: object, progress: object) -> None:
     """Raise UsageError if one of these arguments of `compile` is of the wrong type."""
 
-    def refuse(name: str, value: object, wanted: str) -> UsageError:
-        return UsageError(f"`{name}` is {wanted}, not of the type {type(value).__name__}")
+    def refuse(name: str, value: object, expectation: str) -> UsageError:
+        return UsageError(f"`{name}` is {expectation}, not of the type {type(value).__name__}")
 
     if not isinstance(directory, str | PathLike):
         raise refuse("directory", directory, "a path (samples go into `data`)")
@@ -226,12 +226,12 @@ def compile_anywhere(
     if done.result.module is None or not (system := _find_scalar_system(done.board, systems)):
         return done
     # Asked only now, because older farms and other compilers do not know the option.
-    given = parse_compiler_options(options.options or {})
+    compiler_options = parse_compiler_options(options.options or {})
     module = Path(done.result.module)
-    if VECTOR_UNIT in given or not has_vector_kernels(read_archive(module.read_bytes())):
+    if VECTOR_UNIT in compiler_options or not has_vector_kernels(read_archive(module.read_bytes())):
         return done
     module.unlink()
-    options = replace(options, options={**given, VECTOR_UNIT: "off"})
+    options = replace(options, options={**compiler_options, VECTOR_UNIT: "off"})
     done = _compile_for_chip(farm, model, board, directory, options, progress, attached)
     return replace(done, remarks=(Code.SCALAR_KERNELS(system=system), *done.remarks))
 
@@ -366,21 +366,21 @@ class _CompileSteps:
     def __init__(
         self, model: Source, board: str, directory: Path, options: Options, settings: Settings
     ) -> None:
-        found = catalog.find(board, Overrides.of(options))
-        device = found.profile
+        board_match = catalog.find(board, Overrides.of(options))
+        device = board_match.profile
         check_directory(directory)
         self._file = file = Path(model) if isinstance(model, str | Path) else None
         self._name = (
             to_identifier(options.name) if options.name else module_name(file.stem if file else "")
         )
-        self._board = found
-        self._remarks = found.remarks
+        self._board = board_match
+        self._remarks = board_match.remarks
         self.output: OutputGuard | None = None
         if file is not None:  # refuse to overwrite another model's module before any work is done
             module = directory / f"{self._name}-{device.name}.zip"
             self.output = OutputGuard(settings.store, module, file, named=options.name is not None)
             self.output.check()
-        shipped = found.shipped
+        shipped = board_match.shipped
         self.options = (
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
@@ -423,7 +423,7 @@ def _with_install_command(note: str) -> str:
 
 def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:
     """Report a farm job's stages to `progress`, and return its final status. Ctrl-C cancels it."""
-    shown: dict[str, str] = {}
+    last_stages: dict[str, str] = {}
     failures: set[str] = set()
     try:
         for status in farm.watch(job_id):
@@ -436,17 +436,19 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
                     fields = fields_of(failure)
                     name = str(fields.get("candidate", _FARM))
                     progress.stage(name, f"{FAILED_BECAUSE}{fields.get('why', failure)}")
-            who, what = _describe_stage(coded, farm.url)
-            if shown.get(who) != what:
-                progress.stage(who, what)
-                shown[who] = what
+            step_name, stage_text = _describe_stage(coded, farm.url)
+            if last_stages.get(step_name) != stage_text:
+                progress.stage(step_name, stage_text)
+                last_stages[step_name] = stage_text
     except BaseException as error:
         if not isinstance(error, Exception):
             _cancel_farm_job(farm, job_id)
         raise
-    progress.expect([name_of(each) for each in status.candidates])
-    for each in status.candidates:
-        progress.end(name_of(each), f"{each.label}, in the store" if each.cached else each.label)
+    progress.expect([name_of(candidate) for candidate in status.candidates])
+    for report in status.candidates:
+        progress.end(
+            name_of(report), f"{report.label}, in the store" if report.cached else report.label
+        )
     progress.end(_FARM, str(status.status))
     return status
 
@@ -455,8 +457,8 @@ def _describe_stage(status: JobStatus, url: str) -> tuple[str, str]:
     """Return who is at work on an unfinished job of the farm at `url`, and what it is doing."""
     if status.stage:
         has_count = status.line is not None and Code.INPUTS_DONE.matches(status.line)
-        what = f"{status.stage}, {status.line}" if has_count else status.stage
-        return status.candidate or _FARM, what
+        stage_text = f"{status.stage}, {status.line}" if has_count else status.stage
+        return status.candidate or _FARM, stage_text
     if status.waits_for:
         return _FARM, f"waits for {', '.join(status.waits_for)}"
     return _FARM, f"{status.status} at {url}"
@@ -474,8 +476,8 @@ def _with_file_names(status: JobStatus, model: Source, options: Options) -> JobS
     }
 
     def named(reason: str) -> str:
-        what, colon, rest = reason.partition(": ")
-        file = files.get(what)
+        file_role, colon, rest = reason.partition(": ")
+        file = files.get(file_role)
         if not isinstance(file, str | Path):
             return reason
         return with_text(reason, one_line(f"{Path(find_address(file) or file).name}{colon}{rest}"))

@@ -92,13 +92,13 @@ class ModuleReport(CandidateReport):
 
     @classmethod
     def _of_job(
-        cls, chosen: CandidateReport, job: JobRecord | None, module: Path, archive: Archive
+        cls, winner: CandidateReport, job: JobRecord | None, module: Path, archive: Archive
     ) -> ModuleReport:
-        made = cls.model_construct(chosen.model_fields_set, **dict(chosen))
-        made._job = job
-        made._module = module
-        made._archive = archive
-        return made
+        report = cls.model_construct(winner.model_fields_set, **dict(winner))
+        report._job = job
+        report._module = module
+        report._archive = archive
+        return report
 
     @python_interface
     def __call__(self, file: Path | str | None = None) -> Path:
@@ -210,7 +210,11 @@ class CompiledModel:
 
         content = self._require_content()
         measured = (self.report, self.report.loss, self.result.quantisation)
-        evaluations = (each.evaluation for each in measured if each and each.evaluation)
+        evaluations = (
+            measurement.evaluation
+            for measurement in measured
+            if measurement and measurement.evaluation
+        )
         with use_sandbox(content.sandbox):
             answers, remarks = prediction.predict(
                 content.archive,
@@ -220,7 +224,12 @@ class CompiledModel:
                 sequence=sequence,
                 headings=content.headings,
                 task=next(
-                    (each.outputs[0].task for each in evaluations if each.outputs), content.task
+                    (
+                        evaluation.outputs[0].task
+                        for evaluation in evaluations
+                        if evaluation.outputs
+                    ),
+                    content.task,
                 ),
             )
         warn(remarks, stacklevel=4)
@@ -267,11 +276,11 @@ class CompiledModel:
         warn(exporting.find_export_notes(content.archive, [build_system]), stacklevel=3)
         with use_sandbox(content.sandbox):
             source = None if array is None else Path(array)
-            made = exporting.export(
+            library = exporting.export(
                 content.archive, build_system, folder, release, source, features
             )
-        warn([] if made.fits else [made.note], stacklevel=3)
-        return made
+        warn([] if library.fits else [library.note], stacklevel=3)
+        return library
 
     def summary(self) -> str:
         """Return the module's fit, time, accuracy, notes and layers as plain text."""
@@ -323,7 +332,7 @@ class CompiledModel:
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
         outputs = get_io_tensors(self._content.archive).outputs if self._content else ()
-        return len(outputs) > 1 and any(each.name == _PROBABILITIES for each in outputs)
+        return len(outputs) > 1 and any(output.name == _PROBABILITIES for output in outputs)
 
     def _require_content(self) -> _Content:
         if self._content is None:
@@ -427,8 +436,8 @@ def _hold_module(
         has_job=job is not None,
     )
     report = ModuleReport._of_job(winner, job, path.absolute(), archive)
-    beside = path.with_name(envelope_name(path.name))
-    return CompiledModel(path, beside, report, result, remarks, _content=content)
+    envelope_path = path.with_name(envelope_name(path.name))
+    return CompiledModel(path, envelope_path, report, result, remarks, _content=content)
 
 
 def to_compile_result(status: JobStatus, module: str | None, model: Path | None) -> CompileResult:

@@ -89,21 +89,26 @@ class ImageMaker:
         # It needs NumPy, which the other fleet commands do without.
         from tinymlaas.module import image_meaning
 
-        stated = None if meaning is None else image_meaning.parse_meaning(meaning)
+        stated_meaning = None if meaning is None else image_meaning.parse_meaning(meaning)
         classes = _group_by_hardware(devices)
         self._archives = {}
         for facts, count in classes:
             plural = "s" if count > 1 else ""
             say(f"compiling for {facts.board or facts.core}: {count:,} device{plural}")
         jobs = [self._submit_job(model, facts, arguments) for facts, _ in classes]
-        made = []
+        class_images = []
         for (facts, _), job in zip(classes, jobs, strict=True):
             try:
-                made.append(self._make_image_that_fits(model, facts, arguments, job))
+                class_images.append(self._make_image_that_fits(model, facts, arguments, job))
             except Rejection as error:
                 which = facts.board or facts.core
                 raise Rejection(*(f"{which}: {reason}" for reason in error.reasons)) from None
-        return [image_meaning.with_meaning(each, *stated) if stated else each for each in made]
+        return [
+            image_meaning.with_meaning(class_image, *stated_meaning)
+            if stated_meaning
+            else class_image
+            for class_image in class_images
+        ]
 
     def make_weights(
         self,
@@ -122,11 +127,11 @@ class ImageMaker:
         from tinymlaas.client.new_weights import make_weights
         from tinymlaas.module import image_meaning
 
-        stated = images.parse_stated_meaning(meaning)
-        made = []
+        stated_meaning = images.parse_stated_meaning(meaning)
+        weight_images = []
         self._use_modules(modules)
         devices = list(devices)
-        counts = Counter(each.code_id for each in devices if each.code_id)
+        counts = Counter(device.code_id for device in devices if device.code_id)
         if not counts.keys() & self._codes.keys():
             have = ", ".join(code[:12] for code, _ in counts.most_common(3))
             raise UsageError(
@@ -139,15 +144,21 @@ class ImageMaker:
             try:
                 new = make_weights(model, module, options)
             except Rejection as error:
-                raise type(error)(*(about_file(which, each) for each in error.reasons)) from None
+                raise type(error)(
+                    *(about_file(which, reason) for reason in error.reasons)
+                ) from None
             self._remarks += new.notes
             self._archives[_identify(new.image)] = new.module
-            slots = [each.slot_bytes for each in devices if each.code_id == code]
+            slots = [device.slot_bytes for device in devices if device.code_id == code]
             fitted = fit_sequence(new.image, min(slots)) if slots else new.image
-            made.append(image_meaning.with_meaning(fitted, *stated) if stated else fitted)
-        return made
+            weight_images.append(
+                image_meaning.with_meaning(fitted, *stated_meaning) if stated_meaning else fitted
+            )
+        return weight_images
 
-    def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
+    def check_weights(
+        self, new_images: Iterable[Image], modules: Modules, options: Options
+    ) -> None:
         """Hold ready images of weights to the limits of those `modules` that have their code.
 
         Any image whose hop has no time for two modules gets a remark.
@@ -159,15 +170,20 @@ class ImageMaker:
         self._codes = {}
         if modules:
             self._use_modules(modules)
-        for each in made:
-            if (code := self._codes.get(each.code_id or "")) is not None:
+        for new_image in new_images:
+            if (code := self._codes.get(new_image.code_id or "")) is not None:
                 from tinymlaas.client.new_weights import check_ready_weights
 
-                module, notes = check_ready_weights(each, code, options)
+                module, notes = check_ready_weights(new_image, code, options)
                 self._remarks += notes
-                if each.stateless:  # with its module, one with state would not be compared here
-                    self._archives[_identify(each)] = module
-            elif each.short_hop and (remark := Code.SHORT_HOP(name=each.name)) not in self._remarks:
+                if (
+                    new_image.stateless
+                ):  # with its module, one with state would not be compared here
+                    self._archives[_identify(new_image)] = module
+            elif (
+                new_image.short_hop
+                and (remark := Code.SHORT_HOP(name=new_image.name)) not in self._remarks
+            ):
                 self._remarks.append(remark)
 
     def _use_modules(self, modules: Modules) -> None:
@@ -189,7 +205,7 @@ class ImageMaker:
     def compare_with_running(
         self,
         fleet: RolloutSource,
-        made: Iterable[Image],
+        new_images: Iterable[Image],
         devices: Iterable[DeviceFacts],
         plan: RolloutPlan,
         data: Samples | None,
@@ -201,33 +217,42 @@ class ImageMaker:
         """
         samples = calibration if data is None else data
         devices = list(devices)
-        made = list(made)
-        archives = [self._archives.get(_identify(each)) for each in made]
+        new_images = list(new_images)
+        archives = [self._archives.get(_identify(new_image)) for new_image in new_images]
         if not plan.classes and archives[0] is not None:
             names = class_names_of(read_record(archives[0]))
             plan = plan.model_copy(
                 update={"classes": tuple(names) if len(names) <= MAX_NAMED_CLASSES else ()}
             )
-        plan = with_class_names(plan, made[0])
-        if samples is None or (data is None and not any(each.version for each in devices)):
+        plan = with_class_names(plan, new_images[0])
+        if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
         from tinymlaas.devices.management.fleet_preflight import Candidate, check_before_start
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
-        tensors = (get_io_tensors(each) if each else None for each in archives)
+        tensors = (get_io_tensors(archive) if archive else None for archive in archives)
         candidates = [
-            *map(Candidate, made, tensors, (self._codes.get(x.code_id or "") for x in made))
+            *map(
+                Candidate,
+                new_images,
+                tensors,
+                (self._codes.get(x.code_id or "") for x in new_images),
+            )
         ]
-        found = check_before_start(
+        expectations = check_before_start(
             fleet, candidates, devices, plan, samples, asked=data is not None
         )
-        return plan.model_copy(update={"expected": found})
+        return plan.model_copy(update={"expected": expectations})
 
-    def sign(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
+    def sign(
+        self, new_images: Iterable[Image], version: int, signers: Iterable[Signer]
+    ) -> list[bytes]:
         """Encode the module images with this version number, signed once by each signer."""
-        versioned = [replace(each, version=version) for each in made]
+        versioned = [replace(new_image, version=version) for new_image in new_images]
         return [
-            image.encode(image_signature.sign(each, by)) for by in signers for each in versioned
+            image.encode(image_signature.sign(new_image, by))
+            for by in signers
+            for new_image in versioned
         ]
 
     def check_keys(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
@@ -238,11 +263,11 @@ class ImageMaker:
         Raises:
             VerificationError: the user's or the farm's keyring revokes an image's signing key.
         """
-        own = ImageKeys(from_environment(), self._remarks)
+        local_keys = ImageKeys(from_environment(), self._remarks)
         signers = [image_signature.recover_key_ids(data) for data in files]
-        own.refuse_revoked(at for ids in signers for at in ids)
-        unknown = any(ids and not own.has_any_key(ids) for ids in signers)
-        if unknown and not any(each.keys for each in fleet_keys().groups):
+        local_keys.refuse_revoked(key_id for ids in signers for key_id in ids)
+        unknown = any(ids and not local_keys.has_any_key(ids) for ids in signers)
+        if unknown and not any(group.keys for group in fleet_keys().groups):
             self._remarks.append(
                 "the signature cannot be checked here: its key is not in your keyring, and no "
                 "device reports its keys; each device checks it for itself"
@@ -260,20 +285,20 @@ class ImageMaker:
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], job: _JobHandle
     ) -> Image:
         """Return the image of `job`; if it is too large, compile again for less RAM or flash."""
-        made = self._best_image(model, facts, arguments, job.result())
-        made = fit_sequence(made, facts.slot_bytes)
-        if (shortage := _memory_shortage(made, facts)) is not None:
+        new_image = self._best_image(model, facts, arguments, job.result())
+        new_image = fit_sequence(new_image, facts.slot_bytes)
+        if (shortage := _memory_shortage(new_image, facts)) is not None:
             # A slower module may be smaller.
             arguments = {**arguments, "objective": shortage[0]}
-            made = self._best_image(
+            new_image = self._best_image(
                 model, facts, arguments, self._submit_job(model, facts, arguments).result()
             )
-            made = fit_sequence(made, facts.slot_bytes)
-        if (shortage := _memory_shortage(made, facts)) is not None:
+            new_image = fit_sequence(new_image, facts.slot_bytes)
+        if (shortage := _memory_shortage(new_image, facts)) is not None:
             raise Rejection(
                 f"{shortage[1]}: quantise it (--calibration), or choose other devices (--to)"
             )
-        return made
+        return new_image
 
     def _best_image(
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], race: JobStatus
@@ -284,11 +309,13 @@ class ImageMaker:
         except _NO_IMAGE:
             # An objective that is a set of weights ranks by cycles too.
             cost = _COSTS.get(str(arguments["objective"]).lower(), "cycles")
-            others = (each for at, each in enumerate(race.candidates) if at != race.chosen)
-            verified = [each for each in others if each.status is CandidateStatus.VERIFIED]
-            for each in sorted(verified, key=lambda each: getattr(each, cost) or 0):
-                compiler = "/".join(filter(None, (each.compiler, each.kernels)))
-                one_candidate = {**arguments, "compiler": compiler, "options": each.options}
+            losers = (
+                report for index, report in enumerate(race.candidates) if index != race.chosen
+            )
+            verified = [report for report in losers if report.status is CandidateStatus.VERIFIED]
+            for candidate in sorted(verified, key=lambda report: getattr(report, cost) or 0):
+                compiler = "/".join(filter(None, (candidate.compiler, candidate.kernels)))
+                one_candidate = {**arguments, "compiler": compiler, "options": candidate.options}
                 with contextlib.suppress(*_NO_IMAGE):
                     return self._download_or_build_image(
                         self._submit_job(model, facts, one_candidate).result()
@@ -305,19 +332,19 @@ class ImageMaker:
         read = self._reader(job, trust)
         loaded = module_download.load(read, job, trust)
         module = loaded.verified
-        made = None
+        new_image = None
         digest = module.statement.image_digest
         if digest is not None:
             key = keys.tenant_copy(job.tenant, keys.module_image(module.archive.digest, digest))
             with contextlib.suppress(ObjectNotFound):
-                made = image.decode(read(key))
-        made = made or images.link_image(module.archive).image
-        self._archives[_identify(made)] = module.archive
-        return images.describe_image(made, module.archive, loaded.facts.task)
+                new_image = image.decode(read(key))
+        new_image = new_image or images.link_image(module.archive).image
+        self._archives[_identify(new_image)] = module.archive
+        return images.describe_image(new_image, module.archive, loaded.facts.task)
 
 
-def _identify(made: Image) -> str:
-    return made.model_digest + (made.code_id or "")
+def _identify(module_image: Image) -> str:
+    return module_image.model_digest + (module_image.code_id or "")
 
 
 def _group_by_hardware(devices: Iterable[DeviceFacts]) -> list[tuple[DeviceFacts, int]]:
@@ -328,21 +355,21 @@ def _group_by_hardware(devices: Iterable[DeviceFacts]) -> list[tuple[DeviceFacts
     classes: dict[object, list[DeviceFacts]] = defaultdict(list)
     for facts in devices:
         classes[facts.core, facts.fpu, facts.mve, facts.dsp].append(facts)
-    found = []
+    groups = []
     for members in classes.values():
         least = {
-            "arena_bytes": min(each.arena_bytes for each in members),
-            "slot_bytes": min(each.slot_bytes for each in members),
-            "board": members[0].board if len({each.board for each in members}) == 1 else "",
+            "arena_bytes": min(device.arena_bytes for device in members),
+            "slot_bytes": min(device.slot_bytes for device in members),
+            "board": members[0].board if len({device.board for device in members}) == 1 else "",
         }
-        found.append((members[0].model_copy(update=least), len(members)))
-    return found
+        groups.append((members[0].model_copy(update=least), len(members)))
+    return groups
 
 
-def _memory_shortage(made: Image, facts: DeviceFacts) -> tuple[Objective, str] | None:
+def _memory_shortage(new_image: Image, facts: DeviceFacts) -> tuple[Objective, str] | None:
     """If an image does not fit a device, return what to minimise (RAM or flash) and a message."""
-    size = image.HEADER_BYTES + len(made.content)
-    arena = made.arena_bytes
+    size = image.HEADER_BYTES + len(new_image.content)
+    arena = new_image.arena_bytes
     if arena > facts.arena_bytes:
         return (
             Objective.RAM,

@@ -60,10 +60,10 @@ def download_model(address: str) -> Iterator[Path]:
 def _parse_address(address: str) -> SplitResult:
     scheme = address.partition(":")[0].lower()
     if scheme not in ("https", "s3"):
-        how = " with 'mlflow artifacts download'" if scheme in ("models", "runs") else ""
+        tool_hint = " with 'mlflow artifacts download'" if scheme in ("models", "runs") else ""
         raise UsageError(
             f"a model's address begins with https:// or s3://, not {scheme[:20]}: download the "
-            f"model{how}, and give its path"
+            f"model{tool_hint}, and give its path"
         )
     with suppress(ValueError):
         parts = urlsplit(address)
@@ -103,8 +103,8 @@ def _download_weights(model: Path, download: Callable[[str], object]) -> None:
     """
     names = set[str]()
 
-    def note(wanted: ExternalRange) -> bytes:
-        names.add(wanted.name.removeprefix("./"))
+    def note(weight_range: ExternalRange) -> bytes:
+        names.add(weight_range.name.removeprefix("./"))
         return b""
 
     inline_external_data(model.read_bytes(), note)
@@ -140,8 +140,8 @@ def _download_from_s3(bucket: UserBucket, key: str, files: _DownloadFolder) -> P
     folder = name or posixpath.basename(parent) or "model"
     if not (keys := bucket.list_keys(prefix)):
         raise UsageError("there is no such object or folder, or it is empty")
-    for each in keys:
-        download(each, f"{folder}/{each.removeprefix(prefix)}")
+    for object_key in keys:
+        download(object_key, f"{folder}/{object_key.removeprefix(prefix)}")
     return files.folder / folder
 
 
@@ -157,8 +157,8 @@ def _download_from_web(url: SplitResult, files: _DownloadFolder) -> Path:
     return path
 
 
-def _get(given: SplitResult, name: str, files: _DownloadFolder) -> Path:
-    """Download the URL `given` into `files` as `name`, following redirects to https://.
+def _get(first_url: SplitResult, name: str, files: _DownloadFolder) -> Path:
+    """Download `first_url` into `files` as `name`, following redirects to https://.
 
     Only the first URL's server gets the login.
 
@@ -166,10 +166,10 @@ def _get(given: SplitResult, name: str, files: _DownloadFolder) -> Path:
         UsageError: the server refuses or redirects wrongly, or the file is too large.
         RetryableFailure: the server does not answer, or has a temporary error.
     """
-    url = given
+    url = first_url
     for _ in range(MAX_REDIRECTS + 1):
-        is_same_server = (url.hostname, url.port) == (given.hostname, given.port)
-        headers = _find_login_headers(given) if is_same_server else {}
+        is_same_server = (url.hostname, url.port) == (first_url.hostname, first_url.port)
+        headers = _find_login_headers(first_url) if is_same_server else {}
         target = url._replace(netloc=url.netloc.rpartition("@")[2], fragment="").geturl()
         route = find_route(target, tls.read_settings())
         try:

@@ -108,11 +108,13 @@ def write_weights_image(
     See `make_weights` for `options`, `is_tested` and errors, and `images.write_image` for the rest.
     """
     check_directory(target.parent)
-    stated = images.parse_stated_meaning(meaning)
+    stated_meaning = images.parse_stated_meaning(meaning)
     new = make_weights(model, module.archive, options, progress=progress, is_tested=is_tested)
     of_old_weights = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
     notes = (*(x for x in module.remarks if x not in of_old_weights), *new.notes)
-    report = images.sign_and_write(new.image, new.ran, target, version, stated, sign_with, notes)
+    report = images.sign_and_write(
+        new.image, new.ran, target, version, stated_meaning, sign_with, notes
+    )
     return report.model_copy(update={"accuracy": new.accuracy})
 
 
@@ -167,7 +169,7 @@ def make_weights(
         job = _make_job(module, record, order, prepared.inspection)
     # `files` has the model, then any calibration samples, then any test data. Here the test data
     # comes first, and a file that is given as both counts once.
-    samples = list({each.digest: each for each in reversed(files[1:])}.values())
+    samples = list({file.digest: file for file in reversed(files[1:])}.values())
     normal_samples = files[1] if record.anomaly_threshold else None
     new = make_new_weights(
         module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
@@ -196,7 +198,7 @@ def make_weights(
 
 
 def check_ready_weights(
-    made: Image, code: Archive, options: Options
+    weight_image: Image, code: Archive, options: Options
 ) -> tuple[Archive, tuple[str, ...]]:
     """Check an existing image of weights against its module's limits, on the samples in `data`.
 
@@ -206,37 +208,37 @@ def check_ready_weights(
     Raises:
         Rejection: it breaks a limit, or the samples do not suit the module.
     """
-    module = with_image(code, made)
+    module = with_image(code, weight_image)
     record = read_record(module)
-    stated = replace(options, classes=record.classes or None).checked()
-    limits = merge_limits(record, stated)
+    stated_options = replace(options, classes=record.classes or None).checked()
+    limits = merge_limits(record, stated_options)
     evaluation = None
-    if stated.data is not None:
+    if stated_options.data is not None:
         configure_sandbox()
-        samples = open_job_samples(stated.data, DATA, True, stated)
+        samples = open_job_samples(stated_options.data, DATA, True, stated_options)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
     on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
-    notes = judge_weights(module, Figures(evaluation), on_labels, stated)
+    notes = judge_weights(module, Figures(evaluation), on_labels, stated_options)
     return module, (*notes, *images.warn_of_short_hop(code))
 
 
-def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Options:
-    """Return the options that `module` was compiled with, plus the `given` samples and classes.
+def _as_first_job(module: Archive, record: ModuleRecord, user_options: Options) -> Options:
+    """Return the options that `module` was compiled with, plus the user's samples and classes.
 
     Raises:
-        UsageError: `given` has a detector or features that the module lacks, or has no calibration
-            samples for the module's anomaly threshold.
+        UsageError: `user_options` has a detector or features that the module lacks, or has no
+            calibration samples for the module's anomaly threshold.
     """
     manifest = module.manifest
     code = require_updatable(module)
-    if record.anomaly_threshold is not None and given.calibration is None:
+    if record.anomaly_threshold is not None and user_options.calibration is None:
         raise UsageError(
             "the module has an anomaly threshold, which must be computed again for new weights: "
             "give normal samples as --calibration"
         )
-    if given.detector is not None and record.detector is None:
+    if user_options.detector is not None and record.detector is None:
         raise UsageError("the module was compiled without --detector: leave it out")
-    if given.features is not None and manifest.front_end is None:
+    if user_options.features is not None and manifest.front_end is None:
         raise UsageError("the module was compiled without --features: leave it out")
     first_parameters = _first_step(record)
     quantiser_options: dict[str, Any] = {
@@ -253,22 +255,24 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         activations=str(
             first_parameters.get("activations", Activations.INT16X8 if has_int16_inputs else "int8")
         ),
-        features=given.features or (manifest.front_end.features if manifest.front_end else None),
+        features=user_options.features
+        or (manifest.front_end.features if manifest.front_end else None),
         stream=stream.hop if stream else None,
         time_axis=stream.axis if stream else None,
         state=stream.state if stream else None,
         rate=sensor.rate,
         meanings=record.meanings or None,
-        calibration=given.calibration,
-        data=given.data,
-        groups=given.groups,
-        classes=given.classes or code.classes or None,
-        classes_encoding=given.classes_encoding,
-        detector=given.detector or (record.detector.model_dump() if record.detector else None),
-        columns=given.columns or sensor.columns,
-        label_column=given.label_column or sensor.label,
-        group_column=given.group_column or sensor.group,
-        file_pattern=given.file_pattern,
+        calibration=user_options.calibration,
+        data=user_options.data,
+        groups=user_options.groups,
+        classes=user_options.classes or code.classes or None,
+        classes_encoding=user_options.classes_encoding,
+        detector=user_options.detector
+        or (record.detector.model_dump() if record.detector else None),
+        columns=user_options.columns or sensor.columns,
+        label_column=user_options.label_column or sensor.label,
+        group_column=user_options.group_column or sensor.group,
+        file_pattern=user_options.file_pattern,
         **quantiser_options,
     ).checked()
 
@@ -279,13 +283,13 @@ def _first_step(record: ModuleRecord) -> Mapping[str, object]:
     return steps[0].parameters if steps else {}
 
 
-def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
-    """Return whether a retrained model's class names (`own`) differ from its module's (`first`).
+def _has_new_names(model_classes: Sequence[str], first: ModuleRecord) -> bool:
+    """Return whether a retrained model's class names differ from those of its `first` module.
 
     Names that are all numbers never count as new.
     """
-    are_numbers = all(each.lstrip("+-").isdecimal() for each in own)
-    return not are_numbers and tuple(own) != (first.own_classes or first.classes)
+    are_numbers = all(name.lstrip("+-").isdecimal() for name in model_classes)
+    return not are_numbers and tuple(model_classes) != (first.own_classes or first.classes)
 
 
 def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool) -> tuple[str, ...]:
@@ -389,14 +393,14 @@ def _make_job(
     module: Archive, record: ModuleRecord, order: CompileOrder, inspection: Inspection
 ) -> CandidateJob:
     manifest = module.manifest
-    described = get_pool_compiler(NATIVE)[NATIVE].describe()
+    description = get_pool_compiler(NATIVE)[NATIVE].describe()
     try:
         inspection = inspection.with_features(order.features, manifest.target)
     except UsageError as error:
         raise OtherArchitecture(str(error).removeprefix("features: ")) from None
     check_classes(order.classes or (), inspection.summary)
     return make_job(
-        Candidate(described, PORTABLE, dict(manifest.compiler.options)),
+        Candidate(description, PORTABLE, dict(manifest.compiler.options)),
         inspection,
         name=manifest.name,
         target=manifest.target,

@@ -96,11 +96,13 @@ def takes_options(function: F) -> F:
     `help` and interactive shells then list them.
     """
     signature = inspect.signature(function)
-    *own, others = signature.parameters.values()
+    *named_parameters, keyword_parameter = signature.parameters.values()
     declared = inspect.signature(Options).parameters
     names = (*OPTIONS, "groups")
     options = [declared[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in names]
-    vars(function)["__signature__"] = signature.replace(parameters=[*own, *options, others])
+    vars(function)["__signature__"] = signature.replace(
+        parameters=[*named_parameters, *options, keyword_parameter]
+    )
     return function
 
 
@@ -163,9 +165,9 @@ def collect_samples_for(
         UsageError: one yields no samples, or something else.
     """
     converter = None if isinstance(model, _FILES) else find_object_converter(model)
-    known = converter is not None and options.features is None and options.stream is None
+    has_known_inputs = converter is not None and options.features is None and options.stream is None
     return collect_job_samples(
-        options, converter.inputs(model, example) if converter and known else ()
+        options, converter.inputs(model, example) if converter and has_known_inputs else ()
     )
 
 
@@ -208,10 +210,10 @@ def _samples_for_conversion(options: Options) -> UserSamples:
     options = options.checked()
     files = []
     first: dict[str, Any] = {}
-    for source, what in ((options.calibration, "calibration file"), (options.data, DATA)):
+    for source, file_role in ((options.calibration, "calibration file"), (options.data, DATA)):
         if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
             continue
-        files.append(open_job_samples(source, what, False, options))
+        files.append(open_job_samples(source, file_role, False, options))
         if not first and options.features is None and options.stream is None:
             first = take_first_sample(source)
     features = None
@@ -321,17 +323,17 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
     For anything but a board's plain name, a farm gets the whole profile, so that it needs neither
     the user's files nor the same table of families.
     """
-    given = Overrides.of(options)
+    overrides = Overrides.of(options)
     if options.device is not None:
         device = DeviceProfile.model_validate(options.device)
-        return {"device": catalog.override_profile(fill_defaults(device), given)[0]}
+        return {"device": catalog.override_profile(fill_defaults(device), overrides)[0]}
     if options.board is None:
         return {}
     is_name = re.fullmatch(BOARD, options.board) is not None
     try:
-        board = catalog.find(options.board, given)
+        board = catalog.find(options.board, overrides)
     except (UnknownBoard, InvalidBoard) as error:
-        if given.given_fields() or file_of(options.board):
+        if overrides.given_fields() or file_of(options.board):
             raise
         if not is_name:
             raise UsageError(*error.reasons) from None
@@ -344,8 +346,10 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
 def limits_of(options: Options) -> Limits:
     """Return the limits that checked `options` state, by themselves or in their `race`."""
     race = Race.model_validate({} if options.race is None else options.race)
-    given = {o.limit: options[name] for name, o in OPTIONS.items() if o.limit}
-    limits = dict(race.limits) | {name: most for name, most in given.items() if most is not None}
+    option_limits = {o.limit: options[name] for name, o in OPTIONS.items() if o.limit}
+    limits = dict(race.limits) | {
+        name: bound for name, bound in option_limits.items() if bound is not None
+    }
     limits["metrics"] = options.criteria().limits or race.limits.metrics
     limits["accept_loss"] = options.accept_loss or race.limits.accept_loss
     try:
@@ -374,59 +378,59 @@ def _is_keras_model(model: UserFile) -> bool:
 
 
 def _pack_samples_for_farm(
-    source: Samples, what: str, whole: bool, options: Options, *, model: UserFile
+    source: Samples, file_role: str, takes_all: bool, options: Options, *, model: UserFile
 ) -> UserFile:
     """Pack and check the samples of a `model` for upload to a farm.
 
-    Large arrays are subsampled unless `whole` is set.
+    Large arrays are subsampled unless `takes_all` is set.
 
     Raises:
         UsageError: they cannot be read, or hold what can be samples of no model.
     """
     if isinstance(source, UserFile):  # an upload, which only a worker's sandbox may parse
-        return _load_input_file(source, what)
+        return _load_input_file(source, file_role)
     if isinstance(source, bytes | bytearray | memoryview):
-        return _load_input_file(bytes(source), what)
+        return _load_input_file(bytes(source), file_role)
     from tinymlaas.models.input_columns import read_embedded
     from tinymlaas.samples.readers import check_file
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
     if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
-        file = _load_input_file(open_job_samples(source, what, whole, options), what)
+        file = _load_input_file(open_job_samples(source, file_role, takes_all, options), file_role)
     elif isinstance(source, str | Path):
-        _check_size(Path(source), what)
-        file = _load_input_file(source, what)
+        _check_size(Path(source), file_role)
+        file = _load_input_file(source, file_role)
     else:
-        file = _load_input_file(open_job_samples(source, what, whole, options), what)
+        file = _load_input_file(open_job_samples(source, file_role, takes_all, options), file_role)
     columns = read_embedded(model.data or b"")
     check_file(
         file.data or b"",
-        file.name or what,
-        need_labels=what == DATA and options.needs_labels(),
+        file.name or file_role,
+        need_labels=file_role == DATA and options.needs_labels(),
         columns=columns,
         sensor=Sensor.of(options),
     )
     return file
 
 
-def _check_size(path: Path, what: str) -> None:
+def _check_size(path: Path, file_role: str) -> None:
     """Reject a sample file that is too large for a farm, and say how to make it smaller."""
     if path.is_file() and path.stat().st_size > MAX_FILE_BYTES:
         raise UsageError(
-            f"the {what} {path} is larger than {MAX_FILE_BYTES:,} bytes, the limit of a farm; "
+            f"the {file_role} {path} is larger than {MAX_FILE_BYTES:,} bytes, the limit of a farm; "
             "1,000 samples are enough: step = len(x) // 1000; "
             'np.savez("samples.npz", x=x[::step], labels=labels[::step])'
         )
 
 
-def _load_input_file(source: UserFile | bytes | str | Path, what: str) -> UserFile:
+def _load_input_file(source: UserFile | bytes | str | Path, file_role: str) -> UserFile:
     """Load a file from a path or from memory; the latter gets the name ""."""
     if isinstance(source, str | Path):
         path = Path(source)
-        return UserFile.of(read_input(path, what, MAX_FILE_BYTES), path.name)
+        return UserFile.of(read_input(path, file_role, MAX_FILE_BYTES), path.name)
     file = source if isinstance(source, UserFile) else UserFile.of(source, "")
     if file.size > MAX_FILE_BYTES:
-        raise UsageError(f"the {what} is larger than {MAX_FILE_BYTES:,} bytes")
+        raise UsageError(f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes")
     return file
 
 

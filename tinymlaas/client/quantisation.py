@@ -55,8 +55,8 @@ def quantize(
     loaded = load_job_model(model, options, example)
     name = Path(loaded.name or "model")
     target = Path(output or quantisation.default_output_path(name, options["activations"]))
-    with open_progress(progress) as shown:
-        report, broken_limits = quantisation.quantise_to_file(loaded, options, target, shown)
+    with open_progress(progress) as display:
+        report, broken_limits = quantisation.quantise_to_file(loaded, options, target, display)
     warn((*sample_notes, *report.warnings), stacklevel=4)
     if broken_limits:
         raise Rejection(*broken_limits)

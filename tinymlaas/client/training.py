@@ -150,13 +150,18 @@ def train(
         Failure: something broke on this machine or on the farm.
     """
     compilation.check_argument_types(directory, farm, progress)
-    given = Options(None, None, **unalias(keywords))
+    options = Options(None, None, **unalias(keywords))
     client = compilation.open_farm_client(farm, token)
     earlier = for_module.path if isinstance(for_module, CompiledModel) else for_module
-    asked: dict[str, Any] = {"window": window, "normal": normal, "effort": effort, "seed": seed}
-    asked |= {"stream": given.stream, "background": background}
-    asked |= {"table": table, "regression": regression}
-    given = replace(given, stream=None)
+    training_fields: dict[str, Any] = {
+        "window": window,
+        "normal": normal,
+        "effort": effort,
+        "seed": seed,
+    }
+    training_fields |= {"stream": options.stream, "background": background}
+    training_fields |= {"table": table, "regression": regression}
+    options = replace(options, stream=None)
     problems = list[str]()
 
     def tell(notes: Iterable[str]) -> None:
@@ -164,10 +169,18 @@ def train(
         warn(problems, stacklevel=6)
 
     job = prepare_training(
-        recordings, board, given, asked, axes, earlier, Path(directory), tell, index=index
+        recordings,
+        board,
+        options,
+        training_fields,
+        axes,
+        earlier,
+        Path(directory),
+        tell,
+        index=index,
     )
-    with open_progress(progress) as shown:
-        done = train_anywhere(client, job, shown)
+    with open_progress(progress) as display:
+        done = train_anywhere(client, job, display)
     result = done.result
     if result.module is None or done.order is None or done.board is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
@@ -177,7 +190,7 @@ def train(
     warn(result.reasons, stacklevel=4)
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
-    typed = find_typed_values(recordings, job.board, given) | {"index": index}
+    typed = find_typed_values(recordings, job.board, options) | {"index": index}
     record = JobRecord(result, done.order, typed, {}, client, done.job_id)
     remarks = dict.fromkeys((*result.reasons, *notes, *problems, *done.remarks))
     return load_compiled_model(record, done.board, tuple(remarks))
@@ -187,7 +200,7 @@ def prepare_training(
     source: Any,
     board: str | Path | None,
     options: Options,
-    asked: dict[str, Any],
+    training_fields: dict[str, Any],
     axes: int | None,
     earlier: Path | str | None,
     directory: Path,
@@ -197,8 +210,9 @@ def prepare_training(
 ) -> TrainingJob:
     """Read, check and pack the recordings in `source`, and return a job that is ready to submit.
 
-    `asked` has fields of `Training`. `axes` is the number of values in a reading, if each row is a
-    window. The architecture of the module `earlier` is kept. `tell` is called with notes on the
+    `training_fields` are those of `Training`.
+    `axes` is the number of values in a reading, if each row is a window.
+    The architecture of the module `earlier` is kept. `tell` is called with notes on the
     recordings' problems and on how they were read. `index` is the table that describes them.
 
     Raises:
@@ -220,7 +234,9 @@ def prepare_training(
         from tinymlaas.tools.modules import verify
 
         earlier_module = verify(Path(earlier), None)
-        options, asked, board = _follow_module(earlier_module, Path(earlier), options, asked, board)
+        options, training_fields, board = _follow_module(
+            earlier_module, Path(earlier), options, training_fields, board
+        )
     min_accuracy = OPTIONS["min_accuracy"].parse(options.min_accuracy)
     options = replace(options, min_accuracy=None).checked(flag)
     check_directory(directory)
@@ -230,9 +246,9 @@ def prepare_training(
         raise UsageError("name a board with --board; 'tinymlaas boards list' lists them")
     profile = catalog.get(str(board), Overrides.of(options))
     try:
-        normal = asked["normal"]
+        normal = training_fields["normal"]
         training = Training.model_validate(
-            asked | {"normal": None if normal is None else str(normal)}
+            training_fields | {"normal": None if normal is None else str(normal)}
         )
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
@@ -298,7 +314,7 @@ def _check_split(data: DataSet, goal: TrainingGoal, min_accuracy: float | None) 
         parts = split_recordings(request)
     except UsageError as error:
         codes = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES)
-        hints = [note for note in data.notes if any(each.matches(note) for each in codes)]
+        hints = [note for note in data.notes if any(code.matches(note) for code in codes)]
         raise UsageError(*error.reasons, *hints) from None
     if data.has_values and min_accuracy is not None:
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
@@ -311,28 +327,29 @@ def _follow_module(
     module: CheckedModule,
     path: Path,
     options: Options,
-    asked: dict[str, Any],
+    training_fields: dict[str, Any],
     board: str | Path | None,
 ) -> tuple[Options, dict[str, Any], str | Path | None]:
-    """Return `options`, `asked` and `board`, adjusted to retrain `module` (``--for``).
+    """Return `options`, `training_fields` and `board`, adjusted to retrain `module` (``--for``).
 
     The module's architecture is kept. Its options fill in those that the user has not given.
 
     Raises:
-        UsageError: the module was not made by ``train``, or `asked` contradicts its training.
+        UsageError: the module was not made by ``train``, or `training_fields` contradict its
+            training.
     """
     from tinymlaas.tools.running.profiles import board_of
 
     record = read_record(module.archive)
     if (report := record.training) is None:
         raise UsageError(f"{path} was not made by 'tinymlaas train', so it has no design to keep")
-    if asked["window"] not in (None, report.design["window"]):
+    if training_fields["window"] not in (None, report.design["window"]):
         raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
     module_options = module.asked.build_options() | {
         "name": module.archive.manifest.name,
         "rate": report.rate,
     }
-    asked = asked | _follow_stream(report, path, asked)
+    training_fields = training_fields | _follow_stream(report, path, training_fields)
     for name in ("stream", "time_axis", "detector"):  # the training sets these
         module_options.pop(name, None)
     if record.updatable is not None:  # by default it would follow the size of the new model
@@ -341,9 +358,9 @@ def _follow_module(
     if report.is_table:
         module_options["columns"] = report.columns or module_options["columns"]
     for name, module_value in (("table", report.is_table), ("regression", report.regression)):
-        if asked.get(name) and not module_value:
+        if training_fields.get(name) and not module_value:
             raise UsageError(f"{path} was trained without --{name}: leave out --for or --{name}")
-        asked[name] = asked.get(name) or module_value
+        training_fields[name] = training_fields.get(name) or module_value
     limits = record.limits or Limits()
     module_options["min_accuracy"] = limits.accuracy
     profile = board_of(module.archive, path) if board is None or record.limits else None
@@ -356,26 +373,35 @@ def _follow_module(
     defaults = {
         name: x for name, x in module_options.items() if options[name] is OPTIONS[name].default
     }
-    normal = report.normal if asked["normal"] is None else asked["normal"]
-    return replace(options, **defaults), asked | {"design": report.design, "normal": normal}, board
+    normal = report.normal if training_fields["normal"] is None else training_fields["normal"]
+    return (
+        replace(options, **defaults),
+        training_fields | {"design": report.design, "normal": normal},
+        board,
+    )
 
 
-def _follow_stream(report: TrainingReport, path: Path, asked: dict[str, Any]) -> dict[str, Any]:
+def _follow_stream(
+    report: TrainingReport, path: Path, training_fields: dict[str, Any]
+) -> dict[str, Any]:
     """Return the ``stream`` and ``background`` settings for retraining the module at `path`.
 
     Raises:
-        UsageError: `asked` has a stream that the module lacks, or another hop.
+        UsageError: `training_fields` have a stream that the module lacks, or another hop.
     """
-    given = asked.get("stream")
+    requested_hop = training_fields.get("stream")
     if report.stream is None:
-        if given:
+        if requested_hop:
             raise UsageError(f"{path} was trained without --stream: leave out --for or --stream")
         return {}
     hop = report.stream.hop
-    if given and given is not True and str(given) not in ("auto", str(hop)):
+    if requested_hop and requested_hop is not True and str(requested_hop) not in ("auto", str(hop)):
         raise UsageError(f"{path} has a hop of {hop}: leave out --stream")
-    named = asked.get("background")
-    return {"stream": hop, "background": report.stream.background if named is None else named}
+    background = training_fields.get("background")
+    return {
+        "stream": hop,
+        "background": report.stream.background if background is None else background,
+    }
 
 
 def train_anywhere(
@@ -412,7 +438,7 @@ def _train_and_write(
 ) -> CompileOutcome:
     """Run the training job, and repeat it for a smaller model if the module misses a limit."""
     file = job.recordings
-    asked = job.recordings.training or Training()
+    training = job.recordings.training or Training()
     if farm is not None and file.size > MAX_FILE_BYTES:
         raise UsageError(
             f"the recordings take {file.size:,} bytes, and a farm at most {MAX_FILE_BYTES:,}: give "
@@ -420,7 +446,7 @@ def _train_and_write(
         )
 
     def run_job(headroom: float) -> CompileOutcome:
-        sent = replace(file, training=asked.model_copy(update={"headroom": headroom}))
+        sent = replace(file, training=training.model_copy(update={"headroom": headroom}))
         try:
             return compilation.compile_anywhere(
                 farm, sent, job.board, job.directory, job.options, progress, systems=systems
@@ -431,7 +457,7 @@ def _train_and_write(
             raise Failure(Code.CANNOT_TRAIN(part="servers are")) from None
 
     done = run_job(1.0)
-    for headroom in () if asked.design else _HEADROOMS:
+    for headroom in () if training.design else _HEADROOMS:
         if done.order is None or not needs_smaller_model(done.result, done.order.race.limits):
             break
         progress.stage(

@@ -53,8 +53,10 @@ class Figures:
     @property
     def labelled(self) -> Evaluation | None:
         """The evaluation against the user's labels, if any samples had some."""
-        found = (self.evaluation, self.quantisation.evaluation if self.quantisation else None)
-        return next((each for each in found if each and each.labelled), None)
+        evaluations = (self.evaluation, self.quantisation.evaluation if self.quantisation else None)
+        return next(
+            (evaluation for evaluation in evaluations if evaluation and evaluation.labelled), None
+        )
 
     @property
     def accuracy(self) -> float | None:
@@ -66,9 +68,11 @@ class Figures:
 def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
     """Return a module's recorded limits, overridden by any limits in `options`."""
     recorded = record.limits or ModuleLimits()
-    stated = limits_of(options)
-    metrics = {each.subject: each for each in (*(recorded.metrics or ()), *(stated.metrics or ()))}
-    changes = {name: value for name, value in stated if value is not None}
+    user_limits = limits_of(options)
+    metrics = {
+        limit.subject: limit for limit in (*(recorded.metrics or ()), *(user_limits.metrics or ()))
+    }
+    changes = {name: value for name, value in user_limits if value is not None}
     # Weights are never compressed, so a limit on that loss does not apply.
     return recorded.model_copy(
         update=changes | {"metrics": (*metrics.values(),) or None, "loss": None}
@@ -111,25 +115,25 @@ def judge_weights(
         Rejection: they break one of the `limits`, or nothing measures one that `options` state.
     """
     record = read_record(module)
-    stated = limits_of(options)
+    user_limits = limits_of(options)
     findings = [
-        *_check_numbers(module, figures, limits, stated),
-        *(_check_metric(each, figures, record, stated) for each in limits.metrics or ()),
+        *_check_numbers(module, figures, limits, user_limits),
+        *(_check_metric(limit, figures, record, user_limits) for limit in limits.metrics or ()),
     ]
     notes = _describe_figures(figures)
-    if broken := [reason for each in findings for reason in each.broken]:
+    if broken := [reason for finding in findings for reason in finding.broken]:
         raise Rejection(*broken, *(notes if limits.accuracy is None else ()))
     if record.limits is None:
         notes.append(Code.LIMITS_NOT_RECORDED())
-    return (*notes, *(doubt for each in findings for doubt in each.doubts))
+    return (*notes, *(doubt for finding in findings for doubt in finding.doubts))
 
 
 def _check_numbers(
-    module: Archive, figures: Figures, limits: Limits, stated: Limits
+    module: Archive, figures: Figures, limits: Limits, user_limits: Limits
 ) -> list[Findings]:
     """Check new weights against the limits on accuracy, error, RAM and instructions.
 
-    A limit without a measurement gives a warning, or an error if the user has just `stated` it.
+    A limit without a measurement gives a warning, or an error if it is among the `user_limits`.
     """
     report = CandidateReport(
         compiler=NATIVE,
@@ -154,19 +158,21 @@ def _check_numbers(
             continue
         written = " ".join(to_arguments({option: bound}))
         if figure is None:
-            why = _NO_SAMPLES if option == "min_accuracy" else _NO_FIGURE
-            findings.append(_unchecked(written, why, is_stated=bool(getattr(stated, field))))
+            reason = _NO_SAMPLES if option == "min_accuracy" else _NO_FIGURE
+            findings.append(
+                _unchecked(written, reason, is_stated=bool(getattr(user_limits, field)))
+            )
         else:
             findings.append(_broken(written, broken_limits(report, Limits(**{field: bound}))))
     return findings
 
 
 def _check_metric(
-    limit: MetricLimit, figures: Figures, record: ModuleRecord, stated: Limits
+    limit: MetricLimit, figures: Figures, record: ModuleRecord, user_limits: Limits
 ) -> Findings:
     """Check new weights against one ``--limit`` on a metric, such as a class's recall.
 
-    A limit without a measurement gives a warning, or an error if the user has just `stated` it.
+    A limit without a measurement gives a warning, or an error if it is among the `user_limits`.
     """
     written = f"--limit {limit.subject}={limit.bound:g}"
     quantised = figures.quantisation
@@ -175,16 +181,16 @@ def _check_metric(
         quantised=quantised is not None,
         compared=quantised.evaluation if quantised else None,
     )
-    found = checks.check_evaluation(figures.evaluation, record.anomaly_threshold)
-    if found.unmeasured and _is_never_answered(limit, figures.labelled):
+    findings = checks.check_evaluation(figures.evaluation, record.anomaly_threshold)
+    if findings.unmeasured and _is_never_answered(limit, figures.labelled):
         return _broken(written, ["no sample gets that class"])
-    if found.unmeasured:
-        return _unchecked(written, _NO_SAMPLES, is_stated=limit in (stated.metrics or ()))
+    if findings.unmeasured:
+        return _unchecked(written, _NO_SAMPLES, is_stated=limit in (user_limits.metrics or ()))
     needs_labels = limit.name not in (*AGAINST_ORIGINAL, MetricName.FALSE_ALARMS)
-    if needs_labels and figures.labelled is None and not found.broken:
+    if needs_labels and figures.labelled is None and not findings.broken:
         # The float model's answers have stood in for labels, and they may be wrong themselves.
         return _unchecked(written, _NO_SAMPLES, is_stated=False)
-    return replace(_broken(written, found.broken), doubts=found.doubts)
+    return replace(_broken(written, findings.broken), doubts=findings.doubts)
 
 
 def _is_never_answered(limit: MetricLimit, labelled: Evaluation | None) -> bool:
@@ -195,12 +201,12 @@ def _is_never_answered(limit: MetricLimit, labelled: Evaluation | None) -> bool:
 
 
 def _broken(limit: str, reasons: Sequence[str]) -> Findings:
-    return Findings(tuple(Code.WEIGHTS_BREAK_LIMIT(limit=limit, why=each) for each in reasons))
+    return Findings(tuple(Code.WEIGHTS_BREAK_LIMIT(limit=limit, why=reason) for reason in reasons))
 
 
-def _unchecked(limit: str, why: str, *, is_stated: bool) -> Findings:
+def _unchecked(limit: str, reason: str, *, is_stated: bool) -> Findings:
     """Report a limit that cannot be checked: an error if it was just given, else a warning."""
-    note = Code.LIMIT_UNCHECKED(limit=limit, why=why)
+    note = Code.LIMIT_UNCHECKED(limit=limit, why=reason)
     return Findings(broken=(note,)) if is_stated else Findings(doubts=(note,))
 
 
@@ -212,4 +218,4 @@ def _describe_figures(figures: Figures) -> list[str]:
         texts.append(describe_main_figures(labelled))
     if alarms := describe_alarms(figures.evaluation):
         texts.append(f"alarms for {alarms}")
-    return [Code.WEIGHTS_MEASURED(figures=each) for each in texts if each]
+    return [Code.WEIGHTS_MEASURED(figures=text) for text in texts if text]

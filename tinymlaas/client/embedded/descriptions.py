@@ -41,15 +41,15 @@ def describe(
     installed = [xtensa.tools_installed(), *map(_library_path_and_mtime, libraries)]
     version = digest_of([service, *installed])
     with contextlib.suppress(StoreError, ValidationError):
-        known = parse_stored(store.get(key), PoolDescription)
-        if known.service == version and known.description is not None:
-            return known.description
-    found = compiler.describe()
-    record = PoolDescription(pool=name, service=version, description=found)
+        cached_record = parse_stored(store.get(key), PoolDescription)
+        if cached_record.service == version and cached_record.description is not None:
+            return cached_record.description
+    description = compiler.describe()
+    record = PoolDescription(pool=name, service=version, description=description)
     with contextlib.suppress(StoreError):  # only a cache: the next call is slow again
         store.delete(key)
         store.put_if_absent(key, record.model_dump_json().encode())
-    return found
+    return description
 
 
 def _has_tree_variable(variables: Iterable[str]) -> bool:

@@ -73,8 +73,8 @@ class BuildProgressReporter(NullJobObserver):
         if item.runs_compiler:
             self._register_candidate(job, item)  # a spare candidate was not announced with the plan
         else:
-            judged = plan_of(job).rows_by_judge.get(item.digest, [])
-            for place in judged:
+            judged_rows = plan_of(job).rows_by_judge.get(item.digest, [])
+            for place in judged_rows:
                 if (build := place.item or place.build) is not None:
                     self._names[item.digest] = self._names[build.digest]
 
@@ -127,8 +127,10 @@ class _TaskStageReporter(Silent):
 
     def count_inputs(self, done: int, total: int) -> None:
         if self._current is not None:
-            who, what = self._current
-            self.progress.stage(who, f"{what}, {Code.INPUTS_DONE(done=done, total=total)}")
+            step_name, stage_text = self._current
+            self.progress.stage(
+                step_name, f"{stage_text}, {Code.INPUTS_DONE(done=done, total=total)}"
+            )
 
     def stage(self, who: str, what: str) -> None:
         self._current = self._name or who, what

@@ -198,22 +198,22 @@ class InProcessFarm:
         Raises:
             UsageError: there is no such compiler, or it cannot be used.
         """
-        wanted = self.registry.select_compilers(compiler)
-        for pool in self._known & wanted.keys():
-            if isinstance(each := wanted[pool], CommandCompiler) and each.is_edited():
-                each.reload()
+        compilers = self.registry.select_compilers(compiler)
+        for pool in self._known & compilers.keys():
+            if isinstance(plugin := compilers[pool], CommandCompiler) and plugin.is_edited():
+                plugin.reload()
                 self._known.remove(pool)
-        for pool in (PREPARE_POOL, *wanted):
+        for pool in (PREPARE_POOL, *compilers):
             if pool not in self._known:
                 self._known.add(pool)
                 about = None
-                if pool in wanted:
-                    about = describe(pool, wanted[pool], self._results, self._service)
+                if pool in compilers:
+                    about = describe(pool, compilers[pool], self._results, self._service)
                 standing = WorkerStanding(
                     pool=pool, worker=pool, service=self._service, description=about
                 )
-                seen = WorkerSeen(id=f"{pool}-is-here", source=SOURCE, data=standing)
-                self._send_to_scheduler(seen.to_json())
+                announcement = WorkerSeen(id=f"{pool}-is-here", source=SOURCE, data=standing)
+                self._send_to_scheduler(announcement.to_json())
 
     def check_labelled_samples(self, order: CompileOrder) -> tuple[str, ...]:
         """Check an order's labelled samples against its model before any build; return notes.
@@ -300,11 +300,11 @@ class InProcessFarm:
             return None
         try:
             if work.comparing is not None:
-                files = [each.digest for each in work.comparing.files]
+                files = [file.digest for file in work.comparing.files]
                 facts["check"] = stored_check(self._results, work.module, files, task.service, pool)
             if work.comparing is None or not work.comparing.only:
                 criteria = work.criteria or Criteria()
-                found = read_stored_accuracy(
+                stored_accuracy = read_stored_accuracy(
                     module=work.module,
                     data=work.samples.digest,
                     store=self._results,
@@ -314,9 +314,12 @@ class InProcessFarm:
                     meanings=criteria.meanings,
                     limits=criteria.limits,
                 )
-                if found is None:
+                if stored_accuracy is None:
                     return None
-                facts |= {"accuracy": found.accuracy, "evaluation": found.evaluation}
+                facts |= {
+                    "accuracy": stored_accuracy.accuracy,
+                    "evaluation": stored_accuracy.evaluation,
+                }
         except StoreError:  # the worker needs the store too, and reports the error
             return None
         # A check that is needed but not stored is None in `facts`; a worker must then run it.
@@ -363,16 +366,16 @@ class InProcessFarm:
         progress.end(name, "measured" if end.board_times and end.board_times.timed else "not used")
         return end
 
-    def _report_task_stage(self, task: PoolTask, what: str) -> None:
+    def _report_task_stage(self, task: PoolTask, stage_text: str) -> None:
         standing = TaskStanding(
             task_id=task.task_id,
             action=task.action,
             pool=task.pool,
             worker=task.pool,
             attempt=1,
-            stage=what,
+            stage=stage_text,
         )
-        name = digest_of([task.task_id, what])[:32]
+        name = digest_of([task.task_id, stage_text])[:32]
         self._send_to_scheduler(TaskProgressed(id=name, source=SOURCE, data=standing).to_json())
 
 

@@ -78,7 +78,7 @@ def _collect_notes(
     if order.calibration is not None and order.features is not None and not order.float_races:
         return ()  # only the quantised form may be inspected
     if order.calibration is not None and order.features is None:
-        given = ModelInput(
+        model_input = ModelInput(
             content,
             model.name or order.model.filename,
             order.shapes,
@@ -87,7 +87,9 @@ def _collect_notes(
             order.classes or (),
             sensor=order.sensor,
         )
-        inspect_samples(given, data, Path(os.devnull), judged=True, need_labels=order.needs_labels)
+        inspect_samples(
+            model_input, data, Path(os.devnull), judged=True, need_labels=order.needs_labels
+        )
         if not order.float_races:
             return ()
     source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)

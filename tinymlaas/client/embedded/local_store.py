@@ -59,8 +59,10 @@ class LocalStore:
 
     def read_outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
         """Return the stored outcomes of these builds; see `SchedulerStore.read_outcomes`."""
-        found = {action: self._reusable_outcome(pool, action) for action, pool in actions.items()}
-        return with_stored_times(found, self._read_timings)
+        outcomes = {
+            action: self._reusable_outcome(pool, action) for action, pool in actions.items()
+        }
+        return with_stored_times(outcomes, self._read_timings)
 
     def read_board_times(
         self, pool: str, modules: Sequence[str], conditions: TimingConditions
@@ -80,18 +82,18 @@ class LocalStore:
         A module that the user's current key has not signed goes to a worker, which signs it. A
         module that was built without a sandbox is built again if a sandbox is in use now.
         """
-        found = None
+        outcome = None
         with contextlib.suppress(StoreError):
-            found = read_finished(self._store, keys.action_outcome(pool, action), Outcome)
-        if found is None or not found.is_valid_for(pool, action):
+            outcome = read_finished(self._store, keys.action_outcome(pool, action), Outcome)
+        if outcome is None or not outcome.is_valid_for(pool, action):
             return None
-        if found.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
+        if outcome.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
             return None
-        if found.archive_digest is not None:
+        if outcome.archive_digest is not None:
             signer = self._signer.public_key
-            if find_envelope(self._store, found.archive_digest, signer) is None:
+            if find_envelope(self._store, outcome.archive_digest, signer) is None:
                 return None
-        return found
+        return outcome
 
     def read_job_record(self, tenant: str, job_id: str) -> JobEnded | None:
         """Return the in-memory record of a finished job; see `SchedulerStore.read_job_record`."""

@@ -26,8 +26,8 @@ def run_task(
         if end.status is TaskStatus.FAILED and not guardian.was_killed():
             with contextlib.suppress(OSError):
                 if (printed := log.read_bytes()).strip():
-                    kept = _save_log(folder / f"{task.pool}-{task.action[:12]}.log", printed)
-                    remark(f"{task.pool} has failed; its log is {kept}")
+                    log_path = _save_log(folder / f"{task.pool}-{task.action[:12]}.log", printed)
+                    remark(f"{task.pool} has failed; its log is {log_path}")
         return end
 
 

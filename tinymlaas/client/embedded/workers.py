@@ -36,18 +36,19 @@ class Workers:
     def __init__(
         self,
         do: Callable[[PoolTask], TaskEnd],
-        known: Callable[[PoolTask], TaskEnd | None],
+        find_result: Callable[[PoolTask], TaskEnd | None],
         tell: Callable[[bytes], None],
         place: Callable[[str], int],
         on_crash: Callable[[BaseException], None],
     ) -> None:
-        """Run tasks with `do`, unless `known` has their result; pass encoded results to `tell`.
+        """Run tasks with `do`, unless `find_result` has their result.
 
+        `tell` gets each encoded result.
         `place` returns the priority of a task's action digest; the lowest runs first.
         `on_crash` gets the error that has ended a thread, whose task is then never answered.
         """
         self._do = do
-        self._known = known
+        self._known = find_result
         self._tell = tell
         self._place = place
         self._on_crash = on_crash
@@ -90,8 +91,8 @@ class Workers:
                 return
             self._waiting = sorted(self._waiting + self._sent)
             self._sent.clear()
-            wanted = min(_THREADS, len(self._waiting) + len(self._running))
-            for _ in range(self._threads, wanted):
+            thread_count = min(_THREADS, len(self._waiting) + len(self._running))
+            for _ in range(self._threads, thread_count):
                 self._threads += 1
                 threading.Thread(target=self._run_worker_loop, name="worker", daemon=True).start()
             self._condition.notify_all()
@@ -125,9 +126,15 @@ class Workers:
         task_id = parse(body, TaskKilled).data.task_id
         with self._condition:
             for queue in (self._sent, self._waiting):
-                for each in [each for each in queue if each[2].task_id == task_id]:
-                    queue.remove(each)
-                    self._report_task_end(make_end(each[2], each[2].pool, status=TaskStatus.KILLED))
+                for cancelled_task in [
+                    queued_task for queued_task in queue if queued_task[2].task_id == task_id
+                ]:
+                    queue.remove(cancelled_task)
+                    self._report_task_end(
+                        make_end(
+                            cancelled_task[2], cancelled_task[2].pool, status=TaskStatus.KILLED
+                        )
+                    )
             if task_id in self._running:
                 self._kill_tasks_until_ended(task_id)
 

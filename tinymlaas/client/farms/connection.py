@@ -82,8 +82,8 @@ class BrokerConnection(EventDispatcher):
         for link in links:
             link.close()
 
-    def send(self, event: Event, who: str | None) -> None:
-        """Publish a request as tenant `who` (None: the operator); return once RabbitMQ has it.
+    def send(self, event: Event, tenant: str | None) -> None:
+        """Publish a request as `tenant` (None: the operator); return once RabbitMQ has it.
 
         Raises:
             BrokerError: the broker does not let us in, has no such exchange or no such queue.
@@ -95,7 +95,7 @@ class BrokerConnection(EventDispatcher):
         reply = self.reply if verb != CANCEL_KEY else None
         self._wait_until_ready(self._publisher)
         body = event.model_dump_json(exclude_none=True).encode()
-        key = verb if who is None else sender_routing_key(who, verb)
+        key = verb if tenant is None else sender_routing_key(tenant, verb)
         message = Message(self.names.requests, key, body, reply_to=reply, is_for_quorum=True)
         deadline = time.monotonic() + self._patience
         while True:
@@ -104,7 +104,7 @@ class BrokerConnection(EventDispatcher):
                 self._publisher.publish_and_wait(message, min(_CONFIRM_SECONDS, self._patience))
                 return
             except NotAllowed as error:
-                if who is None:
+                if tenant is None:
                     raise NotAllowed(_OPERATOR_ONLY) from error
                 raise
             except (BrokerBlocked, NotRouted) as error:  # a scheduler restores a deleted queue
@@ -147,9 +147,9 @@ class BrokerConnection(EventDispatcher):
         names = self.names
         dead = [names.dead_letters, *(names.pool_dead_queue(pool) for pool in pools)]
         with open_inspector(self._url, names) as look:
-            found = look.queue_depths([names.compile_queue, *dead])
-        letters = {name: found[name] for name in dead if name in found}
-        return found.get(names.compile_queue), letters
+            depths = look.queue_depths([names.compile_queue, *dead])
+        letters = {name: depths[name] for name in dead if name in depths}
+        return depths.get(names.compile_queue), letters
 
     def count_unread_requests(self) -> int | None:
         """Return how many requests no scheduler has taken yet, None if that is not known."""
@@ -161,16 +161,16 @@ class BrokerConnection(EventDispatcher):
             return None
 
     def use_dead_letter(
-        self, wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
+        self, is_wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
     ) -> bool:
-        """Pass the first `wanted` dead-lettered message and its reason to `use`, then delete it.
+        """Pass the first dead letter that `is_wanted`, and its reason, to `use`, then delete it.
 
         Return False if there is none, or if only an operator may read the queue.
         """
         try:
             with open_inspector(self._url, self.names) as look, look.dead_letters() as letters:
                 for letter in letters:
-                    if wanted(letter.body):
+                    if is_wanted(letter.body):
                         use(letter.body, letter.reason)
                         letters.drop(letter)
                         return True

@@ -53,7 +53,7 @@ class LocalConnection(EventDispatcher):
         super().__init__()
         self.engine = InProcessFarm(settings, self, remark, progress, board)
 
-    def send(self, event: Event, who: str | None) -> None:
+    def send(self, event: Event, tenant: str | None) -> None:
         """Hand a request to the in-process scheduler; see `Connection.send`."""
         requests = isinstance(event, CompileRequested)
         self.engine.submit_event(event, QueueRole.REQUESTS if requests else QueueRole.CONTROL)
@@ -73,7 +73,7 @@ class LocalConnection(EventDispatcher):
         return 0, {}
 
     def use_dead_letter(
-        self, wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
+        self, is_wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
     ) -> bool:
         """Return False: the in-process farm has no dead-letter queue."""
         return False
@@ -141,8 +141,8 @@ class LocalFarm:
         if isinstance(files[0], ModelFile) and files[0].origin is not None:
             self._origins[order.model.digest, order.model.filename] = files[0].origin
         if order.data is not None and order.race.limits.loss is None:  # else its job does so first
-            found = self._engine.check_labelled_samples(order)
-            self.remarks += found
+            sample_notes = self._engine.check_labelled_samples(order)
+            self.remarks += sample_notes
         if order.calibration is not None and order.calibration.only and not options.quantised_only:
             name = files[0].name or "the model"
             self.remarks.append(
@@ -150,8 +150,8 @@ class LocalFarm:
             )
         if order.compiler in RACES:
             self.remarks += [
-                f"compiler {name} was not tried: {why}"
-                for name, why in sorted(self._engine.registry.unavailable.items())
+                f"compiler {name} was not tried: {reason}"
+                for name, reason in sorted(self._engine.registry.unavailable.items())
                 # The result's one line is enough, unless more than a racer is lacking.
                 if name not in BUILT_IN or BUILT_IN[name].without
             ]
@@ -180,5 +180,5 @@ class LocalFarm:
         origin = self._origins.get((order.model.digest, order.model.filename))
         if origin is None:  # a model that came from memory
             return None
-        named = order.name != module_name(origin.stem)
-        return OutputGuard(self._settings.store, module, origin, named=named)
+        has_explicit_name = order.name != module_name(origin.stem)
+        return OutputGuard(self._settings.store, module, origin, named=has_explicit_name)

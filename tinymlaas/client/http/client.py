@@ -238,20 +238,20 @@ class HttpClient(JobClient):
         cursor: str | None = None,
     ) -> JobList:
         """List the tenant's compile jobs; see `Client.jobs`."""
-        wanted = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
+        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
         fields = {
             "limit": max(1, min(most, MAX_LISTED)),
-            "state": wanted.states,
-            "board": wanted.board,
-            "label": [f"{name}={value}" for name, value in wanted.labels.items()],
-            "since": wanted.since and wanted.since.isoformat(),
-            "until": wanted.until and wanted.until.isoformat(),
+            "state": job_filter.states,
+            "board": job_filter.board,
+            "label": [f"{name}={value}" for name, value in job_filter.labels.items()],
+            "since": job_filter.since and job_filter.since.isoformat(),
+            "until": job_filter.until and job_filter.until.isoformat(),
             "cursor": cursor,
         }
         query = urlencode({name: value for name, value in fields.items() if value}, doseq=True)
-        found = self._requests.parse(self._requests.call("GET", f"/v1/jobs?{query}"), JobList)
+        job_list = self._requests.parse(self._requests.call("GET", f"/v1/jobs?{query}"), JobList)
         # The route refuses a limit of 0, but only its answer names the token's tenant.
-        return found if most > 0 else JobList(tenant=found.tenant)
+        return job_list if most > 0 else JobList(tenant=job_list.tenant)
 
     def usage(self) -> Usage:
         """Return the tenant's monthly use of the farm and its limits; see `Client.usage`."""
@@ -300,9 +300,9 @@ class HttpClient(JobClient):
         module = self.module(status, trust, order)
         path = Path(directory, module.filename)
         output = None if order is None else farm_overwrite_guard(path, order)
-        found, remarks = module_download.write(module, status, path, output)
+        download, remarks = module_download.write(module, status, path, output)
         self._remarks += remarks
-        return found
+        return download
 
     def module(
         self, job: JobStatus, trust: Trust, order: CompileOrder | None

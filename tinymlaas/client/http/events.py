@@ -50,7 +50,7 @@ def follow(
         NotFinished: `timeout` seconds have passed; its reason is `unfinished`.
         TinymlaasError: see `Requests.call`.
     """
-    until = None if timeout is None else time.monotonic() + timeout
+    deadline = None if timeout is None else time.monotonic() + timeout
     follower = _Follower(requests, subject)
     try:
         for event in _read_in_thread(follower.events()):
@@ -58,7 +58,7 @@ def follow(
                 yield event[1]
                 if event[0] == _END:
                     return
-            elif until is not None and time.monotonic() >= until:
+            elif deadline is not None and time.monotonic() >= deadline:
                 raise NotFinished(unfinished)
     finally:
         follower.left.set()
@@ -156,16 +156,16 @@ class _Follower:
         return count > 0
 
     def _handle_error_event(self, data: bytes) -> None:
-        told = self._requests.parse(data, ErrorBody)
-        if told.error == "unauthenticated":  # the next request has a new token, or is refused
+        error_body = self._requests.parse(data, ErrorBody)
+        if error_body.error == "unauthenticated":  # the next request has a new token, or is refused
             self._away_since = None
         else:
-            self._tolerate(Failure(*told.reasons))
+            self._tolerate(Failure(*error_body.reasons))
 
     def _poll(self) -> Iterator[Event]:
         subject = self._subject
-        until = time.monotonic() + _POLLING_SECONDS
-        while time.monotonic() < until and not self.left.is_set():
+        deadline = time.monotonic() + _POLLING_SECONDS
+        while time.monotonic() < deadline and not self.left.is_set():
             data = self._requests.call(
                 "GET", subject.status, errors=subject.errors, repeatable=False
             )

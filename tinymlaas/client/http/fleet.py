@@ -112,14 +112,16 @@ class HttpFleet:
 
         More than 7 MiB are sent in parts, and only each part is atomic.
         """
-        body = _json(devices={n: each.model_dump() for n, each in devices.items()}, replace=replace)
+        body = _json(
+            devices={n: enrolment.model_dump() for n, enrolment in devices.items()}, replace=replace
+        )
         if len(devices) == 1 or sum(map(len, body.pieces)) <= _KEYS_AT_ONCE_BYTES:
             answer = self._requests.call("PATCH", "/v1/devices", body)
             return self._requests.parse(answer, ImportedKeys)
         items = list(devices.items())
         half = len(devices) // 2
         parts = [
-            self.import_keys(dict(each), replace=replace) for each in (items[:half], items[half:])
+            self.import_keys(dict(batch), replace=replace) for batch in (items[:half], items[half:])
         ]
         # Add up the counts of both halves. Iterating over a model yields (field, value).
         return ImportedKeys(**{name: count + getattr(parts[1], name) for name, count in parts[0]})
@@ -153,24 +155,30 @@ class HttpFleet:
     ) -> RolloutOrder:
         """Compile a model for the plan's devices, and roll it out; see `Fleet.start`."""
         plan = plan or RolloutPlan()
-        given = Options(compiler=compiler, objective=objective, calibration=calibration, data=data)
-        options = with_limits(given, limits, modules)
-        chosen = select_rollout_devices(self.devices(plan.to).devices, plan)
-        lists = fleet_keys.stored_key_lists(self._keys_if_known())
-        signers = fleet_keys.signers_for(chosen, lists, sign_with, self.remarks)
-        made = make_images(self._maker, model, chosen, modules, plan, options, say, meaning)
-        plan = self._maker.compare_with_running(
-            self, made, chosen, plan, options.data, options.calibration
+        base_options = Options(
+            compiler=compiler, objective=objective, calibration=calibration, data=data
         )
-        warn_of_uncompared_devices(self, made, chosen, plan)
-        if len(signers) > 1 and (count := len(made) * len(signers)) > _MAX_ROLLOUT_IMAGES:
+        options = with_limits(base_options, limits, modules)
+        target_devices = select_rollout_devices(self.devices(plan.to).devices, plan)
+        lists = fleet_keys.stored_key_lists(self._keys_if_known())
+        signers = fleet_keys.signers_for(target_devices, lists, sign_with, self.remarks)
+        new_images = make_images(
+            self._maker, model, target_devices, modules, plan, options, say, meaning
+        )
+        plan = self._maker.compare_with_running(
+            self, new_images, target_devices, plan, options.data, options.calibration
+        )
+        warn_of_uncompared_devices(self, new_images, target_devices, plan)
+        if len(signers) > 1 and (count := len(new_images) * len(signers)) > _MAX_ROLLOUT_IMAGES:
             raise UsageError(
                 f"the {len(signers)} keys that devices may trust need {count} images, but a farm "
                 f"takes {_MAX_ROLLOUT_IMAGES}: choose fewer devices with --to, or one key with "
                 "--sign-with FINGERPRINT"
             )
-        used = (each.version for each in self.rollouts(_MAX_LISTED).rollouts)
-        return self._send(self._maker.sign(made, next_image_version(used, chosen), signers), plan)
+        used = (rollout.version for rollout in self.rollouts(_MAX_LISTED).rollouts)
+        return self._send(
+            self._maker.sign(new_images, next_image_version(used, target_devices), signers), plan
+        )
 
     def start_images(
         self,
@@ -187,13 +195,13 @@ class HttpFleet:
         options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
         self._maker.check_weights(map(image.decode, files), modules, options)
         if data is not None:
-            chosen = select_rollout_devices(self.devices(plan.to).devices, plan)
+            target_devices = select_rollout_devices(self.devices(plan.to).devices, plan)
             plan = self._maker.compare_with_running(
-                self, map(image.decode, files), chosen, plan, options.data
+                self, map(image.decode, files), target_devices, plan, options.data
             )
         # The farm names what is wrong with the request, and a warning is no reason to fail.
         with contextlib.suppress(Rejection):
-            matching = (each.facts for each in self.devices(plan.to).devices)
+            matching = (device.facts for device in self.devices(plan.to).devices)
             warn_of_uncompared_devices(self, [*map(image.decode, files)], matching, plan)
         return self._send(files, plan)
 
@@ -337,8 +345,8 @@ def _clamp(limit: int | None) -> int | None:
 
 
 def _to_query(**values: object) -> str:
-    given = {name: value for name, value in values.items() if value is not None}
-    return f"?{urlencode(given, doseq=True, errors='replace')}" if given else ""
+    parameters = {name: value for name, value in values.items() if value is not None}
+    return f"?{urlencode(parameters, doseq=True, errors='replace')}" if parameters else ""
 
 
 def _device_url_path(name: str) -> str:

@@ -134,7 +134,7 @@ class Requests:
             Rejection: it refuses the token or the request.
             Failure: it has failed, or is no farm.
         """
-        until = time.monotonic() + self.patience
+        deadline = time.monotonic() + self.patience
         while True:
             try:
                 with self._open_response(method, path, body, errors or {}, headers or {}) as answer:
@@ -146,7 +146,7 @@ class Requests:
                 pause = error.retry_after if isinstance(error, _RateLimited) else 0
                 # Fail at once if the farm has never answered, as its address may be mistyped, or
                 # if the wait for a rate limit would outlast our patience.
-                if not (repeatable and self.has_answered) or time.monotonic() + pause > until:
+                if not (repeatable and self.has_answered) or time.monotonic() + pause > deadline:
                     raise
                 time.sleep(max(pause, _AGAIN_SECONDS))
 
@@ -172,9 +172,14 @@ class Requests:
 
     @contextlib.contextmanager
     def _open_response(
-        self, method: str, path: str, body: Body | None, errors: Errors, more: Mapping[str, str]
+        self,
+        method: str,
+        path: str,
+        body: Body | None,
+        errors: Errors,
+        extra_headers: Mapping[str, str],
     ) -> Iterator[Response]:
-        headers = {**self._headers, **more}
+        headers = {**self._headers, **extra_headers}
         if body is not None:
             headers["Content-Type"] = body.media_type
             headers["Content-Length"] = str(sum(map(len, body.pieces)))
@@ -222,7 +227,7 @@ class Requests:
             refused = f"the farm at {self.url} does not accept {self._tokens.name}"
             return _TokenRefused(f"{refused}: {'; '.join(reasons)}")
         if status in _TEMPORARY_STATUSES:
-            messages = [f"the farm at {self.url}: {each}" for each in reasons]
+            messages = [f"the farm at {self.url}: {reason}" for reason in reasons]
             delay = answer.headers.get("Retry-After", "")
             busy = status == HTTPStatus.TOO_MANY_REQUESTS and re.fullmatch("[0-9]{1,9}", delay)
             return (
@@ -231,7 +236,7 @@ class Requests:
                 else FarmUnavailable(*messages)
             )
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            return Failure(*(f"the farm at {self.url}: {each}" for each in reasons))
+            return Failure(*(f"the farm at {self.url}: {reason}" for reason in reasons))
         kinds: dict[int, type[TinymlaasError]] = {HTTPStatus.BAD_REQUEST: UsageError}
         kinds.update(errors.items())
         return kinds.get(status, Rejection)(*reasons)
@@ -239,19 +244,21 @@ class Requests:
     def _foreign_error(self, answer: Response, body: bytes) -> Failure:
         """Return the error for a response that a proxy, an ingress or another server has sent."""
         explained = self._route.explain_answer(answer.status, answer.headers, body)
-        said = explained or f"it answers {format_status(answer.status)}"
+        explanation = explained or f"it answers {format_status(answer.status)}"
         if answer.status in (*_TEMPORARY_STATUSES, *_GATEWAY_STATUSES):
-            return FarmUnavailable(f"the farm at {self.url} is unavailable: {said}")
+            return FarmUnavailable(f"the farm at {self.url} is unavailable: {explanation}")
         if place := answer.headers.get("Location"):
-            said += f"; it points to {place[:200]}"
+            explanation += f"; it points to {place[:200]}"
         if explained:
-            return Failure(f"the request does not reach the farm at {self.url}: {said}")
+            return Failure(f"the request does not reach the farm at {self.url}: {explanation}")
         if answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            said += "; if that is an ingress, it must pass /v1/ on without a sign-in of its own"
-        return self._not_a_farm(said)
+            explanation += (
+                "; if that is an ingress, it must pass /v1/ on without a sign-in of its own"
+            )
+        return self._not_a_farm(explanation)
 
-    def _not_a_farm(self, why: str) -> Failure:
-        return Failure(f"{self.url} is not the HTTP API of a farm: {why}")
+    def _not_a_farm(self, reason: str) -> Failure:
+        return Failure(f"{self.url} is not the HTTP API of a farm: {reason}")
 
 
 def route_to_farm(url: str) -> Route:

@@ -82,21 +82,23 @@ class TokenSource:
         self._token = token
 
 
-def token_source(given: Token | None, farm: str) -> TokenSource:
-    """Return a source of bearer tokens: from `given`, or else from the environment.
+def token_source(user_token: Token | None, farm: str) -> TokenSource:
+    """Return a source of bearer tokens: from `user_token`, or else from the environment.
 
     Raises:
         UsageError: there is none.
     """
-    if given is None and (file := os.environ.get(API_TOKEN_FILE_VARIABLE, "").strip()):
-        given = Path(file)
-    if isinstance(given, Path):
-        return TokenSource(f"the token in {given}", partial(_read_token_file, given), cached=False)
-    if callable(given):
-        return TokenSource("the token from your function", given)
-    text = os.environ.get(API_TOKEN_VARIABLE, "") if given is None else given
+    if user_token is None and (file := os.environ.get(API_TOKEN_FILE_VARIABLE, "").strip()):
+        user_token = Path(file)
+    if isinstance(user_token, Path):
+        return TokenSource(
+            f"the token in {user_token}", partial(_read_token_file, user_token), cached=False
+        )
+    if callable(user_token):
+        return TokenSource("the token from your function", user_token)
+    text = os.environ.get(API_TOKEN_VARIABLE, "") if user_token is None else user_token
     in_github = all(os.environ.get(name) for name in (_GITHUB_URL, _GITHUB_TOKEN))
-    if given is None and not text.strip() and in_github:
+    if user_token is None and not text.strip() and in_github:
         # With its own URL as the audience, a farm cannot use our token at another farm.
         audience = os.environ.get(API_AUDIENCE_VARIABLE, "").strip() or farm
         name = f"the token of GitHub Actions for the audience {audience}"
@@ -133,10 +135,10 @@ def _claims(token: str) -> dict[str, Any]:
     """Return the unverified claims of a JWT; none for any other token."""
     try:
         _, payload, _ = token.split(".")
-        found = json.loads(base64.urlsafe_b64decode(payload + "=="))
+        claims = json.loads(base64.urlsafe_b64decode(payload + "=="))
     except ValueError:
         return {}
-    return found if isinstance(found, dict) else {}
+    return claims if isinstance(claims, dict) else {}
 
 
 def _seconds_left(token: str) -> float:

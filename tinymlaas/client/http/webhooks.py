@@ -37,8 +37,8 @@ class HttpWebhooks:
 
         Its `secret` is returned only here.
         """
-        named = [events] if isinstance(events, str) else [*events]
-        order = {"url": url, "events": named} if named else {"url": url}
+        event_names = [events] if isinstance(events, str) else [*events]
+        order = {"url": url, "events": event_names} if event_names else {"url": url}
         body = Body("application/json", (json.dumps(order).encode(),))
         answer = self._requests.call("POST", _PATH, body, repeatable=False)
         return self._requests.parse(answer, NewWebhook)

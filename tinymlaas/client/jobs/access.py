@@ -69,8 +69,8 @@ class Connection(Protocol):
     def epoch(self) -> int:
         """A number that changes each time the connection that receives events is reopened."""
 
-    def send(self, event: Event, who: str | None) -> None:
-        """Send a request to the scheduler as tenant `who`, or as the operator if it is None."""
+    def send(self, event: Event, tenant: str | None) -> None:
+        """Send a request to the scheduler as `tenant`, or as the operator if it is None."""
 
     def open_job_inbox(self, key: EventKey, *, events: bool) -> AbstractContextManager[Inbox]:
         """Open an inbox for the replies about a job and, with `events`, for its events."""
@@ -88,9 +88,9 @@ class Connection(Protocol):
         """Return the number of unread requests, and of dead letters in each queue."""
 
     def use_dead_letter(
-        self, wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
+        self, is_wanted: Callable[[bytes], bool], use: Callable[[bytes, str], None]
     ) -> bool:
-        """Pass the first `wanted` message of the dead-letter queue to `use`, then delete it."""
+        """Pass the first dead letter for which `is_wanted` holds to `use`, then delete it."""
 
     def close(self, *, wait: bool) -> None:
         """Close all connections to the scheduler; with `wait`, block until that is done."""
@@ -449,26 +449,26 @@ class JobAccess:
         if received is not None and is_refusal(received) and received.retryafter is None:
             return Refused(*received.data.reasons)
         unread = self.connection.count_unread_requests()
-        more = (
+        unread_note = (
             f"; {unread:,} unread requests are waiting in RabbitMQ, and it may be one of them"
             if unread
             else ""
         )
         return UnknownJob(
             f"tenant {key[0]} has no job {key[1]}: check the id and --tenant, or its record has "
-            f"expired{more}"
+            f"expired{unread_note}"
         )
 
-    def no_scheduler_error(self, known: str) -> NoScheduler:
-        """Return the error for a scheduler that does not answer, mentioning `known`."""
+    def no_scheduler_error(self, known_fact: str) -> NoScheduler:
+        """Return the error for a scheduler that does not answer, mentioning `known_fact`."""
         unread = self.connection.count_unread_requests()
         if unread is None:
             waiting = "requests stay in RabbitMQ until then"
         else:
             waiting = f"{_describe_waiting_requests(unread)} in RabbitMQ for one"
         return NoScheduler(
-            f"no scheduler is answering: start one ('python -m tinymlaas.scheduler'); {known}, "
-            f"{waiting}"
+            "no scheduler is answering: start one ('python -m tinymlaas.scheduler'); "
+            f"{known_fact}, {waiting}"
         )
 
 

@@ -73,9 +73,9 @@ class Inbox:
         Raises:
             Failure: no more events will come; see `EventDispatcher.abort_waits`.
         """
-        until = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         while True:
-            left = max(0.0, until - time.monotonic())
+            left = max(0.0, deadline - time.monotonic())
             with contextlib.suppress(queue.Empty):
                 received = self._events.get(timeout=min(left, _SLICE_SECONDS))
                 if isinstance(received, Failure):
@@ -150,8 +150,8 @@ class EventDispatcher:
     def forget_refusal(self, key: EventKey) -> None:
         """Forget that the job with this id was refused or has failed, as it is resubmitted."""
         with self._guard:
-            known = self._ends.get(key)
-            if known is not None and (is_refusal(known) or known.data.state.repeatable):
+            last_end = self._ends.get(key)
+            if last_end is not None and (is_refusal(last_end) or last_end.data.state.repeatable):
                 self._ends.forget(key)
 
     def abort_waits(self, error: Failure) -> None:

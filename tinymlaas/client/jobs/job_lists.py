@@ -26,7 +26,9 @@ _INDEXING = "the scheduler is still reading older jobs from the store: some are 
 View = Callable[[int, JobFilter], FarmView]
 
 
-def list_jobs(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, most: int) -> JobList:
+def list_jobs(
+    farm: Farm, view: View, job_filter: JobFilter, cursor: str | None, max_jobs: int
+) -> JobList:
     """Return one page of a tenant's jobs, from the scheduler and the stored history.
 
     `view` asks the scheduler for a number of matching jobs. A board in the filter may be any alias
@@ -37,11 +39,11 @@ def list_jobs(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, mos
         StoreError: the store cannot be read, and more than the latest jobs are asked for.
         UsageError: the cursor is malformed.
     """
-    if (name := _canonical_board_name(wanted.board)) is not None:
-        as_written = _list_page(farm, view, wanted, None, 1)
+    if (name := _canonical_board_name(job_filter.board)) is not None:
+        as_written = _list_page(farm, view, job_filter, None, 1)
         if not (as_written.jobs or as_written.ended or as_written.next):
-            wanted = wanted.model_copy(update={"board": name})
-    return _list_page(farm, view, wanted, cursor, most)
+            job_filter = job_filter.model_copy(update={"board": name})
+    return _list_page(farm, view, job_filter, cursor, max_jobs)
 
 
 def _canonical_board_name(board: str | None) -> str | None:
@@ -55,35 +57,39 @@ def _canonical_board_name(board: str | None) -> str | None:
     return None if name.lower() == board.lower() else name
 
 
-def _list_page(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, most: int) -> JobList:
+def _list_page(
+    farm: Farm, view: View, job_filter: JobFilter, cursor: str | None, max_jobs: int
+) -> JobList:
     """Return one page of jobs. Only the first page, without a `cursor`, has unfinished jobs."""
     before = job_history.Position.from_cursor(cursor) if cursor else None
-    lists_unfinished = before is None and wanted.can_match_unfinished
+    lists_unfinished = before is None and job_filter.can_match_unfinished
     from_scheduler = FarmView()
     if before is None or before.end_time > datetime.now(UTC) - _RECENT:
         try:
-            from_scheduler = view(MAX_LISTED if before else min(most + 1, MAX_LISTED), wanted)
+            from_scheduler = view(
+                MAX_LISTED if before else min(max_jobs + 1, MAX_LISTED), job_filter
+            )
         except NoScheduler:
             if lists_unfinished:
                 raise
-    if not most:
+    if not max_jobs:
         return JobList(tenant=farm.tenant)
-    read = partial(_read_history_page, farm, wanted, before, most, from_scheduler.ended)
-    if before is not None or wanted != JobFilter():
+    read = partial(_read_history_page, farm, job_filter, before, max_jobs, from_scheduler.ended)
+    if before is not None or job_filter != JobFilter():
         page, notes = read()
     else:  # people look at this list in an outage, too
         try:
             page, notes = run_within(_STORE_SECONDS, read, StoreError("the store does not answer"))
         except StoreError as error:
-            page = job_history.Page(from_scheduler.ended[:most], None)
+            page = job_history.Page(from_scheduler.ended[:max_jobs], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)
     # A scheduler of an earlier version ignores the filter, so it is applied here too.
     jobs = [
-        each for each in from_scheduler.jobs if wanted.matches(each.state, each.board, each.labels)
+        job for job in from_scheduler.jobs if job_filter.matches(job.state, job.board, job.labels)
     ]
     return JobList(
         tenant=farm.tenant,
-        jobs=tuple(jobs[:most]) if lists_unfinished else (),
+        jobs=tuple(jobs[:max_jobs]) if lists_unfinished else (),
         ended=page.lines,
         next=page.next and page.next.cursor,
         notes=notes,
@@ -92,13 +98,13 @@ def _list_page(farm: Farm, view: View, wanted: JobFilter, cursor: str | None, mo
 
 def _read_history_page(
     farm: Farm,
-    wanted: JobFilter,
+    job_filter: JobFilter,
     before: job_history.Position | None,
-    most: int,
+    max_jobs: int,
     recent: Iterable[EndLine],
 ) -> tuple[job_history.Page, tuple[str, ...]]:
     store = farm.store if isinstance(farm.store, PagedStore) else None
-    page = job_history.read_history_page(store, farm.tenant, wanted, before, most, recent)
+    page = job_history.read_history_page(store, farm.tenant, job_filter, before, max_jobs, recent)
     if store is None or page.next is not None:
         return page, ()
     ledger = read_ledger(store, farm.tenant)

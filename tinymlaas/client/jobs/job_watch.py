@@ -89,12 +89,12 @@ class JobWatcher:
             if status is not None:
                 return status
         now = time.monotonic()
-        until = (
+        wake_time = (
             self._next_poll_at
             if self._deadline is None
             else min(self._next_poll_at, self._deadline)
         )
-        received = inbox.get(until - now)
+        received = inbox.get(wake_time - now)
         if received is not None:
             self._asked_at = None
             return self._status_from_event(received)
@@ -168,8 +168,10 @@ class JobWatcher:
             self._is_in_outage = bool(status.waits_for)
         elif not received.answer and self._last is not None and self._last.status is status.status:
             # Only answers say what a job waits for, unless that is an outage.
-            kept = ("position", "waits_for", "estimate_seconds")
-            return status.model_copy(update={name: getattr(self._last, name) for name in kept})
+            answer_fields = ("position", "waits_for", "estimate_seconds")
+            return status.model_copy(
+                update={name: getattr(self._last, name) for name in answer_fields}
+            )
         return status
 
     def _handle_unknown_job(self, busy: tuple[str, ...]) -> JobStatus | None:

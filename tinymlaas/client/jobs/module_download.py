@@ -102,10 +102,10 @@ def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None
     if has_job_facts(archive):
         return read_record(archive).job_facts
     # None if no candidate was chosen, or if the record's index is out of range.
-    chosen = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
-    stated = order.criteria.meanings if order else {}
+    winner = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
+    meanings = order.criteria.meanings if order else {}
     outputs = archive.manifest.outputs
-    task = find_task(chosen, stated, outputs[0].spec.name) if outputs else None
+    task = find_task(winner, meanings, outputs[0].spec.name) if outputs else None
     return JobFacts(task=task, board=order.device if order else None)
 
 
@@ -176,24 +176,24 @@ def module_digest(job: JobStatus) -> str:
         )
     if job.status is not JobState.DONE:
         raise NoModule(f"job {job.job_id} was {job.status}: there is no module", *job.reasons)
-    found = _ARCHIVE.fullmatch(job.module or "")
-    if found is None:
+    match = _ARCHIVE.fullmatch(job.module or "")
+    if match is None:
         raise NoModule(f"the record of job {job.job_id} names no module")
-    return found.group(1)
+    return match.group(1)
 
 
 def _read_envelopes(read: Read, tenant: str, digest: str, trusted: Sequence[TrustedKey]) -> bytes:
     """Return a module's provenance envelopes by trusted keys; the verifier counts them later."""
-    found = []
+    envelopes = []
     for entry in trusted:
         key = keys.tenant_copy(tenant, keys.module_envelope(digest, entry.key.fingerprint))
         with contextlib.suppress(ObjectNotFound):
-            found.append(read(key))
-    if found:
-        return dsse.join_envelopes(found)
-    wanted = ", ".join(entry.key.fingerprint[:16] for entry in trusted)
+            envelopes.append(read(key))
+    if envelopes:
+        return dsse.join_envelopes(envelopes)
+    fingerprints = ", ".join(entry.key.fingerprint[:16] for entry in trusted)
     raise VerificationError(
-        f"the module is not signed by a trusted key ({wanted}): give the farm's keyring by "
+        f"the module is not signed by a trusted key ({fingerprints}): give the farm's keyring by "
         "TINYMLAAS_KEYRING or its public key with --key"
     )
 

@@ -23,7 +23,10 @@ def current_traceparent() -> str:
     """
     api = sys.modules.get(_API)  # a caller with a span has loaded it
     if api is not None:
-        found = api.get_current_span().get_span_context()
-        if found.is_valid:
-            return f"00-{found.trace_id:032x}-{found.span_id:016x}-{found.trace_flags & 1:02x}"
+        span_context = api.get_current_span().get_span_context()
+        if span_context.is_valid:
+            return (
+                f"00-{span_context.trace_id:032x}-{span_context.span_id:016x}-"
+                f"{span_context.trace_flags & 1:02x}"
+            )
     return f"00-{secrets.token_hex(16)}-{secrets.token_hex(8)}-00"
