@@ -112,11 +112,11 @@ def _flatten(claims: object) -> object:
 
     def add(name: str, value: object) -> None:
         if isinstance(value, dict) and value:
-            for inner, each in value.items():
-                add(f"{name}.{inner}", each)
+            for inner, inner_claim in value.items():
+                add(f"{name}.{inner}", inner_claim)
             return
         patterns = value if isinstance(value, list | tuple) else [value]
-        if not patterns or not all(isinstance(each, str | int) for each in patterns):
+        if not patterns or not all(isinstance(pattern, str | int) for pattern in patterns):
             raise ValueError(
                 f"the OIDC claim {name} must be a text, an integer, true, false, or a list of these"
             )
@@ -161,7 +161,7 @@ class OidcRule(Model):
                 "an OIDC rule has one source of signing keys: give either jwks_uri or jwks_file"
             )
         clients = self.claims.get("client_id", ())
-        if self.audience is None and (not clients or any("*" in str(each) for each in clients)):
+        if self.audience is None and (not clients or any("*" in str(client) for client in clients)):
             raise ValueError(
                 "an OIDC rule needs an audience; for tokens that have none, such as Cognito's, "
                 'name the clients without *: claims = { client_id = "…" }'
@@ -182,10 +182,10 @@ class AccessFile(Model):
     @model_validator(mode="after")
     def _check_tokens_unique(self) -> Self:
         first: dict[str, TokenEntry] = {}
-        for each in self.tokens:
-            if (other := first.setdefault(each.sha256, each)) is not each:
+        for token in self.tokens:
+            if (other := first.setdefault(token.sha256, token)) is not token:
                 raise ValueError(
-                    f"the tokens {other.name} and {each.name} are the same: remove one of them"
+                    f"the tokens {other.name} and {token.name} are the same: remove one of them"
                 )
         return self
 
@@ -203,8 +203,8 @@ def _read(path: Path) -> str:
     try:
         return decode(path.read_bytes())
     except (OSError, UnicodeDecodeError) as error:
-        why = getattr(error, "strerror", None) or error
-        raise UsageError(f"cannot read the access file {path}: {why}") from None
+        reason = getattr(error, "strerror", None) or error
+        raise UsageError(f"cannot read the access file {path}: {reason}") from None
 
 
 def _parse(text: str, path: Path) -> AccessFile:
@@ -225,10 +225,10 @@ def to_expiry(text: str) -> datetime | None:
         return None
     if not re.match(r"\s*\d{4}-", text):
         return datetime.now(UTC) + parse_age(text)
-    found = parse_deadline(text if ":" in text else f"{text.strip()}T00:00Z")
-    if not isinstance(found, datetime) or found <= datetime.now(UTC):
+    expiry = parse_deadline(text if ":" in text else f"{text.strip()}T00:00Z")
+    if not isinstance(expiry, datetime) or expiry <= datetime.now(UTC):
         raise ValueError("the token's expiry is in the past")
-    return found
+    return expiry
 
 
 def with_new_token(
@@ -247,13 +247,21 @@ def with_new_token(
             f"digit, unlike {name[:80]!a}"
         )
     token = f"tml_{secrets.token_hex(24)}"  # the prefix is for scanners of leaked secrets
-    given = {"tenant": tenant, "name": name, "sha256": sha256(token.encode()), "scopes": scopes}
+    token_fields = {
+        "tenant": tenant,
+        "name": name,
+        "sha256": sha256(token.encode()),
+        "scopes": scopes,
+    }
     try:
-        entry = TokenEntry.model_validate(given)
+        entry = TokenEntry.model_validate(token_fields)
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     before = _read(path) if path.exists() else ""
-    if any((each.tenant, each.name) == (tenant, name) for each in _parse(before, path).tokens):
+    if any(
+        (old_token.tenant, old_token.name) == (tenant, name)
+        for old_token in _parse(before, path).tokens
+    ):
         raise UsageError(f"{path} has a token {name} of tenant {tenant}: choose another name")
     fields = entry.model_dump(exclude_none=True)
     lines = ["[[tokens]]", *(f"{key} = {json.dumps(value)}" for key, value in fields.items())]

@@ -39,5 +39,8 @@ class Entry:
             "reason": self.refusal,
         }
         _log.info(
-            "request", extra={name: each for name, each in fields.items() if each is not None}
+            "request",
+            extra={
+                name: field_value for name, field_value in fields.items() if field_value is not None
+            },
         )

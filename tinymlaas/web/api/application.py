@@ -54,7 +54,9 @@ ROUTERS = (
     fleet_routes.rollouts,
     webhook_routes.router,
 )
-OPERATIONS = tuple(each for router in ROUTERS for each in router.routes if isinstance(each, Route))
+OPERATIONS = tuple(
+    route for router in ROUTERS for route in router.routes if isinstance(route, Route)
+)
 DOCUMENT = "/v1/openapi.json"
 # The limits on concurrent requests. One that waits for a job or follows it holds a thread.
 REQUESTS = 256
@@ -149,17 +151,17 @@ class Api:
             reason = "a tenant's token is needed: Authorization: Bearer TOKEN"
             raise HttpError(HTTPStatus.UNAUTHORIZED, reason, headers={_CHALLENGE: _BEARER})
         try:
-            found = self._tokens.find_grant(token)
+            grant = self._tokens.find_grant(token)
             rules = self._tokens.oidc
-            if found is None:
+            if grant is None:
                 if not rules:
                     raise BadToken("the token is not known")
-                found = await self._oidc_limiter.in_thread(
+                grant = await self._oidc_limiter.in_thread(
                     lambda: self._providers.grant(token, rules)
                 )
-            if found.tenant in self._removed:
-                raise BadToken(f"tenant {found.tenant} was removed from this farm")
-            return found
+            if grant.tenant in self._removed:
+                raise BadToken(f"tenant {grant.tenant} was removed from this farm")
+            return grant
         except BadToken as error:
             invalid = {_CHALLENGE: f'{_BEARER}, error="invalid_token"'}  # RFC 6750, 3.1
             raise HttpError(HTTPStatus.UNAUTHORIZED, *error.reasons, headers=invalid) from None
@@ -173,8 +175,8 @@ class Api:
             raise HttpError(HTTPStatus.NOT_FOUND, reason)
         if path == DOCUMENT:
             text = await self._limiter.in_thread(_openapi_json)
-            found = HttpResponse(HTTPStatus.OK, JSON, _with_server(text, scope[PREFIX]))
-            await self._limiter.send(found, scope, receive, send)
+            response = HttpResponse(HTTPStatus.OK, JSON, _with_server(text, scope[PREFIX]))
+            await self._limiter.send(response, scope, receive, send)
             return
         grant = visit.grant = await self._authenticate(headers)
         if grant.tenant not in self._tenant_limiters:
@@ -214,8 +216,8 @@ async def _on_error(request: Request, error: Exception) -> Response:
 
 def _no_route_error(path: str) -> HttpError:
     """Return the 404 or 405 for a request without a route, listing all allowed methods."""
-    routes = (each for each in OPERATIONS if each.path_regex.fullmatch(path))
-    allowed = ", ".join(method for each in routes for method in each.methods or ())
+    routes = (route for route in OPERATIONS if route.path_regex.fullmatch(path))
+    allowed = ", ".join(method for route in routes for method in route.methods or ())
     if not allowed:
         return HttpError(HTTPStatus.NOT_FOUND, f"there is no such path: {DOCUMENT} lists them")
     return HttpError(HTTPStatus.METHOD_NOT_ALLOWED, f"use {allowed}", headers={"Allow": allowed})

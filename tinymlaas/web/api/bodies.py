@@ -102,21 +102,21 @@ def collect_fields(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[
     Raises:
         UsageError: another field is repeated.
     """
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for name, value in pairs:
         field = kind.model_fields.get(name)
         if field is not None and get_origin(field.annotation) is tuple:
-            found.setdefault(name, []).append(value)
-        elif name in found and name in _REPEATABLE and issubclass(kind, OptionsModel):
-            found[name] = [
-                *(found[name] if isinstance(found[name], list) else [found[name]]),
+            fields.setdefault(name, []).append(value)
+        elif name in fields and name in _REPEATABLE and issubclass(kind, OptionsModel):
+            fields[name] = [
+                *(fields[name] if isinstance(fields[name], list) else [fields[name]]),
                 value,
             ]
-        elif name in found:
+        elif name in fields:
             raise UsageError(f"{name[:80]} is given twice in the request")
         else:
-            found[name] = value
-    return found
+            fields[name] = value
+    return fields
 
 
 class _Parser(MultiPartParser):
@@ -266,18 +266,24 @@ async def _parse_body_fields(
     """Return the fields of a JSON body or a form. Closing `files` deletes the uploaded files."""
     try:
         async with asyncio.timeout(_UPLOAD_SECONDS):
-            named = file_fields(kind)
+            file_field_names = file_fields(kind)
             if media == JSON:
-                fields = await _read_json(pieces, named, files)
+                fields = await _read_json(pieces, file_field_names, files)
             else:
-                folder_fields = named if issubclass(kind, OptionsModel) else frozenset[str]()
+                folder_fields = (
+                    file_field_names if issubclass(kind, OptionsModel) else frozenset[str]()
+                )
                 form = await _parse_form(request, pieces, folder_fields, files)
                 parts = form.multi_items()
-                body_limits.check_text(sum(_length(part) for n, part in parts if n not in named))
+                body_limits.check_text(
+                    sum(_length(part) for n, part in parts if n not in file_field_names)
+                )
                 encoding = _class_file_encoding(form)
-                read = [(n, await _to_field(n, p, n in named, encoding)) for n, p in parts]
+                read = [
+                    (n, await _to_field(n, p, n in file_field_names, encoding)) for n, p in parts
+                ]
                 fields = collect_fields(kind, read)
-            body_limits.check_fields(fields, kind.model_fields, named)
+            body_limits.check_fields(fields, kind.model_fields, file_field_names)
             return fields
     except TimeoutError:
         raise HttpError(
@@ -290,9 +296,11 @@ async def _parse_body_fields(
 
 
 async def _read_json(
-    pieces: AsyncGenerator[bytes], named: frozenset[str], opened: contextlib.AsyncExitStack
+    pieces: AsyncGenerator[bytes],
+    file_field_names: frozenset[str],
+    opened: contextlib.AsyncExitStack,
 ) -> Any:
-    """Parse a JSON body. In a large one, the fields `named` keep their content on disk."""
+    """Parse a JSON body. In a large one, the fields that are files keep their content on disk."""
     body = JsonFiles(opened, MAX_JSON_BYTES)
     too_large = HttpError(
         HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -313,7 +321,7 @@ async def _read_json(
                     return File.model_validate(value).with_stream(stream)
         return value
 
-    for name in named & fields.keys() if isinstance(fields, dict) else ():
+    for name in file_field_names & fields.keys() if isinstance(fields, dict) else ():
         value = fields[name]
         fields[name] = [*map(attach, value)] if isinstance(value, list) else attach(value)
     if body.files:
@@ -376,14 +384,14 @@ async def _to_field(name: str, part: str | UploadFile, is_file: bool, encoding: 
     return _parse_json(part, name[:80]) if part.lstrip().startswith(beginnings) else part
 
 
-def _parse_json(text: str | bytes, what: str) -> Any:
-    body_limits.check_json(text, what)
+def _parse_json(text: str | bytes, subject: str) -> Any:
+    body_limits.check_json(text, subject)
     try:
         value = json.loads(text)
         if _SURROGATE.search(text if isinstance(text, bytes) else text.encode(errors="replace")):
             json.dumps(value, ensure_ascii=False).encode()  # raises for an unpaired surrogate
         return value
     except UnicodeEncodeError:
-        raise UsageError(f"{what} has an escape \\uD800 to \\uDFFF without its pair") from None
+        raise UsageError(f"{subject} has an escape \\uD800 to \\uDFFF without its pair") from None
     except (ValueError, RecursionError) as error:
-        raise UsageError(f"{what} is not JSON: {error}") from None
+        raise UsageError(f"{subject} is not JSON: {error}") from None

@@ -32,7 +32,7 @@ def check_text(characters: int) -> None:
         raise _too_large(f"the fields that are not files have more than {MAX_TEXT_CHARS >> 20} MiB")
 
 
-def check_json(text: str | bytes, what: str) -> None:
+def check_json(text: str | bytes, subject: str) -> None:
     """Refuse JSON that would take too much memory to parse.
 
     Raises:
@@ -41,14 +41,14 @@ def check_json(text: str | bytes, what: str) -> None:
     marks = sum(map(text.count, ",[{")) if isinstance(text, str) else sum(map(text.count, b",[{"))
     if marks > MAX_JSON_ITEMS:
         raise _too_large(
-            f"{what} has more than {MAX_JSON_ITEMS:,} values, too many to parse as JSON"
+            f"{subject} has more than {MAX_JSON_ITEMS:,} values, too many to parse as JSON"
         )
 
 
-def check_fields(fields: Any, known: Collection[str], files: Collection[str]) -> None:
+def check_fields(fields: Any, route_fields: Collection[str], files: Collection[str]) -> None:
     """Refuse parsed fields that would take too long to validate.
 
-    `known` are the names of the fields that the route takes, `files` those of its files.
+    `route_fields` are the names of the fields that the route takes, `files` those of its files.
 
     Raises:
         HttpError: they exceed a limit.
@@ -56,22 +56,27 @@ def check_fields(fields: Any, known: Collection[str], files: Collection[str]) ->
     """
     rest = dict(fields) if isinstance(fields, dict) else {"": fields}
     for name in _BY_DEVICE:
-        if name in known and isinstance(rest.get(name), dict | list):
+        if name in route_fields and isinstance(rest.get(name), dict | list):
             _check_devices(name, rest.pop(name))
     _check_values(measure(rest))
-    check_text(measure({name: each for name, each in rest.items() if name not in files}).characters)
+    check_text(
+        measure({name: content for name, content in rest.items() if name not in files}).characters
+    )
 
 
 def _check_devices(name: str, items: dict[str, Any] | list[Any]) -> None:
     if len(items) > MAX_DEVICES:
         raise UsageError(f"{name}: a tenant has at most {MAX_DEVICES:,} devices")
-    for each in items.values() if isinstance(items, dict) else ():
-        if isinstance(each, dict) and measure(each).values > MAX_VALUES_PER_DEVICE:
+    for device_fields in items.values() if isinstance(items, dict) else ():
+        if (
+            isinstance(device_fields, dict)
+            and measure(device_fields).values > MAX_VALUES_PER_DEVICE
+        ):
             raise _too_large(f"{name}: a device has more than {MAX_VALUES_PER_DEVICE} values")
 
 
-def _check_values(found: JsonSize) -> None:
-    if found.exceeds_limits:
+def _check_values(body_size: JsonSize) -> None:
+    if body_size.exceeds_limits:
         raise _too_large(
             f"the body has more than {MAX_VALUES:,} values, or more than {MAX_OBJECTS} objects"
         )

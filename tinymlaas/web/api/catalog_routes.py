@@ -69,12 +69,14 @@ def list_boards(call: Call, query: Annotated[_BoardQuery, Query()]) -> Response:
     """
     if not query.board:
         return as_json(FoundBoards(boards=tuple(catalog.all_boards())))
-    given = Overrides.of(Options(**query.model_dump(exclude_defaults=True)))
+    overrides = Overrides.of(Options(**query.model_dump(exclude_defaults=True)))
     try:
-        found = catalog.find_by_name(query.board, given)
+        board_match = catalog.find_by_name(query.board, overrides)
     except (UnknownBoard, InvalidBoard) as error:
         return as_json(FoundBoards(boards=(), notes=respell(error.reasons, call.headers)))
-    return as_json(FoundBoards(boards=(found.profile,), notes=respell(found.remarks, call.headers)))
+    return as_json(
+        FoundBoards(boards=(board_match.profile,), notes=respell(board_match.remarks, call.headers))
+    )
 
 
 @router.get("/v1/boards/{name}", response_model=DeviceProfile)
@@ -95,10 +97,11 @@ def list_compilers(call: Call) -> Response:
 @router.get("/v1/exports", response_model=ExportFormats)
 def list_exports() -> Response:
     """List the build systems that a job's module can be exported for."""
-    found = (
-        ExportFormat(system=each.name, cores=tuple(sorted(each.cores))) for each in EXPORT_FORMATS
+    formats = (
+        ExportFormat(system=system.name, cores=tuple(sorted(system.cores)))
+        for system in EXPORT_FORMATS
     )
-    return as_json(ExportFormats(exports=tuple(found)))
+    return as_json(ExportFormats(exports=tuple(formats)))
 
 
 @router.get("/v1/token", response_model=Grant)

@@ -28,7 +28,9 @@ def grant_for_claims(rule: OidcRule, claims: Mapping[str, Any]) -> Grant | None:
     if not isinstance(tenant, str) or not re.fullmatch(TENANT, tenant):
         return None
     for name, patterns in rule.claims.items():
-        if not any(_matches(value, each) for value in _values(claims, name) for each in patterns):
+        if not any(
+            _matches(value, pattern) for value in _values(claims, name) for pattern in patterns
+        ):
             return None
     return Grant(
         tenant=tenant,
@@ -45,11 +47,11 @@ def _values(claims: Mapping[str, Any], name: str) -> Iterator[object]:
     """
     if name in claims or not name.startswith("/"):
         return _claims_at_dotted_path(claims, name)
-    found: Iterator[object] = iter([claims])
+    nodes: Iterator[object] = iter([claims])
     for part in name.split("/")[1:]:
         key = part.replace("~1", "/").replace("~0", "~")
-        found = _flatten([each[key] for each in found if isinstance(each, dict) and key in each])
-    return found
+        nodes = _flatten([node[key] for node in nodes if isinstance(node, dict) and key in node])
+    return nodes
 
 
 def _claims_at_dotted_path(claims: Mapping[str, Any], path: str) -> Iterator[object]:
@@ -65,8 +67,8 @@ def _claims_at_dotted_path(claims: Mapping[str, Any], path: str) -> Iterator[obj
 
 def _flatten(value: object) -> Iterator[object]:
     if isinstance(value, list):
-        for each in value:
-            yield from _flatten(each)
+        for member in value:
+            yield from _flatten(member)
     else:
         yield value
 
@@ -85,22 +87,22 @@ def _granted_scopes(claims: Mapping[str, Any], rule: OidcRule) -> tuple[str, ...
     all of them allow. So the scopes of another API never add a right.
     """
     # The scopes that the token names, by claim and prefix.
-    named: dict[tuple[str, str], set[str]] = defaultdict(set)
+    token_scopes: dict[tuple[str, str], set[str]] = defaultdict(set)
     for claim in _SCOPE_CLAIMS:
-        texts = (each for each in _flatten(claims.get(claim)) if isinstance(each, str))
+        texts = (member for member in _flatten(claims.get(claim)) if isinstance(member, str))
         for word in " ".join(texts).replace(",", " ").split():
-            if found := _SCOPE.fullmatch(word.lower()):
-                prefix, area, verb = found.groups()
+            if match := _SCOPE.fullmatch(word.lower()):
+                prefix, area, verb = match.groups()
                 if rule.scope_prefix is None and not prefix and word != f"{area}:{verb}":
                     prefix = _OTHER_SPELLING
-                named[claim, prefix] |= {f"{area}:{verb}", f"{area}:read"}
-    wanted = (rule.scope_prefix or "").lower()
-    limits = [scopes for (_, prefix), scopes in named.items() if prefix == wanted]
+                token_scopes[claim, prefix] |= {f"{area}:{verb}", f"{area}:read"}
+    rule_prefix = (rule.scope_prefix or "").lower()
+    limits = [scopes for (_, prefix), scopes in token_scopes.items() if prefix == rule_prefix]
     if rule.scope_prefix is None:
-        limits = limits or list(named.values())
+        limits = limits or list(token_scopes.values())
         if not limits:  # such as "openid profile", which says nothing about us
             return rule.scopes
     elif not limits:
         return ()
-    allowed = {*rule.scopes, *(each.replace(":write", ":read") for each in rule.scopes)}
-    return tuple(each for each in SCOPES if each in allowed.intersection(*limits))
+    allowed = {*rule.scopes, *(scope.replace(":write", ":read") for scope in rule.scopes)}
+    return tuple(scope for scope in SCOPES if scope in allowed.intersection(*limits))

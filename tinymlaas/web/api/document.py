@@ -19,22 +19,22 @@ _BINARY = {"type": "string", "format": "binary", "contentMediaType": "applicatio
 
 def document(operations: Sequence[Route]) -> dict[str, Any]:
     """Return the OpenAPI document that describes the HTTP API's `operations`."""
-    found = get_openapi(
+    api = get_openapi(
         title="tinymlaas",
         version=__version__,
         license_info={"name": "Apache-2.0", "identifier": "Apache-2.0"},
         routes=operations,
         separate_input_output_schemas=False,
     )
-    found["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
-    _describe_defaults_in_words(found)
+    api["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+    _describe_defaults_in_words(api)
     for route in operations:
         if (kind := route.body_model) is not None:
             (method,) = route.methods or set()
-            content = found["paths"][route.path_format][method.lower()]["requestBody"]["content"]
-            schema = found["components"]["schemas"][kind.__name__]
+            content = api["paths"][route.path_format][method.lower()]["requestBody"]["content"]
+            schema = api["components"]["schemas"][kind.__name__]
             content[FORM] = {"schema": _to_form_schema(schema, file_fields(kind))}
-    return found
+    return api
 
 
 def _describe_defaults_in_words(api: dict[str, Any]) -> None:
@@ -44,9 +44,9 @@ def _describe_defaults_in_words(api: dict[str, Any]) -> None:
     ``defaultNonNullable``). That is true of responses, but would make every option required.
     """
     schemas = api["components"]["schemas"]
-    operations = [each for methods in api["paths"].values() for each in methods.values()]
-    sent = _find_schemas([each.get("requestBody") for each in operations], schemas)
-    received = _find_schemas([each["responses"] for each in operations], schemas)
+    operations = [operation for methods in api["paths"].values() for operation in methods.values()]
+    sent = _find_schemas([operation.get("requestBody") for operation in operations], schemas)
+    received = _find_schemas([operation["responses"] for operation in operations], schemas)
     for name in sent - received:
         for field in schemas[name].get("properties", {}).values():
             if (default := field.pop("default", None)) is not None:
@@ -56,11 +56,13 @@ def _describe_defaults_in_words(api: dict[str, Any]) -> None:
 
 def _find_schemas(part: object, schemas: dict[str, Any]) -> set[str]:
     """Return the names of the `schemas` that `part` refers to, directly or not."""
-    found: set[str] = set()
-    while new := set(re.findall(r'"#/components/schemas/([^"/]+)"', json.dumps(part))) - found:
-        found |= new
+    schema_names: set[str] = set()
+    while (
+        new := set(re.findall(r'"#/components/schemas/([^"/]+)"', json.dumps(part))) - schema_names
+    ):
+        schema_names |= new
         part = [schemas[name] for name in new]
-    return found
+    return schema_names
 
 
 def _to_form_schema(schema: dict[str, Any], files: frozenset[str]) -> dict[str, Any]:

@@ -79,7 +79,7 @@ def as_http_error(error: Exception) -> HttpError:
     if isinstance(error, Busy):
         return HttpError(HTTPStatus.TOO_MANY_REQUESTS, "too many requests at a time")
     if isinstance(error, RequestValidationError):  # a place begins with "body", "query" or "path"
-        places = [(each["loc"][1:], each["msg"]) for each in error.errors()]
+        places = [(mistake["loc"][1:], mistake["msg"]) for mistake in error.errors()]
         return HttpError(HTTPStatus.BAD_REQUEST, format_error_list(places))
     if isinstance(error, HTTPException | ClientDisconnect):
         return HttpError(HTTPStatus.BAD_REQUEST, "the request's body cannot be read")
@@ -119,8 +119,10 @@ def _is_earlier_client(headers: Mapping[str, str]) -> bool:
 
 def error_answer(error: Exception, request_headers: Mapping[str, str]) -> HttpResponse:
     """Return the answer to a request that has raised `error`."""
-    found = as_http_error(error)
-    headers = dict(found.headers)
-    if found.status in _RETRY_SECONDS:
-        headers.setdefault("Retry-After", str(_RETRY_SECONDS[found.status]))
-    return HttpResponse(found.status, JSON, error_body(found, request_headers) + b"\n", headers)
+    http_error = as_http_error(error)
+    headers = dict(http_error.headers)
+    if http_error.status in _RETRY_SECONDS:
+        headers.setdefault("Retry-After", str(_RETRY_SECONDS[http_error.status]))
+    return HttpResponse(
+        http_error.status, JSON, error_body(http_error, request_headers) + b"\n", headers
+    )

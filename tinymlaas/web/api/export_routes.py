@@ -48,7 +48,8 @@ def get_export(
     call: Call,
     id: Id,
     system: Annotated[
-        str, Path(json_schema_extra={"enum": [each.name for each in EXPORT_FORMATS]})
+        str,
+        Path(json_schema_extra={"enum": [export_format.name for export_format in EXPORT_FORMATS]}),
     ],
     query: Annotated[_Release, Query()],
 ) -> Response:
@@ -57,19 +58,19 @@ def get_export(
     `version` is the library's, `license` the SPDX id of the model's. An export has no signature, so
     the scheduler verifies the module first.
     """
-    wanted, *others = find_build_systems([system])
-    if others:
+    build_system, *extra_systems = find_build_systems([system])
+    if extra_systems:
         raise UsageError("ask for one export at a time: name a single build system")
     release = Metadata(query.version.removeprefix("v"), query.license or None)
     if not _packing.acquire(timeout=_WAIT_SECONDS):
         raise Busy
     try:
         module = _load_verified_module(call, id)
-        if wanted is MICROPYTHON:
+        if build_system is MICROPYTHON:
             files = _make_micropython_files(call, module, release)
         else:
-            files = make_files(module.archive, wanted, release)
-        name, data = pack_as_file(module.archive, wanted, release, files)
+            files = make_files(module.archive, build_system, release)
+        name, data = pack_as_file(module.archive, build_system, release, files)
     except (UsageError, VerificationError) as error:  # of the module, not of the request
         raise Rejection(*error.reasons) from None
     finally:

@@ -144,8 +144,10 @@ def list_devices(call: Call, query: Annotated[_Conditions, Query()]) -> Response
     fleet = call.client.fleet
     if query.limit is not None:
         return as_json(fleet.devices(query.to, after=query.after, limit=query.limit))
-    head, found = fleet.each_device(query.to, after=query.after)
-    return _stream_json_response(head, "devices", "[]", (each.model_dump_json() for each in found))
+    head, device_stream = fleet.each_device(query.to, after=query.after)
+    return _stream_json_response(
+        head, "devices", "[]", (device.model_dump_json() for device in device_stream)
+    )
 
 
 @devices.post("/v1/devices", response_model=Enrolment)
@@ -228,7 +230,7 @@ def start_rollout(call: Call, body: NewRollout) -> Response:
     if bool(body.images) == (file is not None):
         raise UsageError("images: give either module images or a firmware for the rollout")
     if file is None:
-        order = fleet.start_images([each.as_stream().read() for each in body.images], body.plan)
+        order = fleet.start_images([image.as_stream().read() for image in body.images], body.plan)
     else:
         name = file.filename.replace("\\", "/").rpartition("/")[2] or "firmware"
         order = fleet.start_firmware(
@@ -298,8 +300,10 @@ def _status_response(
     fleet = call.client.fleet
     if page.limit is not None:
         return as_json(fleet.status(rollout_id, after=page.after, limit=page.limit))
-    head, found = fleet.each_progress(rollout_id, after=page.after)
-    members = (f"{json.dumps(name)}:{each.model_dump_json()}" for name, each in found)
+    head, device_progress = fleet.each_progress(rollout_id, after=page.after)
+    members = (
+        f"{json.dumps(name)}:{progress.model_dump_json()}" for name, progress in device_progress
+    )
     return _stream_json_response(head, "progress", "{}", members, status, **headers)
 
 
@@ -319,8 +323,8 @@ def _stream_json_response(
     def pieces() -> Iterator[bytes]:
         # Reopen the object of `head` by dropping its closing brace.
         piece = f'{head.model_dump_json(exclude={field})[:-1]},"{field}":{brackets[0]}'
-        for at, member in enumerate(members):
-            piece += f",{member}" if at else member
+        for index, member in enumerate(members):
+            piece += f",{member}" if index else member
             if len(piece) > _PIECE_BYTES:
                 yield piece.encode()
                 piece = ""

@@ -211,8 +211,8 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     location = {"Location": f"/v1/jobs/{job.id}"}
 
     def answered(status: JobStatus, code: HTTPStatus) -> Response:
-        shown = respell_status(status, call.headers, order.warnings)
-        return as_json(shown, code, **location)
+        respelled_status = respell_status(status, call.headers, order.warnings)
+        return as_json(respelled_status, code, **location)
 
     if query.wait:
         deadline = time.monotonic() + query.wait
@@ -265,10 +265,10 @@ def _queued(call: Call, job_id: str) -> JobStatus:
 def _board_name_or_profile(text: str, options: Options) -> tuple[str | None, DeviceProfile | None]:
     """Return the name of a board, or the profile that is made for a part number or a core."""
     try:
-        found = catalog.find_by_name(text, Overrides.of(options))
+        board_match = catalog.find_by_name(text, Overrides.of(options))
     except UnknownBoard as error:
         raise UsageError(*error.reasons) from None
-    return (None, found.profile) if found.made else (found.profile.name, None)
+    return (None, board_match.profile) if board_match.made else (board_match.profile.name, None)
 
 
 @router.get("/v1/jobs", response_model=JobList)
@@ -362,16 +362,18 @@ def _job_events(client: Client, last: JobStatus, headers: Mapping[str, str]) -> 
 @router.get("/v1/jobs/{id}/candidates", response_model=Candidates)
 def get_candidates(call: Call, id: Id) -> Response:
     """Show the status of each of a job's candidates, with the figures of finished ones."""
-    order, found = call.client.order_and_candidates(id)
-    may_have_ended = bool(found) and all(each.report for each in found)
+    order, standings = call.client.order_and_candidates(id)
+    may_have_ended = bool(standings) and all(standing.report for standing in standings)
     job = call.client.status(id) if may_have_ended else None
     headline = _describe_job(job) if job else ""
     doubts = describe_doubts(job.training) if job and job.training else ()
     doubt = doubts[0] if doubts else ""
     if order is None:
-        return as_json(Candidates(candidates=found, headline=headline, doubt=doubt, doubts=doubts))
+        return as_json(
+            Candidates(candidates=standings, headline=headline, doubt=doubt, doubts=doubts)
+        )
     answer = Candidates(
-        candidates=found,
+        candidates=standings,
         name=order.name,
         board=order.device.name if order.device else order.board,
         device=order.device,
@@ -386,9 +388,9 @@ def get_candidates(call: Call, id: Id) -> Response:
 def _describe_job(job: JobStatus) -> str:
     if job.chosen is None:
         return ""
-    chosen = job.candidates[job.chosen]
+    winner = job.candidates[job.chosen]
     return describe_outcome(
-        chosen, is_trained=job.training is not None, has_reasons=bool(job.reasons)
+        winner, is_trained=job.training is not None, has_reasons=bool(job.reasons)
     )
 
 
@@ -419,10 +421,10 @@ def get_report(call: Call, id: Id) -> Response:
     """Download a job's report, as `tinymlaas compile --report` writes it."""
     job = call.client.status(id)
     record = call.records.read_end(job.tenant, job.job_id)
-    found = call.records.report_response(record) if record else None
-    if found is None:
+    response = call.records.report_response(record) if record else None
+    if response is None:
         raise NoModule(f"job {job.job_id} is {job.status}: there is no report", *job.reasons)
-    return respond(found)
+    return respond(response)
 
 
 @router.get("/v1/jobs/{id}/images/{digest}", **media_type_arguments(_BYTES))
@@ -450,9 +452,9 @@ def _download(
         when = "" if job.final else " yet"
         raise NoModule(f"job {job.job_id} is {job.status}: there is no module{when}", *job.reasons)
     record = call.records.read_end(job.tenant, job.job_id)
-    found = read(record.data) if record else None
-    if found is None:
+    download = read(record.data) if record else None
+    if download is None:
         reason = f"the module of job {job.job_id} is no longer in the store: send a new job"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
-    return respond(HttpResponse(HTTPStatus.OK, kind, found.pieces, headers, found.length))
+    headers = {"Content-Disposition": f'attachment; filename="{download.filename}"'}
+    return respond(HttpResponse(HTTPStatus.OK, kind, download.pieces, headers, download.length))

@@ -77,13 +77,13 @@ class JsonFiles:
 
         The string is replaced by its file's key. Returns the bytes that were cut off `text`.
         """
-        while found := _CONTENT.search(self.text, self._searched):
-            start = found.end()
+        while match := _CONTENT.search(self.text, self._searched):
+            start = match.end()
             if self.text.find(b'"', start, start + _MIN_FILE_CHARS) >= 0:
                 self._searched = start
                 continue
             if len(self.text) < start + _MIN_FILE_CHARS:  # its end has yet to arrive
-                self._searched = found.start()
+                self._searched = match.start()
                 return b""
             key = secrets.token_hex(16)
             rest = bytes(self.text[start:])
@@ -114,10 +114,10 @@ class _Decoder:
             text = json.loads(f'"{piece.decode("ascii")}"')
             digits = self._digits + text.translate(_WHITESPACE)
             # Decode whole groups of four digits. The last is held back: only it may have padding.
-            whole = len(digits) if is_last else max(len(digits) - 1, 0) // 4 * 4
-            if not is_last and "=" in digits[:whole]:
+            decodable_chars = len(digits) if is_last else max(len(digits) - 1, 0) // 4 * 4
+            if not is_last and "=" in digits[:decodable_chars]:
                 raise ValueError
-            self._write(decode_base64(digits[:whole]))
+            self._write(decode_base64(digits[:decodable_chars]))
         except ValueError:
             raise UsageError(NOT_BASE64) from None
-        self._digits = digits[whole:]
+        self._digits = digits[decodable_chars:]

@@ -60,20 +60,20 @@ class OidcVerifier:
         except jwt.PyJWTError:
             raise BadToken("the token is not known") from None
         issuer = unverified["payload"].get("iss")
-        why = "its issuer is not trusted"
-        for rule in (each for each in rules if each.issuer == issuer):
+        reason = "its issuer is not trusted"
+        for rule in (trusted_rule for trusted_rule in rules if trusted_rule.issuer == issuer):
             try:
                 claims = self._verify(token, unverified["header"], rule)
             except (jwt.PyJWTError, OverflowError, TypeError) as error:  # of a time like 1e999
-                why = str(error).lower()
+                reason = str(error).lower()
                 continue
             if not rule.claims:
-                why = "the farm's rule for its issuer has no claims, and so admits nobody"
-            elif (found := grant_for_claims(rule, claims)) is not None:
-                return found
+                reason = "the farm's rule for its issuer has no claims, and so admits nobody"
+            elif (token_grant := grant_for_claims(rule, claims)) is not None:
+                return token_grant
             else:
-                why = "its claims match no tenant"
-        raise BadToken(f"the OIDC token is refused: {why}")
+                reason = "its claims match no tenant"
+        raise BadToken(f"the OIDC token is refused: {reason}")
 
     def _verify(self, token: str, header: Mapping[str, Any], rule: OidcRule) -> dict[str, Any]:
         algorithm = header.get("alg")
@@ -113,20 +113,20 @@ class _SigningKeyCache:
         Raises:
             RetryableFailure: none is known, and the provider is away.
         """
-        known = self._cached_keys(name)
-        due = not known or self._now() - self._fetched > _FRESH_SECONDS
+        keys = self._cached_keys(name)
+        due = not keys or self._now() - self._fetched > _FRESH_SECONDS
         # A thread that has usable keys does not wait while another one is fetching.
-        if due and self._fetching.acquire(blocking=not known):
+        if due and self._fetching.acquire(blocking=not keys):
             try:
                 self._refresh()
             finally:
                 self._fetching.release()
-            known = self._cached_keys(name)
-        if not known and self._asked > self._fetched:  # the last attempt has failed
+            keys = self._cached_keys(name)
+        if not keys and self._asked > self._fetched:  # the last attempt has failed
             raise RetryableFailure(
                 f"the keys of {self._rule.issuer} cannot be fetched: see the scheduler's log"
             )
-        return known
+        return keys
 
     def _cached_keys(self, name: object) -> list[dict[str, Any]]:
         if self._now() - self._fetched > _STALE_SECONDS:
@@ -137,8 +137,8 @@ class _SigningKeyCache:
         if self._now() - self._asked < _MIN_FETCH_INTERVAL_SECONDS:
             return
         try:
-            listed = _load_key_set(self._rule)["keys"]
-            self._keys = [key for key in listed if key.get("use", "sig") == "sig"]
+            key_set = _load_key_set(self._rule)["keys"]
+            self._keys = [key for key in key_set if key.get("use", "sig") == "sig"]
         except _UNREADABLE as error:
             about = {"issuer": self._rule.issuer, "reason": f"{type(error).__name__}: {error}"}
             _log.warning("an OIDC provider's keys cannot be fetched", extra=about)
@@ -155,12 +155,15 @@ def _load_key_set(rule: OidcRule) -> Any:
 
 def _discover_jwks_uri(rule: OidcRule) -> str:
     """Find the URL of an issuer's signing keys by OpenID Connect Discovery 1.0 (4.1, 4.3)."""
-    found = _fetch_json(f"{rule.issuer.removesuffix('/')}/.well-known/openid-configuration", rule)
-    if found["issuer"] != rule.issuer:
+    discovery = _fetch_json(
+        f"{rule.issuer.removesuffix('/')}/.well-known/openid-configuration", rule
+    )
+    if discovery["issuer"] != rule.issuer:
         raise ValueError(
-            f"the provider's discovery document names the issuer {found['issuer']}, not the rule's"
+            f"the provider's discovery document names the issuer {discovery['issuer']}, "
+            "not the rule's"
         )
-    return validate_secure_url(found["jwks_uri"])
+    return validate_secure_url(discovery["jwks_uri"])
 
 
 def route_to_provider(url: str, rule: OidcRule) -> Route:

@@ -31,9 +31,9 @@ def resolve_kubernetes_rule(rule: OidcRule, environment: Mapping[str, str]) -> O
         token = token_file.read_bytes().strip()
         issuer = jwt.decode(token, options={"verify_signature": False})["iss"]
     except (OSError, jwt.PyJWTError, KeyError) as error:
-        why = getattr(error, "strerror", None) or "it is no ServiceAccount token"
+        reason = getattr(error, "strerror", None) or "it is no ServiceAccount token"
         raise UsageError(
-            f"{needs} the scheduler's own token in {token_file} ({why}): switch on the chart's "
+            f"{needs} the scheduler's own token in {token_file} ({reason}): switch on the chart's "
             "component service-accounts"
         ) from None
     if rule.jwks_uri is not None and rule.token_file is None:
@@ -47,5 +47,10 @@ def resolve_kubernetes_rule(rule: OidcRule, environment: Mapping[str, str]) -> O
         host = f"[{host}]" if ":" in host else host
         keys = f"https://{host}:{environment.get('KUBERNETES_SERVICE_PORT', '443')}/openid/v1/jwks"
     ca_file = rule.ca_file or token_file.with_name("ca.crt")
-    found = {"issuer": issuer, "jwks_uri": keys, "token_file": token_file, "ca_file": ca_file}
-    return rule.model_copy(update=found)
+    cluster_fields = {
+        "issuer": issuer,
+        "jwks_uri": keys,
+        "token_file": token_file,
+        "ca_file": ca_file,
+    }
+    return rule.model_copy(update=cluster_fields)

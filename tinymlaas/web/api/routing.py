@@ -139,8 +139,8 @@ class RequestContext:
 
 
 async def _get_request_context(request: Request) -> RequestContext:
-    found: RequestContext = request.scope[CONTEXT]
-    return found
+    context: RequestContext = request.scope[CONTEXT]
+    return context
 
 
 Call = Annotated[RequestContext, Depends(_get_request_context)]
@@ -152,8 +152,8 @@ class _ParsedBodyRequest(Request):
     def __init__(self, request: Request, fields: Any) -> None:
         super().__init__(request.scope, request.receive)
         self._fields = fields
-        others = [pair for pair in request.headers.raw if pair[0] != b"content-type"]
-        self._headers = Headers(raw=[*others, (b"content-type", JSON.encode())])
+        other_headers = [pair for pair in request.headers.raw if pair[0] != b"content-type"]
+        self._headers = Headers(raw=[*other_headers, (b"content-type", JSON.encode())])
 
     async def body(self) -> bytes:
         # FastAPI calls `json` only if the body is not empty, so any bytes will do.
@@ -169,18 +169,18 @@ class Route(APIRoute):
     The first line of the endpoint's docstring is its OpenAPI summary.
     """
 
-    def __init__(self, path: str, endpoint: Callable[..., Any], **more: Any) -> None:
+    def __init__(self, path: str, endpoint: Callable[..., Any], **route_options: Any) -> None:
         """Create a route from `APIRouter`'s arguments, and derive the scope that it requires."""
         summary, _, description = (inspect.getdoc(endpoint) or "").partition("\n\n")
-        verb = "read" if set(more["methods"]) == {"GET"} else "write"
-        self.scope = f"{more['tags'][0]}:{verb}" if more["tags"] else None
-        more |= {
+        verb = "read" if set(route_options["methods"]) == {"GET"} else "write"
+        self.scope = f"{route_options['tags'][0]}:{verb}" if route_options["tags"] else None
+        route_options |= {
             "operation_id": endpoint.__name__,
             "summary": summary,
             "description": description or summary,
             "openapi_extra": {"security": [{"token": [self.scope] if self.scope else []}]},
         }
-        super().__init__(path, endpoint, **more)
+        super().__init__(path, endpoint, **route_options)
         # Our models are built on first use, which is outside FastAPI's filter of this warning.
         with warnings.catch_warnings(action="ignore", category=UnsupportedFieldAttributeWarning):
             for parameter in (*self.dependant.body_params, *self.dependant.query_params):
@@ -259,8 +259,8 @@ class _WrappedResponse(Response):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         context: RequestContext = scope[CONTEXT]
-        asked = {**scope, "method": "HEAD"} if context.head_only else scope
-        await context.limiter.send(self._response, asked, receive, send)
+        request_scope = {**scope, "method": "HEAD"} if context.head_only else scope
+        await context.limiter.send(self._response, request_scope, receive, send)
 
 
 class _EventStream(_WrappedResponse):
@@ -316,10 +316,10 @@ def stream_events(call: RequestContext, events: Generator[bytes]) -> Response:
     def guarded() -> Iterator[bytes]:
         try:
             with contextlib.closing(events):
-                for each in events:
+                for event_bytes in events:
                     if from_thread.run(call.grant_now) != call.grant:
                         raise RetryableFailure("your token's rights have changed: connect again")
-                    yield each
+                    yield event_bytes
         except TinymlaasError as error:
             yield _error_event(error, call)
 

@@ -67,16 +67,16 @@ class Tokens:
             UsageError: it cannot be read or has mistakes.
         """
         self._seen = self._access_file_stamp()
-        found = AccessFile() if self._file is None else read_access(self._file)
-        listed = {t.sha256: Grant(**t.model_dump(exclude={"sha256"})) for t in found.tokens}
+        access = AccessFile() if self._file is None else read_access(self._file)
+        file_grants = {t.sha256: Grant(**t.model_dump(exclude={"sha256"})) for t in access.tokens}
         rules = tuple(
             resolve_kubernetes_rule(rule, os.environ) if rule.issuer == OWN_CLUSTER else rule
-            for rule in found.oidc
+            for rule in access.oidc
         )
-        for rule in (each for each in rules if not each.claims):
+        for rule in (oidc_rule for oidc_rule in rules if not oidc_rule.claims):
             about = {"issuer": rule.issuer, "reason": NEEDS_CLAIMS}
             _log.error("an OIDC rule admits nobody", extra=about)
-        self._grants = self._fixed | listed
+        self._grants = self._fixed | file_grants
         self.oidc = rules
 
     def find_grant(self, token: str) -> Grant | None:
@@ -86,19 +86,19 @@ class Tokens:
             BadToken: it has expired.
         """
         self._reload_if_changed()
-        found = self._grants.get(sha256(token.encode()))
-        if found is not None and found.expires is not None and found.expires <= datetime.now(UTC):
-            when = f"{found.expires.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
-            raise BadToken(f"the token {found.name} of tenant {found.tenant} expired at {when}")
-        return found
+        grant = self._grants.get(sha256(token.encode()))
+        if grant is not None and grant.expires is not None and grant.expires <= datetime.now(UTC):
+            when = f"{grant.expires.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+            raise BadToken(f"the token {grant.name} of tenant {grant.tenant} expired at {when}")
+        return grant
 
     def _access_file_stamp(self) -> object:
         """Return a value that changes whenever the access file is edited or replaced."""
         try:
-            found = self._file.stat() if self._file else None
+            file_status = self._file.stat() if self._file else None
         except OSError:
             return "unreadable"
-        return found and (found.st_ino, found.st_ctime_ns, found.st_size)
+        return file_status and (file_status.st_ino, file_status.st_ctime_ns, file_status.st_size)
 
     def _reload_if_changed(self) -> None:
         if self._file is None or time.monotonic() - self._checked_at < LOOK_SECONDS:
@@ -128,15 +128,15 @@ def from_environment(environment: Mapping[str, str]) -> Tokens:
     grants: dict[str, Grant] = {}
     entries = environment.get(TOKENS_VARIABLE, "").replace(",", " ").split()
     for number, entry in enumerate(entries, 1):
-        found = _PAIR.fullmatch(entry)
-        if found is None:
+        match = _PAIR.fullmatch(entry)
+        if match is None:
             raise UsageError(
                 f"{TOKENS_VARIABLE}: entry {number} must be TENANT=TOKEN, with a token of 16 to "
                 "256 ASCII characters without spaces and commas"
             )
-        grant = Grant(tenant=found[1], name=f"entry-{number}", scopes=SCOPES)
-        first = grants.setdefault(sha256(found[2].encode()), grant).tenant
-        if first != found[1]:
-            raise UsageError(f"{TOKENS_VARIABLE}: {first} and {found[1]} have the same token")
+        grant = Grant(tenant=match[1], name=f"entry-{number}", scopes=SCOPES)
+        first = grants.setdefault(sha256(match[2].encode()), grant).tenant
+        if first != match[1]:
+            raise UsageError(f"{TOKENS_VARIABLE}: {first} and {match[1]} have the same token")
     file = environment.get(ACCESS_VARIABLE, "").strip()
     return Tokens(grants, Path(file) if file else None)

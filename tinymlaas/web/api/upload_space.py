@@ -76,20 +76,22 @@ class UploadSpace:
             raise Busy from None
 
     def _is_within_share(self, tenant: str) -> bool:
-        tenants = {each.tenant for each in self._claims}
-        own = (each for each in self._claims if each.tenant == tenant)
-        return sum(max(each.announced, each.size) for each in own) <= self._capacity // len(tenants)
+        tenants = {claim.tenant for claim in self._claims}
+        tenant_claims = (claim for claim in self._claims if claim.tenant == tenant)
+        return sum(
+            max(claim.announced, claim.size) for claim in tenant_claims
+        ) <= self._capacity // len(tenants)
 
     def _make_room(self) -> None:
         """Interrupt the newest uploads of the tenants that hold the most, until the rest fits."""
-        staying = [each for each in self._claims if each.size and not each.interrupted]
-        held: Counter[str] = Counter()
-        for each in staying:
-            held[each.tenant] += each.size
-        while held.total() > self._capacity:
-            ((largest, _),) = held.most_common(1)
-            newest = next(each for each in reversed(staying) if each.tenant == largest)
+        staying = [upload for upload in self._claims if upload.size and not upload.interrupted]
+        bytes_by_tenant: Counter[str] = Counter()
+        for claim in staying:
+            bytes_by_tenant[claim.tenant] += claim.size
+        while bytes_by_tenant.total() > self._capacity:
+            ((largest, _),) = bytes_by_tenant.most_common(1)
+            newest = next(upload for upload in reversed(staying) if upload.tenant == largest)
             staying.remove(newest)
-            held[largest] -= newest.size
+            bytes_by_tenant[largest] -= newest.size
             newest.interrupted = True
             newest.interrupt()

@@ -53,12 +53,16 @@ class LongWait:
 
     def _pieces(self) -> Iterator[bytes]:
         try:
-            found = None
-            while found is None and time.monotonic() < self.deadline and not self._must_end():
+            final_status = None
+            while (
+                final_status is None and time.monotonic() < self.deadline and not self._must_end()
+            ):
                 yield b" "
-                found = self._wait_briefly()
-            shown = respell_status(found or self._status(), self.call.headers, self.warnings)
-            yield shown.model_dump_json().encode() + b"\n"
+                final_status = self._wait_briefly()
+            respelled_status = respell_status(
+                final_status or self._status(), self.call.headers, self.warnings
+            )
+            yield respelled_status.model_dump_json().encode() + b"\n"
         except TinymlaasError as error:  # too late for an error's HTTP status
             yield error_body(as_http_error(error), self.call.headers) + b"\n"
 

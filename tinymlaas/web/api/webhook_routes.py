@@ -52,10 +52,11 @@ def add_webhook(call: Call, order: WebhookOrder) -> Response:
     Only this answer has the secret that signs the requests, as Standard Webhooks describes.
     Your token must be allowed to read the jobs or rollouts that it is told of.
     """
-    for each in order.events:
-        if not call.grant.allows(_SCOPE_OF_EVENT[each]):
+    for event in order.events:
+        if not call.grant.allows(_SCOPE_OF_EVENT[event]):
             reason = (
-                f"your token lacks the scope {_SCOPE_OF_EVENT[each]}: leave {each} out of `events`"
+                f"your token lacks the scope {_SCOPE_OF_EVENT[event]}: "
+                f"leave {event} out of `events`"
             )
             raise HttpError(HTTPStatus.FORBIDDEN, reason)
     try:
@@ -67,9 +68,12 @@ def add_webhook(call: Call, order: WebhookOrder) -> Response:
 @router.get("/v1/webhooks", response_model=WebhookList)
 def list_webhooks(call: Call) -> Response:
     """List the tenant's webhooks, each with the problem of its last attempt."""
-    found = _registry(call).list_for_tenant(call.grant.tenant)
-    shown = (Webhook(**each.model_dump(include=set(Webhook.model_fields))) for each in found)
-    return as_json(WebhookList(webhooks=tuple(shown)))
+    registrations = _registry(call).list_for_tenant(call.grant.tenant)
+    webhooks = (
+        Webhook(**registration.model_dump(include=set(Webhook.model_fields)))
+        for registration in registrations
+    )
+    return as_json(WebhookList(webhooks=tuple(webhooks)))
 
 
 @router.delete("/v1/webhooks/{id}", response_model=WebhookList)
@@ -102,13 +106,13 @@ def list_webhook_deliveries(call: Call, id: str, query: Annotated[_Listing, Quer
     tenant = call.grant.tenant
     if not registry.exists(tenant, id):
         raise HttpError(HTTPStatus.NOT_FOUND, _UNKNOWN)
-    shown = (
-        each
-        if call.grant.allows(_SCOPE_OF_EVENT[each.event])
-        else each.model_copy(update={"subject": None})
-        for each in registry.deliveries.latest(tenant, id, query.limit)
+    deliveries = (
+        delivery
+        if call.grant.allows(_SCOPE_OF_EVENT[delivery.event])
+        else delivery.model_copy(update={"subject": None})
+        for delivery in registry.deliveries.latest(tenant, id, query.limit)
     )
-    return as_json(DeliveryList(deliveries=tuple(shown)))
+    return as_json(DeliveryList(deliveries=tuple(deliveries)))
 
 
 def _registry(call: RequestContext) -> Registry:

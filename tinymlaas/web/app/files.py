@@ -36,16 +36,16 @@ _POLICY = (
 
 def serve_app_file(request: Request) -> HttpResponse | None:
     """Serve a static file of the browser app, or return None if the path is not under /app/."""
-    asked = request["path"]
-    if request.method not in ("GET", "HEAD") or not f"{asked}/".startswith(PATH):
+    request_path = request["path"]
+    if request.method not in ("GET", "HEAD") or not f"{request_path}/".startswith(PATH):
         return None
-    if f"{asked}/" == PATH:
+    if f"{request_path}/" == PATH:
         return redirect_to(PATH)
     headers = SECURE | {"Content-Security-Policy": _POLICY}
-    if asked == PATH:
+    if request_path == PATH:
         return HttpResponse(HTTPStatus.OK, HTML, render_page(), headers)
-    if (found := _FILES.get(asked.removeprefix(PATH))) is None:
+    if (static_file := _FILES.get(request_path.removeprefix(PATH))) is None:
         line = f"there is no such file: the page is {request[PREFIX]}{PATH}"
         return text_answer(HTTPStatus.NOT_FOUND, line)
-    path, kind = found
+    path, kind = static_file
     return HttpResponse(HTTPStatus.OK, kind, path.read_bytes(), headers)

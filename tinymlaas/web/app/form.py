@@ -184,7 +184,7 @@ def _label(name: str) -> str:
 def _reword_help(option: Option) -> str:
     """Return the command line's help for an option, with fields in place of flags."""
     labels = {flag(name): f"“{_label(name)}”" for name in OPTIONS}
-    text = _FLAG.sub(lambda found: labels.get(found[0], found[0]), option.help)
+    text = _FLAG.sub(lambda match: labels.get(match[0], match[0]), option.help)
     if option.written in options.REPEATABLE:
         return f"{_REPEATABLE.sub('', text)} Write one {option.written} on each line."
     return f"{text} Write {option.written}" if "," in option.written else text

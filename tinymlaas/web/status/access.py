@@ -72,11 +72,13 @@ def from_environment(environment: Mapping[str, str]) -> AccessSettings | None:
             "bypasses the proxy could set the header"
         )
     networks: list[Network] = []
-    for each in filter(None, re.split(r"[,\s]+", sources)):
+    for network_text in filter(None, re.split(r"[,\s]+", sources)):
         try:
-            networks.append(ipaddress.ip_network(each))
+            networks.append(ipaddress.ip_network(network_text))
         except ValueError:
-            wrong.append(f"{FROM_VARIABLE} must be networks as in 10.1.0.0/16, not '{each[:80]}'")
+            wrong.append(
+                f"{FROM_VARIABLE} must be networks as in 10.1.0.0/16, not '{network_text[:80]}'"
+            )
     if wrong:
         raise UsageError(*wrong)
     return AccessSettings(token, header.lower(), tuple(networks)) if token or header else None
@@ -102,21 +104,21 @@ class Guard:
             return Visitor(name)
         if not self._access.token:
             return None
-        scheme, _, given = request.headers.get("authorization", "").partition(" ")
-        if scheme.lower() == "bearer" and self.is_valid_token(given.strip()):
+        scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+        if scheme.lower() == "bearer" and self.is_valid_token(credentials.strip()):
             return Visitor()
         return Visitor(by_cookie=True) if self._has_valid_session(request) else None
 
-    def is_valid_token(self, given: str) -> bool:
-        """Return whether `given` is the status page's token, comparing in constant time."""
+    def is_valid_token(self, token: str) -> bool:
+        """Return whether `token` is the status page's token, comparing in constant time."""
         return bool(self._access.token) and hmac.compare_digest(
-            _digest(given), _digest(self._access.token)
+            _digest(token), _digest(self._access.token)
         )
 
     def make_session_cookie(self, request: Request) -> str:
         """Return the cookie of a session that begins now. It does not reveal the token."""
-        until = int(self._now()) + SESSION_SECONDS
-        return _format_cookie(request, f"{until}.{self._sign(until)}", SESSION_SECONDS)
+        expiry = int(self._now()) + SESSION_SECONDS
+        return _format_cookie(request, f"{expiry}.{self._sign(expiry)}", SESSION_SECONDS)
 
     @staticmethod
     def make_logout_cookie(request: Request) -> str:
@@ -146,12 +148,12 @@ class Guard:
         cookies = "; ".join(request.headers.getlist("cookie"))  # split by HTTP/2 (RFC 9113, 8.2.3)
         # Another farm on this host, at a shorter path, has a cookie of the same name.
         return any(
-            int(until) >= self._now() and hmac.compare_digest(signature, self._sign(int(until)))
-            for until, signature in _SESSION.findall(cookies)
+            int(expiry) >= self._now() and hmac.compare_digest(signature, self._sign(int(expiry)))
+            for expiry, signature in _SESSION.findall(cookies)
         )
 
-    def _sign(self, until: int) -> str:
-        message = f"tinymlaas status page until {until}".encode()
+    def _sign(self, expiry: int) -> str:
+        message = f"tinymlaas status page until {expiry}".encode()
         return hmac.new(self._access.token.encode(), message, hashlib.sha256).hexdigest()
 
 
@@ -162,5 +164,5 @@ def _digest(text: str) -> bytes:
 def _format_cookie(request: Request, value: str, seconds: int) -> str:
     # Lax: with Strict, following a link to a job from a chat would need a new sign-in.
     path = request[PREFIX] or "/"
-    kept = f"{COOKIE}={value}; Max-Age={seconds}; Path={path}; HttpOnly; SameSite=Lax"
-    return f"{kept}; Secure" if is_https(request.headers) else kept
+    cookie = f"{COOKIE}={value}; Max-Age={seconds}; Path={path}; HttpOnly; SameSite=Lax"
+    return f"{cookie}; Secure" if is_https(request.headers) else cookie

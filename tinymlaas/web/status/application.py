@@ -100,9 +100,9 @@ class Application:
 
         try:
             with limiter.occupy_slot():
-                asked = Request(scope, receive)
-                form = b"" if is_read else await _read_form_body(asked)
-                await reply(await limiter.in_thread(lambda: self._respond_or_500(asked, form)))
+                request = Request(scope, receive)
+                form = b"" if is_read else await _read_form_body(request)
+                await reply(await limiter.in_thread(lambda: self._respond_or_500(request, form)))
         except Busy:
             busy = text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE,
@@ -130,9 +130,9 @@ class Application:
         if reads and request["path"] == "/metrics":
             return HttpResponse(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
         if reads and request["path"] in {"/healthz", "/readyz"}:
-            found = pages.alive() if request["path"] == "/healthz" else pages.ready()
+            health = pages.alive() if request["path"] == "/healthz" else pages.ready()
             return text_answer(
-                HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.message
+                HTTPStatus.OK if health.good else HTTPStatus.SERVICE_UNAVAILABLE, health.message
             )
         if reads and request["path"] == "/backlog" and pages.backlog is not None:
             return pages.backlog()

@@ -19,13 +19,13 @@ def backlog_response(asking: StatusClient | None) -> HttpResponse:
 
     If no scheduler answers, return 503, because a zero would make the autoscaler stop workers.
     """
-    found = asking.overview() if asking else None
-    if found is None or found.stale or not isinstance(found.event, QueueStatusReply):
+    overview = asking.overview() if asking else None
+    if overview is None or overview.stale or not isinstance(overview.event, QueueStatusReply):
         return text_answer(HTTPStatus.SERVICE_UNAVAILABLE, "no scheduler is answering")
-    farm = found.event.data
-    jobs = sum(sum(each.jobs.values()) for each in farm.tenants)
-    planned = jobs - sum(each.jobs.get(JobState.QUEUED, 0) for each in farm.tenants)
+    farm = overview.event.data
+    jobs = sum(sum(tenant.jobs.values()) for tenant in farm.tenants)
+    planned = jobs - sum(tenant.jobs.get(JobState.QUEUED, 0) for tenant in farm.tenants)
     # Only a tenant's first jobs are planned and have tasks. The others are taken to be like them.
     scale = jobs / planned if planned else 1
-    pools = {each.pool: round((each.waiting + each.sent) * scale) for each in farm.pools}
+    pools = {load.pool: round((load.waiting + load.sent) * scale) for load in farm.pools}
     return HttpResponse(HTTPStatus.OK, "application/json", json.dumps({"pools": pools}).encode())

@@ -58,14 +58,16 @@ class FleetCache:
         if not self._reading.acquire(timeout=_WAIT_SECONDS):
             raise Busy
         try:
-            known, began = self._views.get(key), time.monotonic()
-            if known is None or known[0] <= began:
+            cached_view, began = self._views.get(key), time.monotonic()
+            if cached_view is None or cached_view[0] <= began:
                 facts = read()
                 text = repr(facts).encode()
-                until = began + max(_FRESH_SECONDS, _CACHE_TIME_FACTOR * (time.monotonic() - began))
-                known = until, Snapshot(None, sha256(text), datetime.now(UTC), 0.0), facts
-                self._views.put(key, known, len(text))
-            return known[1:]
+                expiry = began + max(
+                    _FRESH_SECONDS, _CACHE_TIME_FACTOR * (time.monotonic() - began)
+                )
+                cached_view = expiry, Snapshot(None, sha256(text), datetime.now(UTC), 0.0), facts
+                self._views.put(key, cached_view, len(text))
+            return cached_view[1:]
         finally:
             self._reading.release()
 
@@ -77,8 +79,8 @@ def _fleet_page_values(fleet: Fleet) -> Facts:
     running = Counter((d.facts.module, d.facts.version) for d in devices if d.facts.module)
     census = Census(len(devices), sum(device.online for device in devices), running)
     census = census if page.next is None else fleet.census()
-    statuses = (fleet.status(each.rollout_id, limit=0) for each in rollouts)
-    newest = next((each for each in statuses if each.field), None)
+    statuses = (fleet.status(rollout.rollout_id, limit=0) for rollout in rollouts)
+    newest = next((status for status in statuses if status.field), None)
     return {
         "total": census.total,
         "online": census.online,

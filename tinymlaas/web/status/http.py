@@ -45,8 +45,8 @@ class HttpResponse:
 
 def text_answer(status: HTTPStatus, line: str, **headers: str) -> HttpResponse:
     """Return a one-line plain-text response. Underscores in header names become hyphens."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    return HttpResponse(status, TEXT, f"{line}\n".encode(), named)
+    http_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    return HttpResponse(status, TEXT, f"{line}\n".encode(), http_headers)
 
 
 def redirect_to(path: str, **headers: str) -> HttpResponse:

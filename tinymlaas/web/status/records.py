@@ -93,17 +93,19 @@ class Records:
             Busy: too much is being read.
             StoreError: the store cannot be read.
         """
-        known = self.cached_record(tenant, job_id)
-        if known is not None and not known.data.state.repeatable:  # else it may have run again
-            return known
+        cached_end = self.cached_record(tenant, job_id)
+        if (
+            cached_end is not None and not cached_end.data.state.repeatable
+        ):  # else it may have run again
+            return cached_end
         try:
             with self._acquire_read_slot():
                 data = self._store.get(keys.job_result(tenant, job_id))
-            found = parse_stored(data, JobEnded)
+            stored_end = parse_stored(data, JobEnded)
         except (ObjectNotFound, ValidationError):
             return None
-        self._ends.put((tenant, job_id), found, len(data))
-        return found
+        self._ends.put((tenant, job_id), stored_end, len(data))
+        return stored_end
 
     def read_log_tail(self, end: JobEnd) -> str | None:
         """Return the end of the log of a job's failure, None if there is none (any more).
@@ -113,13 +115,13 @@ class Records:
         """
         if end.log is None:
             return None
-        if (known := self._tails.get(end.log)) is not None:
-            return known
+        if (cached_tail := self._tails.get(end.log)) is not None:
+            return cached_tail
         key = keys.tenant_log(end.tenant, end.log)
         try:
             with self._acquire_read_slot():
-                found = self._store.head(key)
-                if found is None or found.size > _MAX_LOG_BYTES:
+                log_info = self._store.head(key)
+                if log_info is None or log_info.size > _MAX_LOG_BYTES:
                     return None
                 data = self._store.get(key)
         except ObjectNotFound:
@@ -159,15 +161,19 @@ class Records:
         sent = ChunkStream(pieces, self._sending.release)
         return Download(f"{_download_name(end)}.zip", length, sent)
 
-    def read(self, key: keys.Key, most: int) -> bytes | None:
-        """Return an object, or None if it has more than `most` bytes.
+    def read(self, key: keys.Key, max_bytes: int) -> bytes | None:
+        """Return an object, or None if it is larger than `max_bytes`.
 
         Raises:
             Busy, StoreError: see `read_end`; ObjectNotFound if there is none.
         """
         with self._acquire_read_slot():
-            found = self._store.head(key)
-            return None if found is not None and found.size > most else self._store.get(key)
+            object_info = self._store.head(key)
+            return (
+                None
+                if object_info is not None and object_info.size > max_bytes
+                else self._store.get(key)
+            )
 
     def copy_to(self, stream: BinaryIO, key: keys.Key, digest: str, max_bytes: int) -> bool:
         """Write an object to `stream`; return False if it is missing, damaged or too large.
@@ -191,15 +197,15 @@ class Records:
         digest = _module_digest(end)
         if digest is None:
             return None
-        found = []
+        envelopes = []
         with self._acquire_read_slot():
             for info in islice(self._store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES):
                 with contextlib.suppress(ObjectNotFound):
                     if info.size <= dsse.MAX_ENVELOPE_BYTES:
-                        found.append(self._store.get(keys.tenant_copy(end.tenant, info.key)))
-        if not found:
+                        envelopes.append(self._store.get(keys.tenant_copy(end.tenant, info.key)))
+        if not envelopes:
             return None
-        data = dsse.join_envelopes(found)
+        data = dsse.join_envelopes(envelopes)
         return Download(f"{_download_name(end)}.zip.intoto.jsonl", len(data), iter((data,)))
 
     def download_image(self, end: JobEnd, image_digest: str) -> Download | None:
@@ -242,14 +248,16 @@ class Records:
         """
         if not queue.scheduler:
             raise NoScheduler("no scheduler is answering: compilers cannot be listed without one")
-        found = []
-        for pool in (each for each in queue.pools if each.pool != PREPARE_POOL):
+        compilers = []
+        for pool in (pool_load for pool_load in queue.pools if pool_load.pool != PREPARE_POOL):
             stored = self._read_pool_description(pool.pool)
-            described = stored.description if stored else None
-            found.append(FarmCompiler(pool=pool.pool, workers=pool.workers, description=described))
+            description = stored.description if stored else None
+            compilers.append(
+                FarmCompiler(pool=pool.pool, workers=pool.workers, description=description)
+            )
         prepare = self._read_pool_description(PREPARE_POOL)
         missing = prepare.missing_extras if prepare else ()
-        return FarmCompilers(compilers=tuple(found), missing_extras=missing)
+        return FarmCompilers(compilers=tuple(compilers), missing_extras=missing)
 
     def _read_pool_description(self, pool: str) -> PoolDescription | None:
         with contextlib.suppress(ObjectNotFound, ValidationError), self._acquire_read_slot():
@@ -283,8 +291,8 @@ def _verify_chunks(pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
 
 
 def _module_digest(end: JobEnd) -> str | None:
-    found = _MODULE.fullmatch(end.result.module or "") if end.result else None
-    return found.group(1) if found else None
+    match = _MODULE.fullmatch(end.result.module or "") if end.result else None
+    return match.group(1) if match else None
 
 
 def _download_name(end: JobEnd) -> str:

@@ -84,13 +84,13 @@ def prefix_locations(send: Send, prefix: str) -> Send:
 
 def prefix_links(page: bytes, prefix: str) -> bytes:
     """Put `prefix` before a page's absolute paths. Users' text never matches: `"` is escaped."""
-    return _LINK.sub(lambda found: found[0] + prefix.encode(), page) if prefix else page
+    return _LINK.sub(lambda match: match[0] + prefix.encode(), page) if prefix else page
 
 
 def is_proxied(scope: Scope) -> bool:
     """Return whether a request shows signs of a proxy; nginx before 1.29.7 speaks HTTP/1.0."""
-    named = any(name.startswith(_PROXY_HEADERS) for name in Headers(scope=scope))
-    return named or bool(scope[PREFIX]) or scope["http_version"] == "1.0"
+    has_proxy_header = any(name.startswith(_PROXY_HEADERS) for name in Headers(scope=scope))
+    return has_proxy_header or bool(scope[PREFIX]) or scope["http_version"] == "1.0"
 
 
 def is_https(headers: Mapping[str, str]) -> bool:

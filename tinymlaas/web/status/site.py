@@ -69,10 +69,10 @@ class StatusSite:
     def answer(self, request: Request) -> HttpResponse:
         """Return the answer to `request`, with the headers of every page."""
         try:
-            found = self._route_request(request)
-            if found.kind == HTML and isinstance(found.body, bytes):
-                found = replace(found, body=prefix_links(found.body, request[PREFIX]))
-            return found.with_security_headers()
+            response = self._route_request(request)
+            if response.kind == HTML and isinstance(response.body, bytes):
+                response = replace(response, body=prefix_links(response.body, request[PREFIX]))
+            return response.with_security_headers()
         except Busy:
             busy = text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE,
@@ -99,8 +99,8 @@ class StatusSite:
             return self._serve_static_file(request, path.removeprefix("/static/"))
         visitor = self._guard.authenticate(request)
         if path == "/login":
-            wanted = _safe_redirect_path(request.query_params.get("next", ""))
-            return redirect_to(wanted) if visitor else self._login_page(wanted)
+            next_path = _safe_redirect_path(request.query_params.get("next", ""))
+            return redirect_to(next_path) if visitor else self._login_page(next_path)
         if visitor is None:
             return self._unauthenticated_response(request)
         return self._route_page(request, visitor)
@@ -126,20 +126,20 @@ class StatusSite:
             return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
         return self._sign_in(request) if request["path"] == "/login" else self._sign_out(request)
 
-    def _login_page(self, wanted: str, *, wrong: bool = False) -> HttpResponse:
+    def _login_page(self, next_path: str, *, wrong: bool = False) -> HttpResponse:
         if not self._guard.has_token:
             return redirect_to("/")
         status = HTTPStatus.FORBIDDEN if wrong else HTTPStatus.OK
         return HttpResponse(
-            status, HTML, self._render("login.html", None, next=wanted, wrong=wrong)
+            status, HTML, self._render("login.html", None, next=next_path, wrong=wrong)
         )
 
     def _sign_in(self, request: Request) -> HttpResponse:
         form = QueryParams(request[FORM])
-        wanted = _safe_redirect_path(form.get("next", ""))
+        next_path = _safe_redirect_path(form.get("next", ""))
         if not self._guard.is_valid_token(form.get("token", "").strip()):
-            return self._login_page(wanted, wrong=True)
-        return redirect_to(wanted, Set_Cookie=self._guard.make_session_cookie(request))
+            return self._login_page(next_path, wrong=True)
+        return redirect_to(next_path, Set_Cookie=self._guard.make_session_cookie(request))
 
     def _sign_out(self, request: Request) -> HttpResponse:
         return redirect_to("/login", Set_Cookie=self._guard.make_logout_cookie(request))
@@ -148,16 +148,16 @@ class StatusSite:
 
     def _route_page(self, request: Request, visitor: access.Visitor) -> HttpResponse:
         path = request["path"]
-        if found := re.fullmatch(rf"/fleets(?:/({TENANT}))?", path):
-            return self._fleet_page(request, visitor, found[1])
-        if found := re.fullmatch(rf"/|/tenants/({TENANT})", path):
-            return self._farm_page(request, visitor, found[1])
+        if match := re.fullmatch(rf"/fleets(?:/({TENANT}))?", path):
+            return self._fleet_page(request, visitor, match[1])
+        if match := re.fullmatch(rf"/|/tenants/({TENANT})", path):
+            return self._farm_page(request, visitor, match[1])
         if path == "/jobs":
             return self._handle_search(request, visitor)
-        if found := re.fullmatch(rf"/jobs/({TENANT})/({JOB_ID})(/[a-z.]+)?", path):
-            if found[3] is None:
-                return self._job_page(request, visitor, found[1], found[2])
-            return self._download(found[1], found[2], found[3])
+        if match := re.fullmatch(rf"/jobs/({TENANT})/({JOB_ID})(/[a-z.]+)?", path):
+            if match[3] is None:
+                return self._job_page(request, visitor, match[1], match[2])
+            return self._download(match[1], match[2], match[3])
         return self._not_found_page(visitor, "There is no such page")
 
     def _farm_page(
@@ -165,13 +165,13 @@ class StatusSite:
     ) -> HttpResponse:
         if self._status_client is None:
             return self._starting_up_page(visitor)
-        seen = self._status_client.overview(tenant)
-        facts: Facts = {"tenant": tenant, "view": None, "notice": _stale_notice(seen)}
+        snapshot = self._status_client.overview(tenant)
+        facts: Facts = {"tenant": tenant, "view": None, "notice": _stale_notice(snapshot)}
         by = ""
-        if isinstance(seen.event, QueueStatusReply):
-            facts |= views.overview_values(seen.event.data)
-            by = seen.event.data.scheduler
-        return self._polled_page("farm.html", request, visitor, seen, seen_by=by, **facts)
+        if isinstance(snapshot.event, QueueStatusReply):
+            facts |= views.overview_values(snapshot.event.data)
+            by = snapshot.event.data.scheduler
+        return self._polled_page("farm.html", request, visitor, snapshot, seen_by=by, **facts)
 
     def _fleet_page(
         self, request: Request, visitor: access.Visitor, tenant: str | None
@@ -179,10 +179,12 @@ class StatusSite:
         records = self._records()
         if records is None:
             return self._starting_up_page(visitor)
-        seen, facts = records.fleets.tenant_fleet(tenant) if tenant else records.fleets.tenants()
+        snapshot, facts = (
+            records.fleets.tenant_fleet(tenant) if tenant else records.fleets.tenants()
+        )
         frame = {"tenant": tenant, "notice": None, "seen_by": "the store"}
         template = "fleet.html" if tenant else "fleets.html"
-        return self._polled_page(template, request, visitor, seen, **frame, **facts)
+        return self._polled_page(template, request, visitor, snapshot, **frame, **facts)
 
     def _job_page(
         self, request: Request, visitor: access.Visitor, tenant: str, job_id: str
@@ -193,28 +195,28 @@ class StatusSite:
         facts: Facts = {"tenant": tenant, "job_id": job_id, "notice": None}
         if (record := records.cached_record(tenant, job_id)) is not None:
             return self._finished_job_page(request, visitor, record, records, facts)
-        seen = self._status_client.job_status(tenant, job_id)
-        event = seen.event if isinstance(seen.event, JobChanged) else None
+        snapshot = self._status_client.job_status(tenant, job_id)
+        event = snapshot.event if isinstance(snapshot.event, JobChanged) else None
         unfinished = event is not None and event.data.state is not None
-        if not unfinished or seen.stale:
+        if not unfinished or snapshot.stale:
             record = records.read_end(tenant, job_id)
             if record is not None:
                 return self._finished_job_page(request, visitor, record, records, facts)
         if event is None or not unfinished:
-            if seen.stale:
+            if snapshot.stale:
                 return self._error(
                     visitor,
                     HTTPStatus.SERVICE_UNAVAILABLE,
                     "No scheduler is answering",
-                    _no_scheduler_message(seen),
+                    _no_scheduler_message(snapshot),
                 )
             reason = (
                 f"Tenant {tenant} has no job {job_id}: it is still waiting in RabbitMQ for a "
                 "scheduler, its record has expired, or the id is wrong."
             )
             return self._error(visitor, HTTPStatus.NOT_FOUND, "No such job", reason, again=True)
-        facts |= views.unfinished_job_values(event) | {"notice": _stale_notice(seen)}
-        return self._polled_page("job.html", request, visitor, seen, **facts)
+        facts |= views.unfinished_job_values(event) | {"notice": _stale_notice(snapshot)}
+        return self._polled_page("job.html", request, visitor, snapshot, **facts)
 
     def _finished_job_page(
         self,
@@ -227,8 +229,8 @@ class StatusSite:
         """Return the page of a job that will not change any more: browsers do not poll it."""
 
         def render(tag: str) -> bytes:
-            shown = views.finished_job_values(record, records.read_log_tail(record.data))
-            return self._render("job.html", visitor, path=request["path"], **facts, **shown)
+            job_values = views.finished_job_values(record, records.read_log_tail(record.data))
+            return self._render("job.html", visitor, path=request["path"], **facts, **job_values)
 
         tag = _make_etag(f"{visitor} {record.id} {record.time}".encode())
         return self._serve_cached(
@@ -236,19 +238,24 @@ class StatusSite:
         )
 
     def _polled_page(
-        self, template: str, request: Request, visitor: access.Visitor, seen: Snapshot, **facts: Any
+        self,
+        template: str,
+        request: Request,
+        visitor: access.Visitor,
+        snapshot: Snapshot,
+        **facts: Any,
     ) -> HttpResponse:
         """Return a page that browsers poll, or 304 if it has not changed."""
         poll = self._poll_seconds()
-        tag = _make_etag(f"{visitor} {seen.mark} {facts['notice']}".encode())
+        tag = _make_etag(f"{visitor} {snapshot.mark} {facts['notice']}".encode())
 
         def render(tag: str) -> bytes:
-            frame = {"path": request["path"], "seen": seen, "poll": poll, "tag": tag}
+            frame = {"path": request["path"], "seen": snapshot, "poll": poll, "tag": tag}
             return self._render(template, visitor, **frame, **facts)
 
-        headers = {"ETag": tag, "X-Poll": str(poll), "X-Seen": format_iso_time(seen.at)}
+        headers = {"ETag": tag, "X-Poll": str(poll), "X-Seen": format_iso_time(snapshot.at)}
         return self._serve_cached(
-            request, headers, (request["path"], tag, format_iso_time(seen.at)), render
+            request, headers, (request["path"], tag, format_iso_time(snapshot.at)), render
         )
 
     def _serve_cached(
@@ -279,8 +286,8 @@ class StatusSite:
             while self._poll_times[0] < now - _WINDOW_SECONDS:
                 self._poll_times.popleft()
             rate = len(self._poll_times) / _WINDOW_SECONDS
-        wanted = round(_FASTEST_SECONDS * rate / _CALM_POLLS_A_SECOND)
-        return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, wanted))
+        interval = round(_FASTEST_SECONDS * rate / _CALM_POLLS_A_SECOND)
+        return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, interval))
 
     def _handle_search(self, request: Request, visitor: access.Visitor) -> HttpResponse:
         tenant = request.query_params.get("tenant", "").strip()
@@ -299,31 +306,33 @@ class StatusSite:
             return self._error(visitor, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
         return redirect_to(f"/jobs/{tenant}/{job}")
 
-    def _download(self, tenant: str, job_id: str, what: str) -> HttpResponse:
+    def _download(self, tenant: str, job_id: str, file_path: str) -> HttpResponse:
         records = self._records()
         if records is None:
             return text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE, "the store cannot be reached", Retry_After="5"
             )
-        ended = records.read_end(tenant, job_id) if what == "/report.html" else None
+        ended = records.read_end(tenant, job_id) if file_path == "/report.html" else None
         if ended is not None and (report := records.report_response(ended)) is not None:
             return report
         record = (
-            records.read_end(tenant, job_id) if what in {"/module.zip", "/provenance"} else None
+            records.read_end(tenant, job_id)
+            if file_path in {"/module.zip", "/provenance"}
+            else None
         )
-        found: Download | None = None
+        download: Download | None = None
         if record is not None:
-            is_module = what == "/module.zip"
-            found = (
+            is_module = file_path == "/module.zip"
+            download = (
                 records.read_module(record.data)
                 if is_module
                 else records.read_provenance(record.data)
             )
-        if found is None:
+        if download is None:
             return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
-        headers = {"Content-Disposition": f'attachment; filename="{found.filename}"'}
+        headers = {"Content-Disposition": f'attachment; filename="{download.filename}"'}
         return HttpResponse(
-            HTTPStatus.OK, "application/octet-stream", found.pieces, headers, found.length
+            HTTPStatus.OK, "application/octet-stream", download.pieces, headers, download.length
         )
 
     def _serve_static_file(self, request: Request, name: str) -> HttpResponse:
@@ -364,21 +373,21 @@ class StatusSite:
 
     def _render(self, template: str, visitor: access.Visitor | None, **facts: Any) -> bytes:
         frame = {"path": "", "seen": None, "seen_by": "", "poll": 0, "tag": ""}
-        known = frame | {"served_by": self._name, "visitor": visitor} | facts
-        return self._templates.render_page(template, **known)
+        template_values = frame | {"served_by": self._name, "visitor": visitor} | facts
+        return self._templates.render_page(template, **template_values)
 
 
-def _stale_notice(seen: Snapshot) -> str | None:
-    return _no_scheduler_message(seen) if seen.stale else None
+def _stale_notice(snapshot: Snapshot) -> str | None:
+    return _no_scheduler_message(snapshot) if snapshot.stale else None
 
 
-def _no_scheduler_message(seen: Snapshot) -> str:
-    if seen.event is None:
+def _no_scheduler_message(snapshot: Snapshot) -> str:
+    if snapshot.event is None:
         return (
             "No scheduler is answering: none is active, or RabbitMQ is unavailable. Unfinished "
             "jobs are safe in RabbitMQ, finished ones in the store."
         )
-    return f"No scheduler has answered for {seen.age:.0f} s; this page may be out of date."
+    return f"No scheduler has answered for {snapshot.age:.0f} s; this page may be out of date."
 
 
 def _safe_redirect_path(path: str) -> str:

@@ -90,8 +90,10 @@ class StatusClient:
         """
 
         def question() -> bytes:
-            asked = QueueQuestion(reply=self._reply(), jobs=LISTED, tenant=tenant)
-            return QueueAsked(id=f"page-{tenant or ''}", source=SOURCE, data=asked).to_json()
+            question_body = QueueQuestion(reply=self._reply(), jobs=LISTED, tenant=tenant)
+            return QueueAsked(
+                id=f"page-{tenant or ''}", source=SOURCE, data=question_body
+            ).to_json()
 
         return self._ask_cached(("", tenant or ""), STATUS_KEY, question)
 

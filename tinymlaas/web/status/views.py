@@ -21,8 +21,8 @@ _LOG_COLUMNS = 2000
 def overview_values(view: FarmView) -> dict[str, Any]:
     """Return the template values for the status page's overview of jobs and workers."""
     totals = dict.fromkeys(JobState, 0)
-    for each in view.tenants:
-        for state, count in each.jobs.items():
+    for tenant in view.tenants:
+        for state, count in tenant.jobs.items():
             totals[state] += count
     unfinished = sum(totals.values())
     queued = totals[JobState.QUEUED]
@@ -32,12 +32,12 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         "more": max(0, unfinished - len(view.jobs)),
         "workers": sum(pool.workers for pool in view.pools),
         "busy": sum(pool.busy for pool in view.pools),
-        "done": sum(each.state is JobState.DONE for each in view.ended),
+        "done": sum(job_end.state is JobState.DONE for job_end in view.ended),
     }
     limitations = [
-        f"Pool {pool.pool} {each}"
+        f"Pool {pool.pool} {limitation}"
         for pool in view.pools
-        for each in describe_missing_kernels(pool.missing_kernels)
+        for limitation in describe_missing_kernels(pool.missing_kernels)
     ]
     limitations += [line for pool in view.pools for line in pool.describe_pauses()]
     limitations += [f"The {name} cannot reach the store" for name in view.without_store]
@@ -52,7 +52,11 @@ def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
     order = details.order if details else None
     device = order.device.name if order and order.device else None
     candidates = details.candidates if details else ()
-    logs = [(each.name, _last_log_lines(each.tail)) for each in candidates if each.tail]
+    logs = [
+        (candidate.name, _last_log_lines(candidate.tail))
+        for candidate in candidates
+        if candidate.tail
+    ]
     latest = _last_log_lines(details.tail if details else None) or _last_log_lines(standing.line)
     return _empty_job_values() | {
         "standing": standing,
@@ -78,7 +82,9 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         candidates=status.candidates,
         quantisation=status.quantisation,
     )
-    at = f"at {format_clock_time(record.time)} on {record.time:%Y-%m-%d}" if record.time else ""
+    end_time = (
+        f"at {format_clock_time(record.time)} on {record.time:%Y-%m-%d}" if record.time else ""
+    )
     table = candidate_table_values(result)
     # Beside a module, the compilers that were left out are a detail of the race, not news.
     skipped = [note for note in status.notes if code_of(note) == Code.DID_NOT_RACE.code]
@@ -86,7 +92,7 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
     return _empty_job_values() | {
         "state": end.state,
         "ended": True,
-        "ended_at": at,
+        "ended_at": end_time,
         "order": end.order,
         "board": end.board,
         "reasons": status.reasons,
