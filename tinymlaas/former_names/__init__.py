@@ -15,14 +15,14 @@ def stand_in_for(name: str, shim: ModuleType) -> None:
 
     `shim` is our top-level module of that name. If it runs as ``__main__``, so does the package.
     """
-    own = _find_users_package(name)
-    if own is None or (shim.__name__ == "__main__" and not _is_runnable(own)):
+    user_spec = _find_users_package(name)
+    if user_spec is None or (shim.__name__ == "__main__" and not _is_runnable(user_spec)):
         name = f"tinymlaas.{name}"
         shim.__path__ = import_module(name).__path__
     else:
-        sys.modules[name] = util.module_from_spec(own)
-        if own.loader is not None:
-            own.loader.exec_module(sys.modules[name])
+        sys.modules[name] = util.module_from_spec(user_spec)
+        if user_spec.loader is not None:
+            user_spec.loader.exec_module(sys.modules[name])
     if shim.__name__ == "__main__":
         runpy.run_module(name, run_name="__main__", alter_sys=True)
 
@@ -46,12 +46,14 @@ def _find_users_package(name: str) -> ModuleSpec | None:
     The shim hides a folder without ``__init__.py`` (PEP 420), and all that follows it on the path.
     """
     clone = Path(__file__).parents[2]
-    entries = [each for each in sys.path if Path(each).absolute() != clone]
-    found = PathFinder.find_spec(name, [each for each in entries if not _has_shim(each, name)])
-    if found is not None and found.origin is not None:
-        return found
-    candidates = (Path(each, name).absolute() for each in entries)
-    folders = [str(each) for each in candidates if any(each.glob("**/*.py"))]
+    entries = [path_entry for path_entry in sys.path if Path(path_entry).absolute() != clone]
+    spec = PathFinder.find_spec(
+        name, [path_entry for path_entry in entries if not _has_shim(path_entry, name)]
+    )
+    if spec is not None and spec.origin is not None:
+        return spec
+    candidates = (Path(path_entry, name).absolute() for path_entry in entries)
+    folders = [str(folder) for folder in candidates if any(folder.glob("**/*.py"))]
     if not folders:
         return None
     namespace = ModuleSpec(name, None, is_package=True)
