@@ -19,7 +19,7 @@ _LISTED = 12
 
 def join_names(columns: Sequence[str]) -> str:
     """Return the name of an input with these `columns`; empty if they are too many to keep."""
-    name = ",".join(re.sub(r"[,\s]+", " ", each).strip() for each in columns)
+    name = ",".join(re.sub(r"[,\s]+", " ", column).strip() for column in columns)
     return name if len(columns) > 1 and len(name) <= _MAX_NAME_CHARS else ""
 
 
@@ -33,7 +33,7 @@ def find_wanted(inputs: Sequence[TensorSpec]) -> tuple[str, ...]:
     """Return the columns that a model takes by name: those of its input, or its single values."""
     if len(inputs) == 1:
         return split_name(inputs[0])
-    return tuple(each.name for each in inputs) if all(each.size == 1 for each in inputs) else ()
+    return tuple(spec.name for spec in inputs) if all(spec.size == 1 for spec in inputs) else ()
 
 
 def to_key(heading: str) -> str:
@@ -49,11 +49,11 @@ def check_same_order(columns: Sequence[str], expected: Sequence[str], name: str,
     Raises:
         UsageError: it has.
     """
-    ours, theirs = ([*map(to_key, each)] for each in (columns, expected))
-    if ours != theirs and sorted(ours) == sorted(theirs):
-        listed = write_columns(each[:40] for each in expected[:_LISTED])
-        listed += ",…" if expected[_LISTED:] else ""
+    column_keys, expected_keys = ([*map(to_key, names)] for names in (columns, expected))
+    if column_keys != expected_keys and sorted(column_keys) == sorted(expected_keys):
+        column_list = write_columns(column[:40] for column in expected[:_LISTED])
+        column_list += ",…" if expected[_LISTED:] else ""
         raise UsageError(
             f"{name}: has the columns of {of} in another order: name them in the model's order, "
-            f"as in --columns {quote_argument(listed)}"
+            f"as in --columns {quote_argument(column_list)}"
         )

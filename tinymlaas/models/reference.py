@@ -108,7 +108,10 @@ def list_places(data: bytes, format: ModelFormat) -> list[Place]:
     """Return the places of all tensors with data that a static, checked model computes."""
     if format is ModelFormat.TFLITE:
         graph = read_tflite(data).graphs[0]
-        read = {*graph.outputs, *(index for each in graph.operators for index in each.inputs)}
+        read = {
+            *graph.outputs,
+            *(index for consumer in graph.operators for index in consumer.inputs),
+        }
         return [
             (layer, output)
             for layer, operator in enumerate(graph.operators)
@@ -156,7 +159,7 @@ class OnnxReference:
             self._session = ort.InferenceSession(data, options, providers=["CPUExecutionProvider"])
         except Exception as error:  # a dozen classes without a public common base
             raise _cannot_run_error(self.name, error) from error
-        self._inputs = [each.name for each in self._session.get_inputs()]
+        self._inputs = [model_input.name for model_input in self._session.get_inputs()]
         self._wanted = names or None
 
     @property
@@ -203,11 +206,15 @@ class TfliteReference:
         """
         self._graph = graph = read_tflite(data).graphs[0]
         outputs = [graph.tensors[index] for index in graph.outputs]
-        self._declared = [each.shape for each in (like.outputs if like else outputs)]
-        wanted = zip(graph.inputs, like.inputs if like else (), strict=False)
-        resized = {n: spec.shape for n, spec in wanted if spec.shape != graph.tensors[n].shape}
+        self._declared = [output.shape for output in (like.outputs if like else outputs)]
+        input_specs = zip(graph.inputs, like.inputs if like else (), strict=False)
+        resized = {n: spec.shape for n, spec in input_specs if spec.shape != graph.tensors[n].shape}
         self._open = partial(litert.open_interpreter, data, input_shapes=resized)
-        sums = (each.outputs[0] for each in graph.operators if each.name == "SUM" and each.outputs)
+        sums = (
+            operator.outputs[0]
+            for operator in graph.operators
+            if operator.name == "SUM" and operator.outputs
+        )
         fast |= any(graph.tensors[index].quantization.scales for index in sums)
         self._kernels = litert.FAST_KERNELS if fast else litert.REFERENCE_KERNELS
         try:
@@ -220,8 +227,8 @@ class TfliteReference:
                 self._interpreter = self._open(self._kernels)
         except (RuntimeError, ValueError) as error:
             raise _cannot_run_error(self.name, error) from error
-        self._inputs = [each["index"] for each in self._interpreter.get_input_details()]
-        self._outputs = [each["index"] for each in self._interpreter.get_output_details()]
+        self._inputs = [details["index"] for details in self._interpreter.get_input_details()]
+        self._outputs = [details["index"] for details in self._interpreter.get_output_details()]
         self._kept = _kept_tensor_indices(graph, keep)
 
     @property
@@ -253,8 +260,8 @@ class TfliteReference:
             raise InvalidModel(
                 f"the model declares outputs of shapes {self._declared} but computes {computed}"
             )
-        kept = [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
-        return zero_unused_detections(self._graph, outputs) + kept
+        inner_tensors = [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
+        return zero_unused_detections(self._graph, outputs) + inner_tensors
 
 
 class TflmReference:
@@ -270,7 +277,11 @@ class TflmReference:
             raise UnsupportedModel("TFLM cannot run a loop whose slices change their size")
         with suppress_output():
             self._interpreter = tflm_host.load(data, preserve=bool(keep))
-        if not all(tflm_operators.supports(op, each) for each in graphs for op in each.operators):
+        if not all(
+            tflm_operators.supports(op, subgraph)
+            for subgraph in graphs
+            for op in subgraph.operators
+        ):
             self._run_trial_inference()
 
     def _run_trial_inference(self) -> None:
@@ -302,8 +313,8 @@ class TflmReference:
         """Run one inference in TensorFlow Lite Micro; see `Reference.run`."""
         with suppress_output():
             outputs = tflm_host.run(self._interpreter, inputs, self._outputs)
-            kept = tflm_host.read_preserved_tensors(self._interpreter, self._kept)
-        return zero_unused_detections(self._graph, outputs) + kept
+            inner_tensors = tflm_host.read_preserved_tensors(self._interpreter, self._kept)
+        return zero_unused_detections(self._graph, outputs) + inner_tensors
 
 
 class IntegerReference:
@@ -350,12 +361,12 @@ def _with_extra_outputs(data: bytes, keep: Sequence[Place]) -> tuple[bytes, list
     import onnx
 
     model = onnx.load_from_string(data)
-    own = [value.name for value in model.graph.output]
-    kept = [model.graph.node[layer].output[output] for layer, output in keep]
-    for name in dict.fromkeys(kept):
-        if name not in own:
+    output_names = [value.name for value in model.graph.output]
+    extra_names = [model.graph.node[layer].output[output] for layer, output in keep]
+    for name in dict.fromkeys(extra_names):
+        if name not in output_names:
             model.graph.output.append(onnx.helper.make_empty_tensor_value_info(name))
-    return model.SerializeToString(), own + kept
+    return model.SerializeToString(), output_names + extra_names
 
 
 _BOILERPLATE = re.compile(r"^\[ONNXRuntimeError\] : \d+ : \w+ : ")
