@@ -86,9 +86,9 @@ class AnswerPool:
         """
         self._all = comparisons
         self.expected = expected or ExpectedChange()
-        self.inputs = sum(each.compared for each in comparisons)
-        self.is_running = any(each.running for each in comparisons)
-        self.elements = max(each.elements for each in comparisons)
+        self.inputs = sum(comparison.compared for comparison in comparisons)
+        self.is_running = any(comparison.running for comparison in comparisons)
+        self.elements = max(comparison.elements for comparison in comparisons)
         self._answering = [c for c in comparisons if c.compared and c.elements == self.elements]
         self._situations = [
             count_situations(c.compared, c.until - c.since) for c in self._answering
@@ -96,17 +96,20 @@ class AnswerPool:
         self.situations = sum(self._situations)
         # Three histograms of 16 classes each, and then the number of changed answers.
         counts = np.zeros(3 * 16 + 1)
-        for each, situations in zip(self._answering, self._situations, strict=True):
-            row = (*each.former_classes, *each.classes, *each.kept, each.changed)
-            counts += np.multiply(row, situations / each.compared)
+        for device, situations in zip(self._answering, self._situations, strict=True):
+            row = (*device.former_classes, *device.classes, *device.kept, device.changed)
+            counts += np.multiply(row, situations / device.compared)
         (self.former, self.new, self.kept) = counts[:-1].reshape(3, 16)
         self._changed = counts[-1]
         # Devices sum element n of the output in row n modulo 4.
         self.values = [self._pool_row(row) for row in range(min(self.elements, 4))]
-        self._step = max((each.step for each in self._answering), default=0.0)
+        self._step = max((comparison.step for comparison in self._answering), default=0.0)
         # One site may see mostly those inputs on which two good models differ. As with any sample
         # of a finite population, that doubt ends once the whole fleet has been seen.
-        shares = ((each.until - each.since) / FULL_WATCH_SECONDS for each in self._answering)
+        shares = (
+            (comparison.until - comparison.since) / FULL_WATCH_SECONDS
+            for comparison in self._answering
+        )
         self._watched_devices = sum(min(max(share, 0), 1) for share in shares)
         self._unseen_margin = max(1 - self._watched_devices / fleet, 0) / max(
             len(self._answering), 1
@@ -124,9 +127,15 @@ class AnswerPool:
         With `within_sites`, each device's means are subtracted first.
         """
         rows = [*zip((c.values[row] for c in self._answering), self._situations, strict=True)]
-        rows.sort(key=lambda each: each[0].former_variance + each[0].former_mean ** 2)
+        rows.sort(
+            key=lambda weighted_row: (
+                weighted_row[0].former_variance + weighted_row[0].former_mean ** 2
+            )
+        )
         rows = rows[: len(rows) - int(_OUTLIER_SHARE * len(rows))]
-        return pool_moments([(_centre(each) if within_sites else each, n) for each, n in rows])
+        return pool_moments(
+            [(_centre(moments) if within_sites else moments, n) for moments, n in rows]
+        )
 
     def _widen(self, limit: float, explained: float = 0.0) -> float:
         """Return `limit` plus a safety margin, which is larger if few devices have reported.
@@ -144,10 +153,12 @@ class AnswerPool:
         That takes a share above the limit for errors, three failures, and `min_devices` that have
         one.
         """
-        failed = sum(each.failed for each in self._all)
+        failed = sum(comparison.failed for comparison in self._all)
         share = failed / max(failed + self.inputs, 1)
         # Three errors are enough without a statistical test, as in a device's trial period.
-        enough = failed >= 3 and sum(each.failed > 0 for each in self._all) >= min_devices
+        enough = (
+            failed >= 3 and sum(comparison.failed > 0 for comparison in self._all) >= min_devices
+        )
         if not enough or share <= limits.get(Signal.ERRORS, 1):
             return Findings()
         words = f"it fails on {share:.1%} of the inputs that the former one answers"
@@ -182,13 +193,15 @@ class AnswerPool:
         words = words if has_classes else self.describe_values(0)
         return (Difference(Signal.CLASSES, words, proven=True, defect=True),)
 
-    def compare_classes(self, limits: Mapping[Signal, float], counted: Sequence[int]) -> Findings:
+    def compare_classes(
+        self, limits: Mapping[Signal, float], class_counts: Sequence[int]
+    ) -> Findings:
         """Find the ways in which the new module's predicted classes differ by more than `limits`.
 
         It checks the share of changed answers, among all inputs and among the confident ones, and
         how many inputs each class has lost or gained. If nearly all inputs had one class, the
         result says that evidence is missing. For a model that is seldom confident, that is decided
-        from `counted`, the new module's class counts over all its inferences.
+        from `class_counts`, the new module's class counts over all its inferences.
         """
         total = self.situations
         confident = self.former.sum()
@@ -207,13 +220,13 @@ class AnswerPool:
         if (limit := limits.get(Signal.RATES, 1.0)) < 1:
             for number in range(len(self.former)):
                 differences += self._compare_class(number, limit, repaired[number])
-        signals = tuple(each for each in (Signal.CLASSES, Signal.RATES) if each in limits)
+        signals = tuple(signal for signal in (Signal.CLASSES, Signal.RATES) if signal in limits)
         # A model that is hardly ever sure is judged by all its answers alone.
         is_often_confident = confident > total / 10
         counts = (
             np.sum([c.former_classes for c in self._answering], 0)
             if is_often_confident
-            else counted
+            else class_counts
         )
         if signals and sum(counts) and sum(counts) - max(counts) < MIN_SITUATIONS:
             missing = f"nearly all of {self.inputs:,} inputs had one class"
@@ -226,12 +239,17 @@ class AnswerPool:
         `repaired` is the share of the inputs that it is expected to gain, by labelled samples.
         """
         former_count, new_count, kept_count = (
-            float(each[number]) for each in (self.former, self.new, self.kept)
+            float(histogram[number]) for histogram in (self.former, self.new, self.kept)
         )
         confident = max(self.former.sum(), 1)
-        where = "of the inputs on which the former module was sure of"
-        lost = f"{1 - kept_count / max(former_count, 1e-9):.0%} {where} class {number} get another"
-        gained = f"class {number} gets {(new_count - kept_count) / confident:.0%} {where} another"
+        of_confident = "of the inputs on which the former module was sure of"
+        lost = (
+            f"{1 - kept_count / max(former_count, 1e-9):.0%} {of_confident} "
+            f"class {number} get another"
+        )
+        gained = (
+            f"class {number} gets {(new_count - kept_count) / confident:.0%} {of_confident} another"
+        )
         may_lose = self._widen(
             limit, self.expected.dropped[number] * confident / max(former_count, 1e-9)
         )
@@ -253,12 +271,12 @@ class AnswerPool:
             return Findings()
         limit = max(limit, yardstick.least_limit)
         rows = (self._compare_row(number, yardstick, limit) for number in range(len(self.values)))
-        found = tuple(filter(None, rows))
+        differences = tuple(filter(None, rows))
         least = max(yardstick.floor, self._step)
         if all(math.sqrt(row.former_variance) <= least for row in self.values):
             missing = f"the former module's output hardly varied over {self.inputs:,} inputs"
-            return Findings((Signal.VALUES,), found, missing, needs_more=True)
-        return Findings((Signal.VALUES,), found)
+            return Findings((Signal.VALUES,), differences, missing, needs_more=True)
+        return Findings((Signal.VALUES,), differences)
 
     def describe_scatter(self) -> str:
         """Describe an output on which the modules disagree by more than its usual variation.
@@ -268,7 +286,9 @@ class AnswerPool:
         for number, row in enumerate(self.values if not self.expected.values else ()):
             both = _centre(row), self._pool_row(number, within_sites=True)
             least = self._resolution(row) ** 2
-            if any(each.squared_difference > max(each.former_variance, least) for each in both):
+            if any(
+                moments.squared_difference > max(moments.former_variance, least) for moments in both
+            ):
                 return self.describe_values(number)
         return ""
 
@@ -293,9 +313,9 @@ class AnswerPool:
         explained = 0.0
         factor = yardstick.factor
         # This runs once if the labelled samples have statistics of this row, and else never.
-        for known in self.expected.values[number : number + 1]:
-            explained = math.sqrt(known.squared_difference)
-            factor *= _measure_stretch(known, resolution)
+        for expected_row in self.expected.values[number : number + 1]:
+            explained = math.sqrt(expected_row.squared_difference)
+            factor *= _measure_stretch(expected_row, resolution)
         allowed = self._widen(limit * (2 if yardstick.rank and _ranks_alike(row) else 1))
         explained_distance = self._widen(0, explained)
         noticeable = min(self._widen(limit), 1) / 2

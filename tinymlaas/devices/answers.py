@@ -86,7 +86,7 @@ def judge_answers(
     samples have shown the `expected` change. With `stops_if_dead`, a constant output is a
     difference whatever the `limits`.
     """
-    useful = [each for each in comparisons if not each.is_fruitless]
+    useful = [comparison for comparison in comparisons if not comparison.is_fruitless]
     if not useful:
         return None
     pool = AnswerPool(useful, fleet, expected)
@@ -99,7 +99,9 @@ def judge_answers(
             dead = pool.find_dead_output(has_classes=has_classes)
     failures = pool.compare_failures(limits, min_failed).differences
     worst = max(
-        (*failures, *dead, *findings.differences), key=lambda each: each.proven, default=None
+        (*failures, *dead, *findings.differences),
+        key=lambda difference: difference.proven,
+        default=None,
     )
     verdict = AnswerVerdict(len(useful), pool, findings.signals, worst, findings.missing)
     if not (findings.signals or findings.needs_more or worst):
@@ -119,8 +121,8 @@ def judge_answers(
             verdict = replace(
                 verdict, missing=f"{words}, but the devices' surroundings may explain that"
             )
-    wanted = MIN_PAIRS * min(len(useful), MIN_SITUATIONS)
-    open_ended = bool(worst) or findings.needs_more or pool.inputs < wanted
+    min_inputs = MIN_PAIRS * min(len(useful), MIN_SITUATIONS)
+    open_ended = bool(worst) or findings.needs_more or pool.inputs < min_inputs
     return replace(verdict, awaited=open_ended and pool.is_running)
 
 
@@ -141,10 +143,10 @@ def _check_task(
     task: TaskName | None,
     meaning: Meaning | None,
     limits: Limits,
-    counted: Sequence[int],
+    class_counts: Sequence[int],
 ) -> Findings:
     """Compare the answers in the way that suits the output's task, or else its meaning."""
-    classes = pool.compare_classes(limits, counted)
+    classes = pool.compare_classes(limits, class_counts)
     is_one_score = meaning is Meaning.SCORE and pool.elements == 1
     if is_one_score and task in (None, TaskName.BINARY):
         return _check_single_score(pool, limits, classes, may_be_anomaly_score=task is None)
@@ -156,10 +158,10 @@ def _check_task(
     check = TASKS[task].on_device
     if check is DeviceCheck.CLASSES:
         return classes
-    found = pool.compare_values(_YARDSTICKS[check], limits)
+    value_findings = pool.compare_values(_YARDSTICKS[check], limits)
     if check is DeviceCheck.RANGE:
-        return Findings((), found.differences, "only the range of boxes is compared")
-    return found
+        return Findings((), value_findings.differences, "only the range of boxes is compared")
+    return value_findings
 
 
 def _check_single_score(
@@ -191,10 +193,10 @@ def _check_single_score(
 
 def _check_value_or_anomaly_score(pool: AnswerPool, limits: Limits) -> Findings:
     """Check one number of unknown meaning, by limits between those of its two likely meanings."""
-    found = pool.compare_values(_VALUE_OR_ANOMALY_SCORE, limits)
+    findings = pool.compare_values(_VALUE_OR_ANOMALY_SCORE, limits)
     if pool.compare_values(_YARDSTICKS[DeviceCheck.VALUES], limits).differences:
-        return replace(found, missing=_NO_MEANING.format("values"), needs_more=True)
-    return found
+        return replace(findings, missing=_NO_MEANING.format("values"), needs_more=True)
+    return findings
 
 
 def _check_logits_or_values(pool: AnswerPool, limits: Limits, classes: Findings) -> Findings:
@@ -203,7 +205,10 @@ def _check_logits_or_values(pool: AnswerPool, limits: Limits, classes: Findings)
     if gross := pool.compare_values(_YARDSTICKS[DeviceCheck.RANGE], limits).differences:
         return Findings(values.signals, gross)
     if classes.differences and values.differences:
-        proven = all(any(one.proven for one in each.differences) for each in (classes, values))
+        proven = all(
+            any(difference.proven for difference in findings.differences)
+            for findings in (classes, values)
+        )
         return Findings(values.signals, (values.differences[0]._replace(proven=proven),))
     if classes.differences or values.differences:
         return Findings(missing=_NO_MEANING.format("classes" if classes.differences else "values"))

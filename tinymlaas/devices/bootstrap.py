@@ -50,11 +50,13 @@ async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> Non
         async with asyncio.timeout(_SECONDS):
             await ask(Code.DELETE, "0")  # the bootstrap account is never deleted
             await ask(Code.DELETE, "1")
-            taken = {0}  # most devices keep the bootstrap account in instance 0
+            used_instances = {0}  # most devices keep the bootstrap account in instance 0
             with contextlib.suppress(CoapError):
                 links = (await ask(Code.GET, "0", accept=_LINKS)).payload.decode(errors="replace")
-                taken = resources.parse_instance_ids(links, 0) or taken
-            free = next(each for each in itertools.count() if each not in taken)
+                used_instances = resources.parse_instance_ids(links, 0) or used_instances
+            free = next(
+                instance for instance in itertools.count() if instance not in used_instances
+            )
             await write(f"0/{free}", _security_object_settings(peer))
             # Object 1 (Server): short id, lifetime, storing of notifications, binding (UDP).
             await write("1/0", {0: _SHORT_ID, 1: _LIFETIME, 6: False, 7: "U"})

@@ -109,24 +109,26 @@ class _DeviceCounts:
 def _counters_to_matrix(counters: Sequence[Counters]) -> Floats:
     """Return a row for each device: six totals, then the histograms of classes and confidence."""
     table = np.zeros((len(counters), 6 + CLASS_BINS + _CONFIDENCE_BINS))
-    for row, each in zip(table, counters, strict=True):
+    for row, device in zip(table, counters, strict=True):
         row[:6] = (
-            each.inferences,
-            each.errors,
-            each.saturated,
-            each.resets,
-            each.crashes,
-            each.until,
+            device.inferences,
+            device.errors,
+            device.saturated,
+            device.resets,
+            device.crashes,
+            device.until,
         )
-        row[6 : 6 + len(each.classes)] = each.classes
-        row[6 + CLASS_BINS :][: len(each.confidence)] = each.confidence
+        row[6 : 6 + len(device.classes)] = device.classes
+        row[6 + CLASS_BINS :][: len(device.confidence)] = device.confidence
     return table
 
 
 def _counts_between(starts: Sequence[Counters | None], ends: Sequence[Counters]) -> _DeviceCounts:
     """Return each device's counts between two snapshots; an unknown duration is 0 seconds."""
-    begun = [start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)]
-    first = _counters_to_matrix(begun)
+    start_counters = [
+        start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)
+    ]
+    first = _counters_to_matrix(start_counters)
     table = np.maximum(_counters_to_matrix(ends) - first, 0)
     # Column 5 has the seconds. A start time of 0 means that it is unknown.
     table[first[:, 5] == 0, 5] = 0
@@ -159,7 +161,7 @@ class ControlGroupComparison:
         """
         self._expected = expected
         self._unsettled = unsettled
-        controls = [each for each in controls if each.latest != each.start]
+        controls = [control for control in controls if control.latest != control.start]
         controls = controls if len(controls) >= MIN_CONTROL_DEVICES else []
         self.devices = len(updated)
         self.controls = len(controls)
@@ -167,17 +169,19 @@ class ControlGroupComparison:
         # Every array below has a row for each device: first the updated ones, then the controls.
         # `_past` has the counts from before the comparison period, and `_period` those within it.
         self._updated: Mask = np.arange(len(every)) < len(updated)
-        self._has_past: Mask = np.array([each.past is not None for each in every], bool)
+        self._has_past: Mask = np.array([device.past is not None for device in every], bool)
         self._past = _counts_between(
-            [None] * len(every), [each.past or _ZERO_COUNTERS for each in every]
+            [None] * len(every), [device.past or _ZERO_COUNTERS for device in every]
         )
         self._period = _counts_between(
-            [each.start for each in every], [each.latest for each in every]
+            [device.start for device in every], [device.latest for device in every]
         )
         self.inferences = int(self._period.inferences[self._updated].sum())
         self.has_past = bool(self._has_past[self._updated].any())
         self._ran_in_both: Mask = (self._past.inferences > 0) & (self._period.inferences > 0)
-        meanings = [((each.past or _ZERO_COUNTERS).meaning, each.latest.meaning) for each in every]
+        meanings = [
+            ((device.past or _ZERO_COUNTERS).meaning, device.latest.meaning) for device in every
+        ]
         self._classifying: Mask = np.array(
             [old not in WITHOUT_CLASSES and new not in WITHOUT_CLASSES for old, new in meanings],
             bool,
@@ -185,10 +189,10 @@ class ControlGroupComparison:
         self._confident: Mask = np.array(
             [old in _WITH_CONFIDENCE and new in _WITH_CONFIDENCE for old, new in meanings], bool
         )
-        with_answers = np.array([each.with_answers for each in every], bool)
+        with_answers = np.array([device.with_answers for device in every], bool)
         self._confident &= with_answers
         self._with_rates: Mask = self._classifying & with_answers
-        self._classifying = self._with_rates & ~np.array([each.paired for each in every], bool)
+        self._classifying = self._with_rates & ~np.array([device.paired for device in every], bool)
 
     @property
     def size(self) -> int:
@@ -226,7 +230,10 @@ class ControlGroupComparison:
         past = self._past.classes[classifies].sum(0)
         period = self._period.classes[classifies].sum(0)
         commonest = (past + period).argmax()
-        return all(each.sum() - each[commonest] < _AWAITED_PER_CLASS for each in (past, period))
+        return all(
+            histogram.sum() - histogram[commonest] < _AWAITED_PER_CLASS
+            for histogram in (past, period)
+        )
 
     def differences(self, limits: Mapping[Signal, float], min_failed: int) -> Iterator[Regression]:
         """Yield a difference for each signal in `limits` that has enough data to be compared.
@@ -244,8 +251,8 @@ class ControlGroupComparison:
             Signal.CONFIDENCE: self._compare_confidence,
         }
         for signal, measure in measures.items():
-            if signal in limits and self.devices and (found := measure(limits[signal])):
-                yield found
+            if signal in limits and self.devices and (regression := measure(limits[signal])):
+                yield regression
 
     def _split_controls(self, scores: Floats, usable: Mask) -> tuple[Floats, Floats]:
         """Return the `usable` scores of updated devices, and those of controls if enough exist."""
@@ -295,9 +302,9 @@ class ControlGroupComparison:
             return None
         if period.errors[new].sum() < _MIN_ERRORS or (period.errors[new] > 0).sum() < min_failed:
             return Regression(Signal.ERRORS, 0, 1, "")
-        before, after = (_safe_ratio(each.errors, each.inferences) for each in (past, period))
+        before, after = (_safe_ratio(counts.errors, counts.inferences) for counts in (past, period))
         rate_before, rate_after = (
-            _pooled_ratio(each.errors, each.inferences, new) for each in (past, period)
+            _pooled_ratio(counts.errors, counts.inferences, new) for counts in (past, period)
         )
         of_controls = self._split_controls(after - before, usable)[1]
         chance = self._rate_p_value(
@@ -343,8 +350,8 @@ class ControlGroupComparison:
         usable = (past.seconds > 0) & (period.seconds > 0) & (past.resets < _MAX_RESET_COUNT)
         # Add one reset, since a short history without any does not show that the rate is zero.
         expected = (past.resets + 1) * _safe_ratio(period.seconds, past.seconds)
-        more = period.resets >= 2 * expected + _MIN_RESETS
-        resetting, of_controls = self._split_controls(more.astype(float), usable)
+        resets_more = period.resets >= 2 * expected + _MIN_RESETS
+        resetting, of_controls = self._split_controls(resets_more.astype(float), usable)
         if not len(resetting):
             return None
         scores = _log_ratio(period.resets, expected)
@@ -367,10 +374,14 @@ class ControlGroupComparison:
             if past and past.mean_us and latest.mean_us
         ]
         sides = list(zip(*timed, strict=True))
-        if not timed or min(sum(each.inferences for each in side) for side in sides) < _MIN_TIMED:
+        if (
+            not timed
+            or min(sum(counters.inferences for counters in side) for side in sides) < _MIN_TIMED
+        ):
             return None
         old, new = (
-            sum(each.mean_us - each.comparing_us for each in side) / len(side) for side in sides
+            sum(counters.mean_us - counters.comparing_us for counters in side) / len(side)
+            for side in sides
         )
         words = f"an inference takes {new / 1000:,.1f} ms, and took {old / 1000:,.1f} ms before"
         slower = new / max(old, 1) - 1 if new >= old + _MIN_SLOWDOWN_MICROSECONDS else 0.0
@@ -386,8 +397,12 @@ class ControlGroupComparison:
         usable = self._ran_in_both
         if not self._has_enough_inferences(past.inferences, period.inferences, usable):
             return None
-        before, after = (_safe_ratio(each.saturated, each.inferences) for each in (past, period))
-        rate_before, rate_after = (_mean(each[usable & self._updated]) for each in (before, after))
+        before, after = (
+            _safe_ratio(counts.saturated, counts.inferences) for counts in (past, period)
+        )
+        rate_before, rate_after = (
+            _mean(rates[usable & self._updated]) for rates in (before, after)
+        )
         words = f"{rate_after:.0%} of inputs are saturated, compared with {rate_before:.0%} before"
         return _test_scores(
             Signal.SATURATED, *self._split_controls(after - before, usable), limit, words
@@ -422,7 +437,7 @@ class ControlGroupComparison:
         middles = (np.arange(_CONFIDENCE_BINS) + 0.5) / _CONFIDENCE_BINS
         before, after = shares.then @ middles, shares.now @ middles
         mean_before, mean_after = (
-            _mean(each[shares.usable & self._updated]) for each in (before, after)
+            _mean(confidences[shares.usable & self._updated]) for confidences in (before, after)
         )
         words = f"the mean confidence is {mean_after:.0%}, compared with {mean_before:.0%} before"
         return _test_scores(
@@ -458,17 +473,17 @@ class ControlGroupComparison:
             return None
         of_unpaired = self._class_shares(self._classifying)
         of_all = self._class_shares(self._with_rates) if self._unsettled else None
-        found = [
+        class_changes = [
             self._compare_rate(number, shares, -math.log(1 - limit))
             for number in range(CLASS_BINS)
             if (shares := of_all if number in self._unsettled else of_unpaired)
         ]
-        measured = [each for each in found if each is not None]
+        measured = [change for change in class_changes if change is not None]
         if not measured:
             return None
         # 1 - exp(-x) turns the logarithm of a ratio back into the share that a rate has lost.
-        beyond = [each for each in measured if -math.expm1(-each.excess) > limit]
-        worst = min(beyond or measured, key=lambda each: 1 if each.p is None else each.p)
+        beyond = [change for change in measured if -math.expm1(-change.excess) > limit]
+        worst = min(beyond or measured, key=lambda change: 1 if change.p is None else change.p)
         p = None if worst.p is None else min(1, worst.p * len(measured))
         return Regression(Signal.RATES, -math.expm1(-worst.excess), p, worst.words, worst.scores)
 
@@ -481,13 +496,13 @@ class ControlGroupComparison:
         expected, control_expected = self._split_controls(
             shares.then[:, number] * count, shares.usable
         )
-        seen, control_seen = self._split_controls(shares.now[:, number] * count, shares.usable)
-        if (occurrences := max(expected.sum(), seen.sum())) < _MIN_INFERENCES_PER_CLASS:
+        observed, control_seen = self._split_controls(shares.now[:, number] * count, shares.usable)
+        if (occurrences := max(expected.sum(), observed.sum())) < _MIN_INFERENCES_PER_CLASS:
             return None
         # If single devices see this class too rarely, pool several devices into each sample.
-        group_size = math.ceil(_MIN_INFERENCES_PER_CLASS * len(seen) / occurrences - 1e-9)
+        group_size = math.ceil(_MIN_INFERENCES_PER_CLASS * len(observed) / occurrences - 1e-9)
         group_size = min(group_size, len(control_seen) // MIN_CONTROL_DEVICES or group_size)
-        new = _log_ratio(_sum_runs(seen, group_size), _sum_runs(expected, group_size))
+        new = _log_ratio(_sum_runs(observed, group_size), _sum_runs(expected, group_size))
         control = _log_ratio(
             _sum_runs(control_seen, group_size), _sum_runs(control_expected, group_size)
         )
@@ -498,14 +513,14 @@ class ControlGroupComparison:
         total = count[shares.usable & self._updated].sum()
         words = (
             f"the rate of class {number} has changed by a factor of {math.exp(_mean(new)):,.1f} on "
-            f"a typical device (in all it has {seen.sum() / total:.1%} of inferences, and had "
+            f"a typical device (in all it has {observed.sum() / total:.1%} of inferences, and had "
             f"{expected.sum() / total:.1%})"
         )
         if not len(control):
             return _test_scores(Signal.RATES, new, control, 2 * limit, words)
         # The module's effect and the sites' own changes are independent, so their squares add up.
         effect = math.sqrt(max(_mean(new) ** 2 - _mean(control) ** 2, 0))
-        if len(seen) < _MIN_UPDATED_DEVICES and effect <= 2 * limit:
+        if len(observed) < _MIN_UPDATED_DEVICES and effect <= 2 * limit:
             effect = 0.0  # one site often changes that much by itself
         return replace(_test_scores(Signal.RATES, new, control, limit, words), excess=effect)
 
@@ -528,9 +543,9 @@ def explain_shares(then: Floats, now: Floats, expected: ExpectedChange | None) -
     """Return the former shares of the classes, moved towards the new as far as is `expected`."""
     if expected is None:
         return then
-    known = np.array(expected.known)
-    most = np.where(known > 0, then / np.maximum(known, 1e-9), 1)
-    return np.clip(now, then - np.array(expected.dropped), most)
+    former_recall = np.array(expected.known)
+    max_shares = np.where(former_recall > 0, then / np.maximum(former_recall, 1e-9), 1)
+    return np.clip(now, then - np.array(expected.dropped), max_shares)
 
 
 def _test_scores(
@@ -547,21 +562,21 @@ def _test_scores(
     )
 
 
-def _safe_ratio(part: Floats, whole: Floats) -> Floats:
-    return np.asarray(part / np.where(whole > 0, whole, np.inf))
+def _safe_ratio(part: Floats, total: Floats) -> Floats:
+    return np.asarray(part / np.where(total > 0, total, np.inf))
 
 
-def _pooled_ratio(part: Floats, whole: Floats, rows: Mask) -> float:
-    return float(part[rows].sum() / max(whole[rows].sum(), 1))
+def _pooled_ratio(part: Floats, total: Floats, rows: Mask) -> float:
+    return float(part[rows].sum() / max(total[rows].sum(), 1))
 
 
 def _mean(values: Floats) -> float:
     return float(values.mean()) if len(values) else 0.0
 
 
-def _log_ratio(seen: Floats, expected: Floats) -> Floats:
-    """Return the logarithm of `seen` / `expected`, with 1 added to both so that 0 is allowed."""
-    return np.asarray(np.log((seen + 1) / (expected + 1)))
+def _log_ratio(observed: Floats, expected: Floats) -> Floats:
+    """Return log(`observed` / `expected`), with 1 added to both so that 0 is allowed."""
+    return np.asarray(np.log((observed + 1) / (expected + 1)))
 
 
 def _sum_runs(values: Floats, unit: int) -> Floats:

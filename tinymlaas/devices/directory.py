@@ -53,8 +53,8 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
         peer = request.remote
         path = request.opt.uri_path
         name = _parse_uri_query(request).get("ep") or self._registry.name_of(peer)
-        what = _REQUESTS.get(path[0] if path else "", "other")
-        self._refusals.log_rejection(what, name, peer.hostinfo, reason)
+        request_kind = _REQUESTS.get(path[0] if path else "", "other")
+        self._refusals.log_rejection(request_kind, name, peer.hostinfo, reason)
 
     async def _route_request(self, request: Message) -> Message:
         registry = self._registry

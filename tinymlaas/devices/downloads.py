@@ -37,9 +37,9 @@ class Offer:
     fetched: int = 0
     whole: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def uri(self, held: int) -> str:
-        """Return the URI for a device that holds the first `held` bytes already."""
-        return f"{self.base}.{held}" if held else self.base
+    def uri(self, resume_offset: int) -> str:
+        """Return the URI for a device that holds the first `resume_offset` bytes already."""
+        return f"{self.base}.{resume_offset}" if resume_offset else self.base
 
 
 class Downloads:
@@ -75,8 +75,8 @@ class Downloads:
     async def serve_block(self, name: str, request: Message) -> Message:
         """Answer a device's request for one block of an update package. Raises aiocoap's errors."""
         number, _, size_exponent = request.opt.block2 or (0, False, _MAX_BLOCK_SZX)
-        named = _NAME.fullmatch(name)
-        token, held = (named[1], int(named[2] or 0)) if named else ("", 0)
+        name_match = _NAME.fullmatch(name)
+        token, resume_offset = (name_match[1], int(name_match[2] or 0)) if name_match else ("", 0)
         # Clients abort a download on any error, so after a restart wait for the offer to return.
         while number and token not in self._offers and time.monotonic() < self._grace_until:
             await asyncio.sleep(_POLL_SECONDS)
@@ -85,18 +85,18 @@ class Downloads:
             raise error.NotFound("no package is on offer at this URI")
         package = offer.package
         start = number << size_exponent + 4
-        total = package.resume_payload_size(held)
-        if size_exponent > _MAX_BLOCK_SZX or start >= total or held >= len(package.data):
+        total = package.resume_payload_size(resume_offset)
+        if size_exponent > _MAX_BLOCK_SZX or start >= total or resume_offset >= len(package.data):
             raise error.BadRequest("the package has no such block")
         size_exponent = min(size_exponent, request.remote.maximum_block_size_exp)
         number = start >> size_exponent + 4
         end = start + (16 << size_exponent)
-        offer.fetched = max(offer.fetched, held + end)
+        offer.fetched = max(offer.fetched, resume_offset + end)
         if end >= total:
             offer.whole.set()
         return Message(
             code=Code.CONTENT,
-            payload=package.resume_payload(held, start, end),
+            payload=package.resume_payload(resume_offset, start, end),
             content_format=OPAQUE,
             etag=package.digest[:4],  # lets a resuming client check that the package is the same
             block2=(number, end < total, size_exponent),

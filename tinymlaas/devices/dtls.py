@@ -63,10 +63,10 @@ class Session(Peer):
     scheme = "coaps"
 
     def __init__(
-        self, port: Port, address: Address, own: str, context: SSL.Context, random: bytes
+        self, port: Port, address: Address, local_ip: str, context: SSL.Context, random: bytes
     ) -> None:
         """Create the server's side of a DTLS handshake; `random` is the ClientHello's nonce."""
-        super().__init__(port, address, own)
+        super().__init__(port, address, local_ip)
         self.random = random
         self.began = time.monotonic()
         self.sequence = 1 << 48  # epoch 1, record 0
@@ -144,29 +144,31 @@ class SecurePort(Port):
     def set_keys(self, keys: Mapping[str, bytes]) -> None:
         """Accept these keys, by identity, and end the sessions that use any other."""
         self._keys = keys
-        for session in [each for each in self._sessions.values() if not self._has_valid_key(each)]:
+        for session in [peer for peer in self._sessions.values() if not self._has_valid_key(peer)]:
             self._close_session(session)
 
-    def receive(self, datagram: bytes, address: Address, own: str) -> None:
+    def receive(self, datagram: bytes, address: Address, local_ip: str) -> None:
         """See `Port.receive`."""
         handshake = self._handshakes.get(address)
         session = self._sessions.get(address)
         # A ClientHello is a handshake record of epoch 0 whose message has the type 1.
         hello = datagram[0] == _HANDSHAKE and datagram[3:5] + datagram[13:14] == b"\0\0\1"
-        known = [each.random for each in (handshake, session) if each is not None]
-        if hello and datagram[_RANDOM] not in known:
-            self._handle_new_client(datagram, address, own)
+        known_nonces = [peer.random for peer in (handshake, session) if peer is not None]
+        if hello and datagram[_RANDOM] not in known_nonces:
+            self._handle_new_client(datagram, address, local_ip)
         elif handshake is not None and datagram[0] != _APPLICATION_DATA:
             handshake.connection.bio_write(datagram)
             self._continue_handshake(handshake)
         elif session is not None:
             session.connection.bio_write(datagram)
             self._deliver_decrypted_messages(session, datagram)
-        elif datagram[0] == _APPLICATION_DATA and not self._follow_new_port(datagram, address, own):
+        elif datagram[0] == _APPLICATION_DATA and not self._follow_new_port(
+            datagram, address, local_ip
+        ):
             reason = "it has no session, as after a restart or a new address: it needs a handshake"
             self._refusals.log_rejection("DTLS", "", Peer(self, address).hostinfo, reason)
 
-    def _follow_new_port(self, datagram: bytes, address: Address, own: str) -> bool:
+    def _follow_new_port(self, datagram: bytes, address: Address, local_ip: str) -> bool:
         """Move the session that can decrypt a record from a new port, which a NAT has given it.
 
         As with a Connection ID, only a record that is newer than all before moves a session.
@@ -183,9 +185,11 @@ class SecurePort(Port):
             return False
         sequence = int.from_bytes(datagram[_SEQUENCE])
         neighbours = itertools.islice(reversed(self._by_host.get(address[0], {})), _MAX_NEIGHBOURS)
-        older = (each for each in neighbours if each.sequence < sequence)
+        older = (neighbour for neighbour in neighbours if neighbour.sequence < sequence)
         self._tries += _MAX_DECRYPTION_TRIES
-        for session in heapq.nlargest(_MAX_DECRYPTION_TRIES, older, key=lambda each: each.sequence):
+        for session in heapq.nlargest(
+            _MAX_DECRYPTION_TRIES, older, key=lambda neighbour: neighbour.sequence
+        ):
             # With CBC OpenSSL ends a session at a record that is not its own.
             if "CBC" in (session.connection.get_cipher_name() or "CBC"):
                 continue
@@ -196,7 +200,7 @@ class SecurePort(Port):
                 continue
             self._sessions[address] = self._sessions.pop(session.address)
             session.address = address
-            session.own = own
+            session.own = local_ip
             self._deliver_decrypted_messages(session, datagram)
             return True
         return False
@@ -215,9 +219,9 @@ class SecurePort(Port):
     def _has_valid_key(self, session: Session) -> bool:
         return self._keys.get(session.identity or "") == session.key
 
-    def _handle_new_client(self, datagram: bytes, address: Address, own: str) -> None:
+    def _handle_new_client(self, datagram: bytes, address: Address, local_ip: str) -> None:
         """Keep no state for a client until a cookie proves that it owns its address."""
-        session = Session(self, address, own, self._context, datagram[_RANDOM])
+        session = Session(self, address, local_ip, self._context, datagram[_RANDOM])
         session.connection.bio_write(datagram)
         try:
             session.connection.DTLSv1_listen()
@@ -325,12 +329,14 @@ def _max_fragment_bytes(datagram: bytes) -> int:
     message = datagram[_HEADER_BYTES : _HEADER_BYTES + int.from_bytes(datagram[11:13])]
     if datagram[0] != _HANDSHAKE or datagram[3:5] != b"\0\0" or message[0] != _SERVER_HELLO:
         return 0
-    at = _MESSAGE_HEADER_BYTES + 2 + 32  # after the version and the random bytes
-    at += 1 + message[at] + 2 + 1 + 2  # session id, cipher suite, compression, extensions' length
-    while at < len(message):
-        if int.from_bytes(message[at : at + 2]) == _MAX_FRAGMENT_LENGTH:
-            return 256 << message[at + 4]
-        at += 4 + int.from_bytes(message[at + 2 : at + 4])
+    offset = _MESSAGE_HEADER_BYTES + 2 + 32  # after the version and the random bytes
+    offset += (
+        1 + message[offset] + 2 + 1 + 2
+    )  # session id, cipher suite, compression, extensions' length
+    while offset < len(message):
+        if int.from_bytes(message[offset : offset + 2]) == _MAX_FRAGMENT_LENGTH:
+            return 256 << message[offset + 4]
+        offset += 4 + int.from_bytes(message[offset + 2 : offset + 4])
     return 0
 
 

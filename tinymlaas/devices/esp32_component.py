@@ -159,10 +159,14 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
 
 
 def _find_board(archive: Archive, profile: DeviceProfile | None) -> Esp32Board | None:
-    own = find_board(archive)
-    given = find_esp32_board(profile.capability_class(), profile) if profile else None
+    module_board = find_board(archive)
+    profile_board = find_esp32_board(profile.capability_class(), profile) if profile else None
     # Only the module says whether its arena is in PSRAM.
-    return replace(given, psram_bytes=own.psram_bytes if own else 0) if given else own
+    return (
+        replace(profile_board, psram_bytes=module_board.psram_bytes if module_board else 0)
+        if profile_board
+        else module_board
+    )
 
 
 def _estimate_image_bytes(archive: Archive) -> int:

@@ -156,12 +156,14 @@ def _list_layouts(needs: FlashNeeds) -> Iterator[tuple[int, int, int]]:
     A table cannot be changed over the air, so slots have room for a model half as large again if
     they can. Devices in the field have the first of these layouts that fits: keep their order.
     """
-    most = min(needs.flash_bytes >> 20, _MAX_MEGABYTES)
+    max_megabytes = min(needs.flash_bytes >> 20, _MAX_MEGABYTES)
     roomy = _round_up(needs.image_bytes * 3 // 2, _SECTOR_BYTES)
-    yield from ((2, roomy, each) for each in FLASH_MEGABYTES if each <= most)
-    yield 2, needs.min_slot_bytes, most
-    yield 1, roomy, most
-    yield 1, needs.min_slot_bytes, most
+    yield from (
+        (2, roomy, megabytes) for megabytes in FLASH_MEGABYTES if megabytes <= max_megabytes
+    )
+    yield 2, needs.min_slot_bytes, max_megabytes
+    yield 1, roomy, max_megabytes
+    yield 1, needs.min_slot_bytes, max_megabytes
 
 
 def read_partitions(path: Path) -> PartitionTable | None:
@@ -181,14 +183,14 @@ def read_partitions(path: Path) -> PartitionTable | None:
         name, kind, subtype, offset, size = map(str.strip, f"{line},,,,".split(",")[:5])
         if kind in ("bootloader", "partition_table") and size == "N/A":
             continue
-        where = f"{path}, line {number}"
-        length = _parse_number(size, where)
+        location = f"{path}, line {number}"
+        length = _parse_number(size, location)
         is_app = kind in ("app", "0", "0x00")
         start = _round_up(end, _PAGE_BYTES if is_app else _SECTOR_BYTES)
-        start = _parse_number(offset, where) if offset else start
+        start = _parse_number(offset, location) if offset else start
         if start < end and kind not in ("bootloader", "partition_table"):
             raise UsageError(
-                f"{where}: the partition {name[:20]!r} overlaps an earlier one, which ends at "
+                f"{location}: the partition {name[:20]!r} overlaps an earlier one, which ends at "
                 f"{end:#x}: move it, or shrink the earlier one"
             )
         end = max(end, start + length)
@@ -205,10 +207,10 @@ def read_partitions(path: Path) -> PartitionTable | None:
     return PartitionTable(text, line, offset=start, size=length, app_sizes=app_sizes, end=end)
 
 
-def _parse_number(text: str, where: str) -> int:
-    if (found := _NUMBER.fullmatch(text.lower())) is None:
-        raise UsageError(f"{where}: write offset and size as in 'nvs, data, nvs, 0x9000, 20K'")
-    return int(found[1], 0) << {"": 0, "k": 10, "m": 20}[found[2]]
+def _parse_number(text: str, location: str) -> int:
+    if (number_match := _NUMBER.fullmatch(text.lower())) is None:
+        raise UsageError(f"{location}: write offset and size as in 'nvs, data, nvs, 0x9000, 20K'")
+    return int(number_match[1], 0) << {"": 0, "k": 10, "m": 20}[number_match[2]]
 
 
 def _round_up(number: int, unit: int) -> int:

@@ -64,12 +64,15 @@ class ClassHistory:
         rows = [
             both
             for both in counters
-            if all(any(each.classes) and each.meaning not in WITHOUT_CLASSES for each in both)
+            if all(
+                any(snapshot.classes) and snapshot.meaning not in WITHOUT_CLASSES
+                for snapshot in both
+            )
         ]
         self._past_counts, new_counts = np.zeros((2, len(rows), CLASS_BINS))
-        for at, (before, after) in enumerate(rows):
-            self._past_counts[at, : len(before.classes)] = before.classes
-            new_counts[at, : len(after.classes)] = after.classes
+        for device_index, (before, after) in enumerate(rows):
+            self._past_counts[device_index, : len(before.classes)] = before.classes
+            new_counts[device_index, : len(after.classes)] = after.classes
         seconds = np.array([new.until - (new.since or old.until or new.until) for old, new in rows])
         inferences = new_counts.sum(1)
         situations = np.array([*map(count_situations, inferences, seconds)])
@@ -81,11 +84,11 @@ class ClassHistory:
             new_counts / inferences[:, None],
         )
         self._former_shares, self._new_shares = (
-            situations @ each / max(self._situations, 1) for each in shares
+            situations @ device_shares / max(self._situations, 1) for device_shares in shares
         )
         hourly = 3600 * inferences * (seconds > 0) / max(seconds.clip(0).sum(), 1)
         # Each class's events per device and hour: by the former module, and by the new one.
-        self._hourly = [hourly @ each for each in shares]
+        self._hourly = [hourly @ device_shares for device_shares in shares]
 
     def find_dead_output(self) -> Difference | None:
         """Return a defect if the new module gives only one class, and the former one gave several.
@@ -131,7 +134,7 @@ class ClassHistory:
         is_event = (self._former_shares < _RARE) & (self._former_shares + self._new_shares > 0)
         for number in np.flatnonzero(is_event).tolist():
             former_share, new_share = (
-                float(each[number]) for each in (expected_shares, self._new_shares)
+                float(class_shares[number]) for class_shares in (expected_shares, self._new_shares)
             )
             event_count = max(self._former_shares[number], new_share) * self._situations
             rate = EventRate(
@@ -165,13 +168,13 @@ class ClassHistory:
         self, number: int, former_share: float, new_share: float, is_confirmed: bool
     ) -> Difference:
         past = self._past_counts.sum()
-        seen = new_share * self._situations
+        new_events = new_share * self._situations
         before = former_share * past
         ratio = self._situations / past
         if new_share > former_share:
-            proven = exceeds_by_more_than_chance(seen, before, ratio)
+            proven = exceeds_by_more_than_chance(new_events, before, ratio)
         else:
-            proven = exceeds_by_more_than_chance(before, seen, 1 / ratio)
+            proven = exceeds_by_more_than_chance(before, new_events, 1 / ratio)
         proven = proven and max(former_share, new_share) * self._situations >= MIN_SITUATIONS
         # A quiet day is ordinary, and so is a busy hour.
         is_lasting_rise = new_share > former_share and self._seconds >= FULL_WATCH_SECONDS

@@ -97,8 +97,8 @@ def export_agent_sources(
     facts = _board_template_values(device, module)
     files = agent_sources(list_agent_macros(module) if module else [])
     if module:
-        own = updatable_sources(module)
-        files |= {f"updatable/{name}": content for name, content in own.items()}
+        module_files = updatable_sources(module)
+        files |= {f"updatable/{name}": content for name, content in module_files.items()}
     files["object.xml"] = (AGENT / "object.xml").read_bytes()
     for name in ("CMakeLists.txt", "check_flash.cmake"):
         files[name] = (AGENT / "port" / name).read_bytes()
@@ -224,8 +224,8 @@ def _find_firmware_room(device: DeviceProfile | None, bin_safe: bool) -> list[ra
 def _write_regions(room: Sequence[range]) -> str:
     names = ("VECTORS", "FLASH")[-len(room) :]
     regions = "".join(
-        f"  {name} (rx) : ORIGIN = {each.start:#x}, LENGTH = {len(each):#x}\n"
-        for name, each in zip(names, room, strict=True)
+        f"  {name} (rx) : ORIGIN = {region.start:#x}, LENGTH = {len(region):#x}\n"
+        for name, region in zip(names, room, strict=True)
     )
     alias = 'REGION_ALIAS("VECTORS", FLASH);\n' if len(room) == 1 else ""
     return _REGIONS.format(regions=regions) + alias

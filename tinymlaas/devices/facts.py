@@ -154,19 +154,21 @@ async def _read_report(server: Server, device: Device) -> DeviceState | None:
 
 
 async def _read_resources(server: Server, device: Device, object_id: int) -> dict[int, Value]:
-    wanted = _FACTS[object_id]
-    texts, opaque = ((*wanted, _COMPRESSION), _OPAQUE) if object_id == MODULE else (wanted, ())
-    found: dict[int, Value] = {}
+    fact_resources = _FACTS[object_id]
+    texts, opaque = (
+        ((*fact_resources, _COMPRESSION), _OPAQUE) if object_id == MODULE else (fact_resources, ())
+    )
+    resource_values: dict[int, Value] = {}
     for _ in range(2):
         if device.has(object_id):
-            found = await server.read(device, f"{object_id}/0", texts, opaque)
-        facts = _decode_facts(object_id, found)
+            resource_values = await server.read(device, f"{object_id}/0", texts, opaque)
+        facts = _decode_facts(object_id, resource_values)
         # Read again if the device reports a fault of the version that it runs. It may have given
         # that module up between two blocks of the answer, and the module would look confirmed.
         gave_up = facts.get("module_fault") in MODULE_FAULTS
         if not gave_up or facts["fault_version"] != facts["version"]:
             break
-    return found
+    return resource_values
 
 
 def _decode_facts(object_id: int, values: Mapping[int, Value]) -> dict[str, object]:
@@ -176,25 +178,30 @@ def _decode_facts(object_id: int, values: Mapping[int, Value]) -> dict[str, obje
 
 
 def _record_module(
-    registry: Registry, device: Device, found: Mapping[int, Value], more: Mapping[str, object]
+    registry: Registry,
+    device: Device,
+    resource_values: Mapping[int, Value],
+    overrides: Mapping[str, object],
 ) -> None:
-    """Record the resources of our object, and `more` facts that replace theirs."""
-    facts = _decode_facts(MODULE, found)
+    """Record the resources of our object, and the `overrides` that replace their facts."""
+    facts = _decode_facts(MODULE, resource_values)
     objects = device.registration.objects if device.registration else ()
     facts["peripherals"] = append_sensor_names(str(facts["peripherals"]), objects)
-    facts |= more
+    facts |= overrides
     if not facts["module_interface"]:
         facts["module_interface"] = registry.interfaces.get(to_int(str(facts["version"])), "")
-    facts["trusted_keys"] = decode_trusted_keys(found.get(_TRUSTED_KEYS))
-    fault = to_int(found.get(_FAULT))
-    code_id = found.get(_CODE_ID)
+    facts["trusted_keys"] = decode_trusted_keys(resource_values.get(_TRUSTED_KEYS))
+    fault = to_int(resource_values.get(_FAULT))
+    code_id = resource_values.get(_CODE_ID)
     for number, name in _FACTS_BY_FAULT.items():
         facts[name] = facts["fault_version"] if fault == number else 0
     facts["flash_overlap"] = fault == _OVERLAP_FAULT
     facts["code_id"] = code_id[:CODE_ID_BYTES].hex() if isinstance(code_id, bytes) else ""
     if facts["code_id"] != device.facts.code_id:  # one version then stands for another module
         device.counters = device.reading = None
-    registry.add_reading(device, tally.decode_counters(found.get(_COUNTERS), registry.meanings))
+    registry.add_reading(
+        device, tally.decode_counters(resource_values.get(_COUNTERS), registry.meanings)
+    )
     registry.set_facts(device, facts)
 
 
@@ -207,12 +214,16 @@ def record_relayed(registry: Registry, device: Device, report: DeviceReport) -> 
         **{"module_fault": state.fault, "fault_version": state.fault_version},
         "scaled_tensors": state.scaled,
     }
-    found: dict[int, Value] = {_COUNTERS: state.counters, _TRUSTED_KEYS: report.keys}
-    found[_CODE_ID] = report.code_id
-    found |= {at: str(numbers[name]) for at, (name, _) in _FACTS[MODULE].items() if name in numbers}
+    resource_values: dict[int, Value] = {_COUNTERS: state.counters, _TRUSTED_KEYS: report.keys}
+    resource_values[_CODE_ID] = report.code_id
+    resource_values |= {
+        resource_id: str(numbers[name])
+        for resource_id, (name, _) in _FACTS[MODULE].items()
+        if name in numbers
+    }
     texts = {name: to_text(text) for name, text in report.texts.items()}
     registry.add_comparison(device, state)
-    _record_module(registry, device, found, texts)
+    _record_module(registry, device, resource_values, texts)
 
 
 async def _facts_from_board_label(server: Server, device: Device) -> dict[str, object]:
@@ -222,13 +233,17 @@ async def _facts_from_board_label(server: Server, device: Device) -> dict[str, o
     if not board or not device.has(SOFTWARE):
         return {"board": board}
     facts = {"board": board, **facts_from_profile(board)}
-    found = await server.read(device, f"{SOFTWARE}/0", (_NAME, _VERSION, STATE, ACTIVE))
-    if to_int(found.get(STATE)) == INSTALLED and to_int(found.get(ACTIVE)):
+    resource_values = await server.read(device, f"{SOFTWARE}/0", (_NAME, _VERSION, STATE, ACTIVE))
+    if to_int(resource_values.get(STATE)) == INSTALLED and to_int(resource_values.get(ACTIVE)):
         # Few clients look into a package for its version: the others run what they last activated.
-        named = to_int(to_text(found.get(_VERSION)))
-        version = named if named in registry.interfaces else device.activated
+        reported_version = to_int(to_text(resource_values.get(_VERSION)))
+        version = reported_version if reported_version in registry.interfaces else device.activated
         if version := version or device.facts.version:
-            facts |= {"version": version, "newest": version, "module": to_text(found.get(_NAME))}
+            facts |= {
+                "version": version,
+                "newest": version,
+                "module": to_text(resource_values.get(_NAME)),
+            }
     return facts
 
 
@@ -238,12 +253,12 @@ def record_sent(registry: Registry, device: Device, sent: Mapping[tuple[int, ...
     Values that describe an update must be consistent, so they only cause the device to be read
     again.
     """
-    known = (
+    pushed_facts = (
         (sent.get((DEVICE, 0, resource)), name, decode)
         for resource, (name, decode) in _FACTS[DEVICE].items()
     )
     registry.set_facts(
-        device, {name: decode(value) for value, name, decode in known if value is not None}
+        device, {name: decode(value) for value, name, decode in pushed_facts if value is not None}
     )
     sleeps = device.registration is not None and device.registration.queue_mode
     if sleeps or any(path[0] in (FIRMWARE, software_object_id(device), MODULE) for path in sent):

@@ -11,38 +11,40 @@ from tinymlaas.contract.fleets.field import Counters, FieldReport
 
 
 def sum_by_version(
-    counters: Iterable[Counters], most: int, *, of_weights: bool = False
+    counters: Iterable[Counters], max_versions: int, *, of_weights: bool = False
 ) -> tuple[FieldReport, ...]:
-    """Sum devices' inference counters by module version, for the `most` newest versions.
+    """Sum devices' inference counters by module version, for the `max_versions` newest versions.
 
     If they are versions `of_weights`, the report on the linked ones is marked.
     """
-    found: dict[int, list[Counters]] = defaultdict(list)
-    for each in counters:
-        found[each.version].append(each)
+    by_version: dict[int, list[Counters]] = defaultdict(list)
+    for device in counters:
+        by_version[device.version].append(device)
     return tuple(
-        total(found[version], version, linked=of_weights and version == LINKED_VERSION)
-        for version in sorted(found, reverse=True)[:most]
+        total(by_version[version], version, linked=of_weights and version == LINKED_VERSION)
+        for version in sorted(by_version, reverse=True)[:max_versions]
     )
 
 
 def total(counters: Sequence[Counters], version: int = 0, *, linked: bool = False) -> FieldReport:
     """Return the counters of several devices as one report."""
-    timed = [each for each in counters if each.mean_us]
-    time = sum(each.mean_us * each.inferences for each in timed)
+    timed = [device for device in counters if device.mean_us]
+    time = sum(device.mean_us * device.inferences for device in timed)
     return FieldReport(
         version=version,
         devices=len(counters),
         linked=linked,
-        inferences=sum(each.inferences for each in counters),
-        errors=sum(each.errors for each in counters),
-        saturated=sum(each.saturated for each in counters),
-        mean_us=round(time / max(1, sum(each.inferences for each in timed))),
-        max_us=max((each.max_us for each in counters), default=0),
-        resets=sum(each.resets for each in counters),
-        crashes=sum(each.crashes for each in counters),
-        classes=_sum_histograms(_scale_histogram(each, each.classes) for each in counters),
-        confidence=_sum_histograms(_scale_histogram(each, each.confidence) for each in counters),
+        inferences=sum(device.inferences for device in counters),
+        errors=sum(device.errors for device in counters),
+        saturated=sum(device.saturated for device in counters),
+        mean_us=round(time / max(1, sum(device.inferences for device in timed))),
+        max_us=max((device.max_us for device in counters), default=0),
+        resets=sum(device.resets for device in counters),
+        crashes=sum(device.crashes for device in counters),
+        classes=_sum_histograms(_scale_histogram(device, device.classes) for device in counters),
+        confidence=_sum_histograms(
+            _scale_histogram(device, device.confidence) for device in counters
+        ),
     )
 
 
@@ -51,9 +53,13 @@ def _scale_histogram(counters: Counters, histogram: Sequence[int]) -> Sequence[f
 
     Devices halve their histograms to keep them small, and older servers stored them unscaled.
     """
-    counted = sum(histogram)
+    histogram_total = sum(histogram)
     good = counters.inferences - counters.errors
-    return [count * good / counted for count in histogram] if 0 < counted < good else histogram
+    return (
+        [count * good / histogram_total for count in histogram]
+        if 0 < histogram_total < good
+        else histogram
+    )
 
 
 def _sum_histograms(histograms: Iterable[Sequence[float]]) -> tuple[int, ...]:

@@ -131,22 +131,22 @@ class FirmwareUpdate(Update):
 
         `whole` is True if the complete package has just been sent.
         """
-        # A device that restarts before it is `asked` may report an earlier update's result again.
+        # A device that restarts before the request may report an earlier update's result again.
         seconds = _FIRST_POLL_SECONDS
         started = False
-        asked = not whole
+        is_requested = not whole
         restart_seconds_left = _RESTART_SECONDS
         while True:
             state, result = await self._read_state()
             self._waits = _STALL_REASONS.get(state, f"it reports the unknown state {state}")
-            if result == _UPDATE_FAILED and asked:
+            if result == _UPDATE_FAILED and is_requested:
                 raise Failed(_KEPT_FORMER)
             if state == _IDLE or result in _FAILURE_REASONS:
                 await self._read_firmware()
                 # Some devices forget the result when they restart.
                 changed = result in (_INITIAL, _SUCCEEDED) and self.device.facts.firmware != former
-                self._reverts += asked and result == _INITIAL and not changed
-                succeeded = asked and result == _SUCCEEDED
+                self._reverts += is_requested and result == _INITIAL and not changed
+                succeeded = is_requested and result == _SUCCEEDED
                 if changed or not succeeded or restart_seconds_left <= 0:
                     return changed or succeeded
                 # Other devices report success before they restart, so wait for the new version.
@@ -154,14 +154,14 @@ class FirmwareUpdate(Update):
                 restart_seconds_left -= seconds
             elif state == _DOWNLOADED and result != _DEFERRED and not started:
                 started = await self._execute_update()
-                asked = True
+                is_requested = True
             elif state == _DOWNLOADING and not whole:
                 return False
             elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
                 # Wakaama's example stays in this state. One that still checks the package refuses.
                 with contextlib.suppress(CoapError):
                     started = await self._execute_update()
-                    asked = True
+                    is_requested = True
             await self.device.wait_for_registration(seconds)
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
 
@@ -185,5 +185,5 @@ class FirmwareUpdate(Update):
                 await self.server.back_off(self.device)
 
     async def _read_state(self) -> tuple[int, int]:
-        found = await self._read(_OBJECT, (_STATE, _RESULT))
-        return to_int(found.get(_STATE)), to_int(found.get(_RESULT))
+        resource_values = await self._read(_OBJECT, (_STATE, _RESULT))
+        return to_int(resource_values.get(_STATE)), to_int(resource_values.get(_RESULT))

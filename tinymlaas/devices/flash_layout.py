@@ -57,15 +57,15 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     Raises:
         UsageError: the flash cannot hold them, or is written in too large units.
     """
-    region = next((each for each in device.memory if each.kind is MemoryKind.FLASH), None)
+    region = next((memory for memory in device.memory if memory.kind is MemoryKind.FLASH), None)
     if device.flash is None or region is None:
         raise UsageError(f"the profile of {device.name} describes no flash")
     boot_loader_bytes = _LAID_OUT_OVER_BOOT_LOADER.get(device.name)
     if (
         boot_loader_bytes is not None and region.origin
     ):  # a user's own profile may have all of the flash
-        whole = region.origin + region.length + boot_loader_bytes
-        region = region.model_copy(update={"origin": 0, "length": whole})
+        flash_bytes = region.origin + region.length + boot_loader_bytes
+        region = region.model_copy(update={"origin": 0, "length": flash_bytes})
     # The last page size repeats to the end of the flash. Offsets count from the region's origin.
     (*first_pages, page) = device.flash.pages
     write_bytes = device.flash.write_bytes
@@ -112,4 +112,4 @@ def find_firmware_room(layout: Layout, origin: int) -> list[range]:
     if layout.has_partial_page:
         return [before]
     behind = range(max(origin, layout.journal + 2 * layout.page_bytes), layout.slots)
-    return [each for each in (before, behind) if each] or [before]
+    return [span for span in (before, behind) if span] or [before]

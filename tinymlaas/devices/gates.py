@@ -85,9 +85,9 @@ class Gatekeeper:
         """Return how many devices are updated by the end of each group."""
         return [group_size(group, len(self._members.progress)) for group in self._order.groups]
 
-    def enough_updated(self, wanted: int) -> bool:
-        """Return whether at least the plan's `done_at` share of `wanted` devices is updated."""
-        return len(self._members.at[Step.DONE]) >= self._order.done_at * wanted - 1e-9
+    def enough_updated(self, target_count: int) -> bool:
+        """Return whether the plan's `done_at` share of `target_count` devices has been updated."""
+        return len(self._members.at[Step.DONE]) >= self._order.done_at * target_count - 1e-9
 
     def apply_command(self, command: Command, now: float) -> None:
         """Apply the owner's pause, resume, stop or rollback command. A rollback is final."""
@@ -98,8 +98,10 @@ class Gatekeeper:
         elif not going_back and command is Command.RESUME:
             self._resume(now)
         elif not going_back:
-            kept = self.held if self.hold in (Hold.HALTED, Hold.APPROVAL) else None
-            self._set_state(State.PAUSED if command is Command.PAUSE else State.STOPPED, now, kept)
+            lasting_hold = self.held if self.hold in (Hold.HALTED, Hold.APPROVAL) else None
+            self._set_state(
+                State.PAUSED if command is Command.PAUSE else State.STOPPED, now, lasting_hold
+            )
 
     def _resume(self, now: float) -> None:
         """Override the current hold on the owner's behalf, and retry the excluded devices."""
@@ -145,7 +147,7 @@ class Gatekeeper:
             return 1.0
         sizes = [0, *self.cumulative_group_sizes()]
         earlier = sizes[min(self.gates.cleared, len(sizes) - 1)]
-        size = next((each for each in sizes if each > earlier), earlier + 1)
+        size = next((group_end for group_end in sizes if group_end > earlier), earlier + 1)
         return min(max((len(self._members.having) - earlier) / (size - earlier), 0.0), 1.0)
 
     def _halt(self, finding: HaltReason, now: float) -> None:
@@ -169,8 +171,8 @@ class Gatekeeper:
         not_back = members.at[Step.DONE] - members.overtaken
         stuck = sum(bool(members.progress[name].reason) for name in not_back)
         running = members.having.keys() - members.away - members.at[Step.BACK] or members.updating
-        held = (Hold.HALTED, f"{stuck:,} of its devices cannot roll back") if stuck else None
-        self._set_state(State.STOPPED if running else State.BACK, now, held)
+        hold = (Hold.HALTED, f"{stuck:,} of its devices cannot roll back") if stuck else None
+        self._set_state(State.STOPPED if running else State.BACK, now, hold)
         return members.start_rollbacks(now, free)
 
     def advance_rollout(self, now: float, free: Callable[[str], bool]) -> list[str]:
@@ -183,7 +185,9 @@ class Gatekeeper:
         sizes = self.cumulative_group_sizes()
         # These devices take up a place in a group. `sizes` counts the places cumulatively.
         placed = len(self._members.at[Step.DONE]) + updating + len(self._members.roster.unconfirmed)
-        group = next((at for at, size in enumerate(sizes) if size > placed - updating), len(sizes))
+        group = next(
+            (index for index, size in enumerate(sizes) if size > placed - updating), len(sizes)
+        )
         # If devices have joined or left, an earlier group may no longer be full. Its gate closes
         # again.
         while self.gates.cleared and sizes[self.gates.cleared - 1] > placed:
@@ -196,7 +200,7 @@ class Gatekeeper:
             if self._members.at[Step.DONE]
             else self._count_new_failures(self._members.roster.excluded)
         )
-        held: Held = None
+        hold: Held = None
         if refusals >= _MAX_REFUSING_DEVICES and ready:
             if not updating:
                 self._halt(
@@ -207,18 +211,20 @@ class Gatekeeper:
                 )
             ready = set()
         elif ready:
-            held = self._hold_for_unconfirmed() or (
+            hold = self._hold_for_unconfirmed() or (
                 self._try_pass_gate(group, now) if group > self.gates.cleared else None
             )
         elif not (updating or reconnected or self.gates.finished):
-            held = self._hold_before_finishing(sizes, now)
+            hold = self._hold_before_finishing(sizes, now)
         if self.has_stopped():
             return []
-        state = State.RUNNING if held or updating or ready or reconnected else State.DONE
-        self._set_state(State.PAUSED if held and held[0] is Hold.APPROVAL else state, now, held)
-        chosen = self._members.start_updates(filter(free, reconnected), len(reconnected), now)
-        free_places = sizes[group] - placed if ready and not held else 0
-        return chosen + self._members.start_updates(filter(free, ready), free_places, now)
+        state = State.RUNNING if hold or updating or ready or reconnected else State.DONE
+        self._set_state(State.PAUSED if hold and hold[0] is Hold.APPROVAL else state, now, hold)
+        restarted_names = self._members.start_updates(
+            filter(free, reconnected), len(reconnected), now
+        )
+        free_places = sizes[group] - placed if ready and not hold else 0
+        return restarted_names + self._members.start_updates(filter(free, ready), free_places, now)
 
     def _hold_for_unconfirmed(self) -> Held:
         """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""
@@ -237,7 +243,7 @@ class Gatekeeper:
             return None
         earlier = self.cumulative_group_sizes()[gates.cleared - 1] if gates.cleared else 0
         group = heapq.nlargest(
-            len(done) - earlier, done, key=lambda at: self._members.progress[at].since
+            len(done) - earlier, done, key=lambda name: self._members.progress[name].since
         )
         middle = gates.soak_ends - self._order.soak / 2
         heard = sum(
@@ -257,19 +263,25 @@ class Gatekeeper:
             self._update_gates(soak_ends=now + self._order.soak)
         if now < self.gates.soak_ends:
             return Hold.SOAK, f"its devices are watched for {self._order.soak:g} s"
-        judged = self._members.at[Step.DONE] and not (self.gates.finished or self._order.firmware)
-        if judged:
+        needs_verdict = self._members.at[Step.DONE] and not (
+            self.gates.finished or self._order.firmware
+        )
+        if needs_verdict:
             self._halt_if_counters_worse(now, at_gate=True)
         if self.has_stopped():
             return None
         if silence := self._hold_for_silent_devices(now):
             return silence
-        if judged and not self.gates.approved and (held := self._hold_for_evidence(now, last=last)):
-            return held
+        if (
+            needs_verdict
+            and not self.gates.approved
+            and (hold := self._hold_for_evidence(now, last=last))
+        ):
+            return hold
         if self._order.approve and not last and not self.gates.approved:
             return Hold.APPROVAL, "the next group needs approval"
         self._update_gates(cleared=groups, soak_ends=0.0, answers_due=0.0, approved=False)
-        if judged:
+        if needs_verdict:
             self._judgement.end_group(last=last)
         return None
 
@@ -279,8 +291,8 @@ class Gatekeeper:
         Comparisons on the same inputs are waited for only up to the timeout, and not by the `last`
         group, since they go on after the rollout is done.
         """
-        if why := self._judgement.why_wait(last=last):
-            return Hold.DEVICES, Code.NOT_ENOUGH_EVIDENCE(why=why)
+        if reason := self._judgement.why_wait(last=last):
+            return Hold.DEVICES, Code.NOT_ENOUGH_EVIDENCE(why=reason)
         if last or not self._judgement.awaits_answers:
             return None
         if not self.gates.answers_due:
@@ -305,22 +317,22 @@ class Gatekeeper:
         if (able and not done) or not self.enough_updated(min(sizes[-1], done + able)):
             away = Hold.DEVICES, f"{able:,} of {done + able:,} devices cannot be reached"
             return self._hold_for_unconfirmed() or away
-        held = self._hold_for_unconfirmed() or self._try_pass_gate(len(sizes), now, last=True)
-        if held is None and not self.has_stopped():
-            judged = done and not self._order.firmware
-            until = now + _JUDGED_SECONDS + self._allow_for_reports() if judged else 0.0
-            self._update_gates(finished=bool(done), judged_until=until)
-        return held
+        hold = self._hold_for_unconfirmed() or self._try_pass_gate(len(sizes), now, last=True)
+        if hold is None and not self.has_stopped():
+            needs_verdict = done and not self._order.firmware
+            watch_end = now + _JUDGED_SECONDS + self._allow_for_reports() if needs_verdict else 0.0
+            self._update_gates(finished=bool(done), judged_until=watch_end)
+        return hold
 
-    def _set_state(self, state: State, now: float, held: Held = None) -> None:
+    def _set_state(self, state: State, now: float, hold: Held = None) -> None:
         """Set the state and the hold, and mark a wait for devices as overdue after the timeout."""
-        if (held[0] if held else None) is not self.hold:
-            self._update_gates(held=now if held else 0.0)
-        waits = held is not None and held[0] is Hold.DEVICES
+        if (hold[0] if hold else None) is not self.hold:
+            self._update_gates(held=now if hold else 0.0)
+        waits = hold is not None and hold[0] is Hold.DEVICES
         seconds_past_timeout = now - self.gates.held - self._order.timeout
         new = (
             state,
-            held,
+            hold,
             waits and seconds_past_timeout > 0 and seconds_past_timeout > self._allow_for_reports(),
         )
         self.changed |= new != (self.state, self.held, self.overdue)

@@ -110,9 +110,9 @@ class Evaluator:
         news = members.counters_changed and now >= self._due
         if not (news or (at_gate and not self._is_current)):
             return False
-        started = (each for each in members.progress.values() if each.after)
-        counters = (one for each in started for one in (each.before, each.after) if one)
-        of_weights = any(each.code_id for each in self._order.images)
+        started = (row for row in members.progress.values() if row.after)
+        counters = (snapshot for row in started for snapshot in (row.before, row.after) if snapshot)
+        of_weights = any(image.code_id for image in self._order.images)
         self.field = field.sum_by_version(counters, _FIELD_VERSIONS, of_weights=of_weights)
         self._due = now + max(_FIELD_SECONDS, len(members.progress) / _FIELD_DEVICES_A_SECOND)
         members.counters_changed = False
@@ -174,29 +174,33 @@ class Evaluator:
         finding = _choose_finding(
             proven, answers, events, finished=gates.finished, has_labels=bool(self._expected)
         )
-        signals = [each.signal for each in regressions]
+        signals = [regression.signal for regression in regressions]
         if gates.finished and self.evidence:
             if not (finding or answers or events.difference):
                 # The evidence of the last group says more.
                 self.evidence = self.evidence.model_copy(update={"events": events.rates})
                 return None
-            signals += (each for each in self.evidence.signals if each not in ANSWER_SIGNALS)
+            signals += (signal for signal in self.evidence.signals if signal not in ANSWER_SIGNALS)
         if finding or suspected:
-            why = finding.why if finding else _describe_doubt(suspected)
+            reason = finding.why if finding else _describe_doubt(suspected)
             self._within_limits = False
         elif answers:
-            why = self._doubt_about_answers(answers, events)
+            reason = self._doubt_about_answers(answers, events)
             is_scarce = bool(unsettled and comparison.insufficient_data_reason(counter_limits))
             self._may_improve = is_scarce and bool(events.missing)
             self._within_limits = True
         else:
-            why = self._doubt_about_counters(comparison, counter_limits, signals)
-            why = _describe_doubt(events.difference) or why or events.missing
+            reason = self._doubt_about_counters(comparison, counter_limits, signals)
+            reason = _describe_doubt(events.difference) or reason or events.missing
         signals += answers.signals if answers else ()
         self.evidence = Evidence(
-            verdict=Verdict.WORSE if finding else Verdict.NOT_ENOUGH if why else Verdict.NO_WORSE,
-            why=why,
-            signals=tuple(each for each in Signal if each in {*signals} - {Signal.VALUES}),
+            verdict=Verdict.WORSE
+            if finding
+            else Verdict.NOT_ENOUGH
+            if reason
+            else Verdict.NO_WORSE,
+            why=reason,
+            signals=tuple(signal for signal in Signal if signal in {*signals} - {Signal.VALUES}),
             devices=comparison.devices,
             controls=comparison.controls,
             inferences=comparison.inferences,
@@ -210,13 +214,23 @@ class Evaluator:
         return finding and finding._replace(why=self._describe_finding(finding))
 
     def _test_regressions(
-        self, found: Sequence[Regression], limits: Mapping[Signal, float], size: int
+        self, regressions: Sequence[Regression], limits: Mapping[Signal, float], size: int
     ) -> tuple[Regression | None, Regression | None]:
         """Return the first that is proven to be beyond its limit, and the first that may be."""
-        beyond = [each for each in found if each.excess > limits[each.signal] + 1e-9]
+        beyond = [
+            regression
+            for regression in regressions
+            if regression.excess > limits[regression.signal] + 1e-9
+        ]
         level = self._next_significance_level(size) / _COUNTED_SIGNALS
-        proven = (each for each in beyond if each.is_significant(_alpha_for(each, level)))
-        return next(proven, None), next((each for each in beyond if each.is_suspicious), None)
+        proven = (
+            regression
+            for regression in beyond
+            if regression.is_significant(_alpha_for(regression, level))
+        )
+        return next(proven, None), next(
+            (regression for regression in beyond if regression.is_suspicious), None
+        )
 
     def _find_expected_change(self) -> ExpectedChange | None:
         """Return what the samples have shown, if that was about most devices' former module."""
@@ -228,19 +242,23 @@ class Evaluator:
     def _describe_finding(self, finding: HaltReason) -> str:
         if not finding.differ:
             return f"it is worse than the former version: {finding.why}"
-        more = " more than on your samples" if self._expected else ""
-        return f"it differs from the former version{more}: {finding.why}; {_ADVICE}"
+        qualifier = " more than on your samples" if self._expected else ""
+        return f"it differs from the former version{qualifier}: {finding.why}; {_ADVICE}"
 
     def _judge_answers(
         self, limits: Mapping[Signal, float], stragglers: set[str], *, stops_if_dead: bool
     ) -> AnswerVerdict | None:
         members = self._members
         order = self._order
-        pairs = {name: each for name, each in members.comparisons.items() if name not in stragglers}
+        pairs = {
+            name: comparison
+            for name, comparison in members.comparisons.items()
+            if name not in stragglers
+        }
         if not pairs:
             return None
         counters = (row.after for name in pairs if (row := members.progress.get(name)))
-        histograms = (each.classes for each in counters if each)
+        histograms = (snapshot.classes for snapshot in counters if snapshot)
         return judge_answers(
             [*pairs.values()],
             order.images[0].task,
@@ -283,7 +301,11 @@ class Evaluator:
         """
         if not answers or Signal.RATES not in answers.signals:
             return set()
-        rare = {at for at, had in enumerate(answers.pool.former) if had < MIN_SITUATIONS}
+        rare = {
+            class_index
+            for class_index, had in enumerate(answers.pool.former)
+            if had < MIN_SITUATIONS
+        }
         return rare if self._order.soak else rare & events.confirmed
 
     def _limits_for_counters(
@@ -316,13 +338,13 @@ class Evaluator:
             return "no updated device has reported counters"
         if not comparison.has_past:
             return "its devices have no counters of a former module"
-        if why := comparison.insufficient_data_reason(limits):
+        if reason := comparison.insufficient_data_reason(limits):
             self._may_improve = True
             obstacle = find_obstacle(self._members)
             return (
-                f"{why}; nothing was compared on the same inputs, since {obstacle}"
+                f"{reason}; nothing was compared on the same inputs, since {obstacle}"
                 if obstacle
-                else why
+                else reason
             )
         self._within_limits = True
         if not set(signals) & set(_CLASS_SIGNALS):
@@ -335,27 +357,32 @@ class Evaluator:
         pairs = self._members.comparisons
         stragglers = self._members.find_stragglers()
         if order.returns_to and not self._expected:
-            why = f"it is the model of {order.returns_to} again"
+            reason = f"it is the model of {order.returns_to} again"
         elif (
             order.change_answers or order.change_interface or order.accept_worse
         ) and not self._expected:
-            why = "they are meant to change"
+            reason = "they are meant to change"
         elif order.worse.get(Signal.CLASSES, 0) is None or any(
-            not each.is_fruitless and name not in stragglers for name, each in pairs.items()
+            not comparison.is_fruitless and name not in stragglers
+            for name, comparison in pairs.items()
         ):
-            why = "the rollout's settings switch that check off"
+            reason = "the rollout's settings switch that check off"
         else:
-            why = explain_no_pairs(self._members)
-        return f"its answers were not compared, since {why}"
+            reason = explain_no_pairs(self._members)
+        return f"its answers were not compared, since {reason}"
 
     def _counter_snapshots(self, stragglers: set[str]) -> tuple[list[Snapshots], list[Snapshots]]:
         """Return the snapshots of the updated devices' counters, and those of the controls."""
         members = self._members
-        paired = {name for name, each in members.comparisons.items() if not each.is_fruitless}
+        paired = {
+            name for name, comparison in members.comparisons.items() if not comparison.is_fruitless
+        }
         # Only devices that are done count: a trial has its own rules, which forgive a crash or two.
         done = ((name, members.progress[name]) for name in sorted(members.at[Step.DONE]))
         controls = (members.progress[name] for name in sorted(members.controls))
-        marked = ((_start_counters(each, each.before), each.before) for each in controls)
+        marked = (
+            (_start_counters(control, control.before), control.before) for control in controls
+        )
         return (
             [
                 Snapshots(
@@ -410,7 +437,7 @@ class Evaluator:
 
 
 def _choose_finding(
-    counted: Regression | None,
+    regression: Regression | None,
     answers: AnswerVerdict | None,
     events: EventVerdict,
     *,
@@ -423,16 +450,21 @@ def _choose_finding(
     All signals of the answers are accepted together, under the name that old clients know.
     """
     of_events = events.difference if events.certain or finished else None
-    for found, certain in ((answers and answers.difference, True), (of_events, events.certain)):
-        if found and found.proven:
-            signal = Signal.CLASSES if found.signal in ANSWER_SIGNALS else found.signal
-            return HaltReason(found.words, certain, signal, differ=not found.defect)
-    if counted is None:
+    for difference, certain in (
+        (answers and answers.difference, True),
+        (of_events, events.certain),
+    ):
+        if difference and difference.proven:
+            signal = Signal.CLASSES if difference.signal in ANSWER_SIGNALS else difference.signal
+            return HaltReason(difference.words, certain, signal, differ=not difference.defect)
+    if regression is None:
         return None
-    if counted.signal not in ANSWER_SIGNALS:
-        return HaltReason(counted.words, counted.signal in _CERTAIN_SIGNALS, counted.signal)
+    if regression.signal not in ANSWER_SIGNALS:
+        return HaltReason(
+            regression.words, regression.signal in _CERTAIN_SIGNALS, regression.signal
+        )
     is_certain = bool(events.confirmed) or (events.looks_dead and has_labels)
-    return HaltReason(counted.words, is_certain, Signal.CLASSES, differ=True)
+    return HaltReason(regression.words, is_certain, Signal.CLASSES, differ=True)
 
 
 def _describe_doubt(difference: Difference | Regression | None) -> str:

@@ -46,7 +46,7 @@ class KeyUpdates:
             except VerificationError as error:
                 _log.warning("a stored key list is damaged", reasons=error.reasons)
         devices = self._server.registry.devices.values() if new else ()
-        return [each for each in devices if self.next_list_for(each)]
+        return [device for device in devices if self.next_list_for(device)]
 
     async def send_missing_lists(self, device: Device) -> None:
         """Send a device the lists it lacks. A failure is retried when the device next reports."""

@@ -114,8 +114,8 @@ def updatable_sources(archive: Archive) -> dict[str, bytes]:
     for path, content in exported.items():
         if path.startswith(("src/", "include/")) or path == NOTICE_PATH:
             files[path.rpartition("/")[2]] = content
-    taken = {"keys.h", "port.c", *(path.name for path in AGENT.glob("*.[ch]"))}
-    if same := sorted(taken & {*map(str.lower, files)}):
+    agent_files = {"keys.h", "port.c", *(path.name for path in AGENT.glob("*.[ch]"))}
+    if same := sorted(agent_files & {*map(str.lower, files)}):
         raise UsageError(
             f"both the module and the agent have a file {same[0]}: compile with another --name"
         )
@@ -145,7 +145,7 @@ def compute_linked_id(linked: Image, constants: bytes) -> bytes:
     if linked.code_id is None:
         raise ValueError("only an image of weights can be linked")
     digests = (linked.code_id, sha256(linked.content + constants))
-    return b"".join(bytes.fromhex(each)[:4] for each in digests)
+    return b"".join(bytes.fromhex(digest)[:4] for digest in digests)
 
 
 def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes]:
@@ -155,7 +155,7 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     """
     linked_id = compute_linked_id(linked, constants)
     data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=linked_id))
-    lines = (data[at : at + _BYTES_A_LINE] for at in range(0, len(data), _BYTES_A_LINE))
+    lines = (data[offset : offset + _BYTES_A_LINE] for offset in range(0, len(data), _BYTES_A_LINE))
     room = measure_room(linked, linked.arena_bytes)
     without_frame = ""
     if linked.takes_frame:

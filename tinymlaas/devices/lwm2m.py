@@ -70,24 +70,24 @@ class Server:
         self.context = aiocoap.Context(loggername="coap")
 
     async def read(
-        self, device: Device, path: str, wanted: Iterable[int], opaque: Iterable[int] = ()
+        self, device: Device, path: str, text_resources: Iterable[int], opaque: Iterable[int] = ()
     ) -> dict[int, Value]:
         """Return the resources of an object instance such as ``3/0``.
 
-        TLV is optional for clients in LwM2M 1.1. Without it, the `wanted` resources are read as
+        TLV is optional for clients in LwM2M 1.1. Without it, the `text_resources` are read as
         text, and the `opaque` ones as bytes.
         """
         with contextlib.suppress(CoapError, resources.Malformed):
             return dict(resources.decode_tlv(await self._get(device, path, TLV)))
-        found: dict[int, Value] = {}
-        for number in wanted:
+        resource_values: dict[int, Value] = {}
+        for number in text_resources:
             with contextlib.suppress(CoapError):
                 data = await self._get(device, f"{path}/{number}", TEXT)
-                found[number] = data.decode(errors="replace")
+                resource_values[number] = data.decode(errors="replace")
         for number in opaque:
             with contextlib.suppress(CoapError):
-                found[number] = await self.read_opaque(device, f"{path}/{number}")
-        return found
+                resource_values[number] = await self.read_opaque(device, f"{path}/{number}")
+        return resource_values
 
     async def read_opaque(self, device: Device, path: str) -> bytes:
         """Read a resource of the LwM2M type Opaque, and return its raw bytes."""
@@ -242,13 +242,13 @@ class Server:
         return request
 
     async def _await_answer(self, device: Device, request: Any, path: str) -> Message:
-        seen = device.seen
+        last_contact = device.seen
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
                 answer: Message = await asyncio.shield(request.response)
         except (aiocoap.error.Error, TimeoutError):
             request.response.cancel()
-            if device.seen == seen:
+            if device.seen == last_contact:
                 self.registry.mark_offline(device)
             raise NoAnswer from None
         if not answer.code.is_successful():

@@ -46,10 +46,10 @@ def is_superseded(device: DeviceStatus, later: Iterable[RolloutOrder]) -> bool:
     Their ``firmware=`` conditions are ignored, so a device that they have updated still counts.
     """
     return any(
-        each.firmware
-        and device.facts.hardware in each.firmware.hardware
-        and device.meets(to for to in each.to if not to.lower().startswith("firmware="))
-        for each in later
+        order.firmware
+        and device.facts.hardware in order.firmware.hardware
+        and device.meets(to for to in order.to if not to.lower().startswith("firmware="))
+        for order in later
     )
 
 
@@ -119,8 +119,12 @@ class Membership:
             self.patience.note_report(device)
             if self.order.firmware:
                 self._firmwares[name] = facts.firmware
-        known = self.progress.get(name)
-        if known is None or known.former is None or not self._on_started_status(device, known, now):
+        progress = self.progress.get(name)
+        if (
+            progress is None
+            or progress.former is None
+            or not self._on_started_status(device, progress, now)
+        ):
             self._on_device_lacking_module(device, now)
         if name in self.controls:
             self._store_control_counters(name, device)
@@ -128,9 +132,9 @@ class Membership:
             self.away.discard(name)
         else:
             self.away.add(name)
-        counted = name in self.at[Step.DONE if self.going_back else Step.WAITING]
+        is_awaited = name in self.at[Step.DONE if self.going_back else Step.WAITING]
         self.changed |= before[0] != (name in self.having)
-        self.changed |= counted and before[1] != (name in self.away)
+        self.changed |= is_awaited and before[1] != (name in self.away)
         if self._has_newer_update(device) != (name in self.overtaken):
             self.overtaken ^= {name}  # adds the name, or removes it
             self.changed = True
@@ -148,7 +152,9 @@ class Membership:
             newer = facts.version > order.version or facts.superseded_version >= order.version
         return newer and (facts.name in self.progress or device.meets(order.to))
 
-    def _on_started_status(self, device: DeviceStatus, known: DeviceProgress, now: float) -> bool:
+    def _on_started_status(
+        self, device: DeviceStatus, progress: DeviceProgress, now: float
+    ) -> bool:
         """Handle a report from a device whose update was started at some time.
 
         Return True if its step is settled, and False if it must be handled as lacking the module.
@@ -160,20 +166,20 @@ class Membership:
             self.having[name] = facts.on_trial and not order.firmware
             self._store_counters(name, "after", device)
             self._store_comparison(name, device)
-            settled = known.step in (Step.DONE, Step.RETURNING)
-            if not settled and (known.step is not Step.UPDATING or known.on_trial):
+            settled = progress.step in (Step.DONE, Step.RETURNING)
+            if not settled and (progress.step is not Step.UPDATING or progress.on_trial):
                 self._record_success(name, now)  # its trial is over, or we had missed the result
             return True
         if order.firmware:
-            if known.step is Step.DONE and known.former_firmware == facts.firmware != "":
+            if progress.step is Step.DONE and progress.former_firmware == facts.firmware != "":
                 self._end_update(name, Step.FAILED, now, "it has gone back to its former firmware")
-            return known.step is Step.DONE
+            return progress.step is Step.DONE
         reason = MODULE_FAULTS.get(facts.fault_with(order.version))
-        if reason and known.step in (Step.WAITING, Step.UPDATING):
+        if reason and progress.step in (Step.WAITING, Step.UPDATING):
             self._end_update(name, Step.FAILED, now, reason)
         elif name in self.roster.on_trial:
             self._set_step(name, Step.WAITING, now, activated=True)
-        elif known.step is Step.UPDATING and not known.activated:
+        elif progress.step is Step.UPDATING and not progress.activated:
             self._store_counters(name, "before", device)
         return False
 
@@ -263,16 +269,21 @@ class Membership:
     @property
     def is_comparing(self) -> bool:
         """Whether any device still runs the former module beside this one."""
-        return any(each.running and name in self.having for name, each in self.comparisons.items())
+        return any(
+            comparison.running and name in self.having
+            for name, comparison in self.comparisons.items()
+        )
 
     def _store_control_counters(self, name: str, device: DeviceStatus) -> None:
-        known = self.progress.get(name)
+        progress = self.progress.get(name)
         counters = device.counters
-        if known is None or known.step is not Step.WAITING or known.activated:
+        if progress is None or progress.step is not Step.WAITING or progress.activated:
             self.controls.discard(name)
-        elif counters and counters != known.before:
-            begun = known.mark is not None and known.mark.version == counters.version
-            self.roster.update_fields(name, before=counters, mark=known.mark if begun else counters)
+        elif counters and counters != progress.before:
+            has_mark = progress.mark is not None and progress.mark.version == counters.version
+            self.roster.update_fields(
+                name, before=counters, mark=progress.mark if has_mark else counters
+            )
             self.counters_changed = True
 
     def grow_control_group(self, progress: float, now: float) -> None:
@@ -284,10 +295,14 @@ class Membership:
         """
         able = [name for name in self.ready_ids() - self.controls if self.needing[name].counters]
         able = [name for name in able if name not in self.roster.unconfirmed]
-        wanted = math.ceil(progress * min(_MAX_CONTROL_DEVICES, len(able) + len(self.controls)))
-        if wanted <= len(self.controls):
+        target_size = math.ceil(
+            progress * min(_MAX_CONTROL_DEVICES, len(able) + len(self.controls))
+        )
+        if target_size <= len(self.controls):
             return
-        for name in heapq.nlargest(wanted - len(self.controls), able, key=self._selection_sort_key):
+        for name in heapq.nlargest(
+            target_size - len(self.controls), able, key=self._selection_sort_key
+        ):
             self.controls.add(name)
             counters = self.needing[name].counters
             if counters and now - counters.until <= _FRESH_SHARE * self.order.soak:
@@ -308,9 +323,9 @@ class Membership:
     def on_update_progress(self, name: str, now: float, *, activated: bool = False) -> None:
         """Note that a device's update has made progress, or is about to be `activated`."""
         self._progress_at[name] = now
-        known = self.progress[name]
-        if not known.answered or known.reason or (activated and not known.activated):
-            activated = activated or known.activated
+        progress = self.progress[name]
+        if not progress.answered or progress.reason or (activated and not progress.activated):
+            activated = activated or progress.activated
             self.roster.update_fields(name, answered=True, activated=activated, reason="")
             self.changed = True
 
@@ -337,16 +352,16 @@ class Membership:
                 self._retry_at[name] = self._retry_time(name)
 
     def _record_success(self, name: str, now: float) -> None:
-        known = self.progress[name]
+        progress = self.progress[name]
         firmware = self.order.firmware
         reported = self._firmwares.get(name, "")
         if self.having.get(name) and not self.going_back:
-            if not known.on_trial:
+            if not progress.on_trial:
                 self._set_step(
                     name, Step.UPDATING, now, answered=True, activated=True, on_trial=True
                 )
-        elif firmware and (reason := firmware.shortfall(reported, known.former_firmware)):
-            self._end_update(name, Step.FAILED, now, reason, tries=known.tries + 1)
+        elif firmware and (reason := firmware.shortfall(reported, progress.former_firmware)):
+            self._end_update(name, Step.FAILED, now, reason, tries=progress.tries + 1)
         else:
             self._end_update(name, Step.DONE, now, tries=0)
 
@@ -355,45 +370,54 @@ class Membership:
         if name in self.at[Step.RETURNING]:
             self._set_step(name, Step.DONE, now)
         elif name in self.at[Step.UPDATING]:
-            known = self.progress[name]
-            if name in self.having and not known.on_trial:
+            progress = self.progress[name]
+            if name in self.having and not progress.on_trial:
                 return self._record_success(name, now)
-            kept = {"activated": known.activated, "on_trial": known.on_trial}
+            carried_fields = {"activated": progress.activated, "on_trial": progress.on_trial}
             self._set_step(
-                name, Step.WAITING, now, reason, tries=known.tries + bool(reason), **kept
+                name,
+                Step.WAITING,
+                now,
+                reason,
+                tries=progress.tries + bool(reason),
+                **carried_fields,
             )
-            if reason and known.tries and not known.on_trial:
+            if reason and progress.tries and not progress.on_trial:
                 self._retry_at[name] = now + min(
-                    known.tries * self.order.timeout, _RETRY_SECONDS * 60
+                    progress.tries * self.order.timeout, _RETRY_SECONDS * 60
                 )
         return None
 
     def postpone_timed_out_updates(self, now: float) -> None:
         """Postpone the updates that have made no progress within the timeout, at their pace."""
         for name in self.busy:
-            known = self.progress[name]
-            timeout = self.order.timeout + self.patience.allow_for_update(name, known)
+            progress = self.progress[name]
+            timeout = self.order.timeout + self.patience.allow_for_update(name, progress)
             if now - self._progress_at.setdefault(name, now) <= timeout:
                 continue
-            if known.on_trial:
+            if progress.on_trial:
                 reason = f"it has not ended its trial within {timeout:g} s"
-            elif known.activated:
+            elif progress.activated:
                 reason = f"it has not reported a result within {timeout:g} s of the activation"
             else:
                 reason = f"its update made no progress for {timeout:g} s"
-            self.postpone_update(name, now, f"{reason}: {known.reason}" if known.reason else reason)
+            self.postpone_update(
+                name, now, f"{reason}: {progress.reason}" if progress.reason else reason
+            )
 
     def expire_retry_delays(self, now: float) -> None:
         """Make devices eligible for an update again once their retry delay has passed."""
-        for name in [name for name, until in self._retry_at.items() if until <= now]:
+        for name in [name for name, retry_time in self._retry_at.items() if retry_time <= now]:
             if name not in self.roster.excluded:
                 del self._retry_at[name]
             elif name in self.needing:
                 self._set_step(name, Step.WAITING, now, self.progress[name].reason)
 
     def _retry_time(self, name: str) -> float:
-        known = self.progress[name]
-        return known.since + min(_RETRY_SECONDS * 4.0 ** min(known.tries, 9), _MAX_RETRY_SECONDS)
+        progress = self.progress[name]
+        return progress.since + min(
+            _RETRY_SECONDS * 4.0 ** min(progress.tries, 9), _MAX_RETRY_SECONDS
+        )
 
     def num_started(self) -> int:
         """Count the devices whose update was started, except those that gave up their place."""
@@ -437,51 +461,59 @@ class Membership:
     def start_rollbacks(self, now: float, free: Callable[[str], bool]) -> list[str]:
         """Start the next rollbacks among the devices that `free` accepts; return their names."""
         able = self.rollback_ids()
-        chosen = self._choose_devices_by_hash(filter(free, able), len(able))
-        for name in chosen:
+        returning_names = self._choose_devices_by_hash(filter(free, able), len(able))
+        for name in returning_names:
             self._set_step(name, Step.RETURNING, now)
-        return chosen
+        return returning_names
 
-    def start_updates(self, names: Iterable[str], most: int, now: float) -> list[str]:
-        """Start the update of at most `most` of these devices, and return which."""
-        chosen = self._choose_devices_by_hash(names, most)
-        for name in chosen:
+    def start_updates(self, names: Iterable[str], max_devices: int, now: float) -> list[str]:
+        """Start the update of at most `max_devices` of these devices, and return which."""
+        starting_names = self._choose_devices_by_hash(names, max_devices)
+        for name in starting_names:
             facts = self.needing[name].facts
-            known = self.progress[name]
+            progress = self.progress[name]
             former: dict[str, object] = {"former": facts.version, "after": None, "mark": None}
             if self.order.firmware:
                 former["former_firmware"] = facts.firmware
             self._set_step(
-                name, Step.UPDATING, now, **{"activated": True} if known.activated else former
+                name, Step.UPDATING, now, **{"activated": True} if progress.activated else former
             )
             self._progress_at[name] = now
             self.controls.discard(name)
-        return chosen
+        return starting_names
 
-    def _choose_devices_by_hash(self, names: Iterable[str], most: int) -> list[str]:
+    def _choose_devices_by_hash(self, names: Iterable[str], max_devices: int) -> list[str]:
         """Choose by hash, so the canary devices are not from one batch, nor the same each time.
 
         Stragglers come last, since their answers are not judged.
         """
-        most = min(most, self.order.at_once - len(self.updating)) if most > 0 else 0
-        if most <= 0 or not (able := list(names)):
+        max_devices = (
+            min(max_devices, self.order.at_once - len(self.updating)) if max_devices > 0 else 0
+        )
+        if max_devices <= 0 or not (able := list(names)):
             return []
-        last = self.find_stragglers() if len(able) > most else set()
-        return heapq.nsmallest(most, able, key=lambda n: self._selection_sort_key(n, n in last))
+        last = self.find_stragglers() if len(able) > max_devices else set()
+        return heapq.nsmallest(
+            max_devices, able, key=lambda n: self._selection_sort_key(n, n in last)
+        )
 
     def _selection_sort_key(self, name: str, is_last: bool = False) -> tuple[int, bool, bytes]:
         salted = f"{self.order.rollout_id}/{name}".encode()
         return self.progress[name].tries, is_last, hashlib.sha256(salted).digest()
 
-    def _end_update(self, name: str, step: Step, now: float, reason: str = "", **more: Any) -> None:
-        self._set_step(name, step, now, reason, **more)
+    def _end_update(
+        self, name: str, step: Step, now: float, reason: str = "", **fields: Any
+    ) -> None:
+        self._set_step(name, step, now, reason, **fields)
         self.counters_changed |= self.progress[name].after is not None
         self._observe(step)
 
-    def _set_step(self, name: str, step: Step, now: float, reason: str = "", **more: Any) -> None:
+    def _set_step(self, name: str, step: Step, now: float, reason: str = "", **fields: Any) -> None:
         before = vars(self.progress.get(name) or _NEW)
-        kept = {each: before[each] for each in _KEPT}
-        self.roster.put(name, DeviceProgress(step=step, since=now, reason=reason, **kept | more))
+        carried_fields = {field_name: before[field_name] for field_name in _KEPT}
+        self.roster.put(
+            name, DeviceProgress(step=step, since=now, reason=reason, **carried_fields | fields)
+        )
         self._progress_at.pop(name, None)
         self._retry_at.pop(name, None)
         self.changed = True

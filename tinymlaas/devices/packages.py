@@ -48,22 +48,22 @@ class Package:
         """The SHA-256 digest of the update package."""
         return hashlib.sha256(self.data).digest()
 
-    def resume_payload_size(self, held: int) -> int:
-        """Return the length in bytes of ``resume_payload(held)``, without building it."""
-        return len(self.data) - held + _REST_HEAD_BYTES if held else len(self.data)
+    def resume_payload_size(self, offset: int) -> int:
+        """Return the length in bytes of ``resume_payload(offset)``, without building it."""
+        return len(self.data) - offset + _REST_HEAD_BYTES if offset else len(self.data)
 
-    def resume_payload(self, held: int, start: int = 0, end: int | None = None) -> bytes:
-        """Return the bytes that resume a transfer to a device that has the first `held` bytes.
+    def resume_payload(self, offset: int, start: int = 0, end: int | None = None) -> bytes:
+        """Return the bytes that resume a transfer to a device that has the first `offset` bytes.
 
-        They are an 8-byte resume header and the remaining data, or the whole package if `held` is
+        They are an 8-byte resume header and the remaining data, or the whole package if `offset` is
         0. `start` and `end` select a slice of that result.
         """
-        if not held:
+        if not offset:
             return self.data[start:end]
-        end = self.resume_payload_size(held) if end is None else end
-        head = _REST + held.to_bytes(4, "little")
-        shift = held - _REST_HEAD_BYTES
-        return head[start:end] + self.data[max(held, shift + start) : shift + end]
+        end = self.resume_payload_size(offset) if end is None else end
+        head = _REST + offset.to_bytes(4, "little")
+        shift = offset - _REST_HEAD_BYTES
+        return head[start:end] + self.data[max(offset, shift + start) : shift + end]
 
 
 class PackageCache:
@@ -85,13 +85,13 @@ class PackageCache:
         """
         key = (digest, base, compressed)
         async with self._making:
-            found = self._made.get(key)
-            if found is None:
-                found = await asyncio.to_thread(
+            package = self._made.get(key)
+            if package is None:
+                package = await asyncio.to_thread(
                     self._build_package, digest, base, compressed, version
                 )
-                self._made.put(key, found, len(found.data))
-            return found
+                self._made.put(key, package, len(package.data))
+            return package
 
     def _build_package(self, digest: str, base: str, compressed: bool, version: int) -> Package:
         data = self._store.read_image(digest)

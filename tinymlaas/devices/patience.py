@@ -28,12 +28,12 @@ class Patience:
     def note_report(self, device: DeviceStatus) -> None:
         """Record how long a sleeping or relayed device may stay silent between two reports."""
         name = device.facts.name
-        found = device.registration
+        registration = device.registration
         self._silences.pop(name, None)
         self._relayed.discard(name)
-        if device.online and found and (found.queue_mode or found.relayed):
-            self._silences[name] = min(found.lifetime, _MAX_SECONDS)
-            if found.relayed:
+        if device.online and registration and (registration.queue_mode or registration.relayed):
+            self._silences[name] = min(registration.lifetime, _MAX_SECONDS)
+            if registration.relayed:
                 self._relayed.add(name)
 
     def allow_for_reports(self, names: Iterable[str]) -> float:

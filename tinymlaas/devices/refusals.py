@@ -21,8 +21,8 @@ class RejectionLog:
         self._left_out = 0
         self._logged: set[tuple[str, str]] = set()
 
-    def log_rejection(self, what: str, device: str, address: str, reason: str) -> None:
-        """Log that a request of the kind `what`, such as a registration, was rejected.
+    def log_rejection(self, request_kind: str, device: str, address: str, reason: str) -> None:
+        """Log that a request of some `request_kind`, such as a registration, was rejected.
 
         `device` is the name that the sender claims, which is not verified.
         """
@@ -41,5 +41,5 @@ class RejectionLog:
             return
         self._logged.add(key)
         _log.warning(
-            "refused a device", request=what, device=device, address=address, reason=reason
+            "refused a device", request=request_kind, device=device, address=address, reason=reason
         )

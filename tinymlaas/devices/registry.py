@@ -179,7 +179,10 @@ class Registry:
 
     def pre_shared_keys(self) -> dict[str, bytes]:
         """Return the pre-shared keys by their identities."""
-        return {each: bytes.fromhex(self._enrolled[name].key) for each, name in self._names.items()}
+        return {
+            identity: bytes.fromhex(self._enrolled[name].key)
+            for identity, name in self._names.items()
+        }
 
     def name_of(self, peer: Peer) -> str:
         """Return the name of the device that has this key or registration; empty if none has."""
@@ -190,9 +193,9 @@ class Registry:
         """Return whether requests to a device go to `peer`."""
         return peer in self._peers
 
-    def restore(self, listed: Iterable[DeviceStatus], plain: Port | None) -> None:
+    def restore(self, statuses: Iterable[DeviceStatus], plain: Port | None) -> None:
         """Take over the previous server's devices. Their DTLS sessions ended with that server."""
-        for status in listed:
+        for status in statuses:
             name = status.facts.name
             registration = status.registration
             self.changed.add(name)
@@ -224,7 +227,11 @@ class Registry:
         enrolled = enrolment.devices
         self._enrolled = enrolled
         self._removed = enrolment.removed
-        keyed = [(name, each.identity) for name, each in enrolled.items() if each.key]
+        keyed = [
+            (name, credentials.identity)
+            for name, credentials in enrolled.items()
+            if credentials.key
+        ]
         # A device that is named like another's identity must not take that away from it.
         self._names = {name: name for name, identity in keyed if not identity}
         self._names |= {identity: name for name, identity in keyed if identity}
@@ -286,8 +293,8 @@ class Registry:
         device = self.devices.get(name)
         if not report.is_signed_by(key):
             return None
-        this = LastReport.of(report, key)
-        if device and device.last_report and not device.last_report.is_older_than(this):
+        report_stamp = LastReport.of(report, key)
+        if device and device.last_report and not device.last_report.is_older_than(report_stamp):
             return None
         device = self.devices.setdefault(name, Device(DeviceFacts(name=name)))
         if not device.relayed:
@@ -297,7 +304,7 @@ class Registry:
             location="", address=("", 0), lifetime=lifetime, secure=True, relayed=True
         )
         device.report = report
-        device.last_report = this
+        device.last_report = report_stamp
         self.mark_responsive(device)
         self.changed.add(name)
         device.reported.set()
@@ -436,7 +443,7 @@ class Registry:
 
 
 def _parse_lifetime(query: Mapping[str, str], otherwise: int) -> int:
-    given = query.get("lt", str(otherwise))
-    if not re.fullmatch(r"[0-9]{1,20}", given):
+    lifetime_text = query.get("lt", str(otherwise))
+    if not re.fullmatch(r"[0-9]{1,20}", lifetime_text):
         raise error.BadRequest("lt must be a number of seconds")
-    return min(int(given) or _MAX_LIFETIME_SECONDS, _MAX_LIFETIME_SECONDS)  # 0 means no end
+    return min(int(lifetime_text) or _MAX_LIFETIME_SECONDS, _MAX_LIFETIME_SECONDS)  # 0 means no end

@@ -56,11 +56,11 @@ class ReportInbox:
     async def take_reports(self, unlisted: Container[str]) -> None:
         """Apply new reports, and delete those whose device is not `unlisted`. Raises StoreError."""
         changed = self._registry.changed
-        listed = [
+        finished_keys = [
             key for key, name in self._applied.items() if not (name in unlisted or name in changed)
         ]
-        new = await asyncio.to_thread(self._delete_and_read, listed)
-        for key in listed:
+        new = await asyncio.to_thread(self._delete_and_read, finished_keys)
+        for key in finished_keys:
             del self._applied[key]
         for key, data in new:
             self._applied[key] = ""
@@ -70,16 +70,16 @@ class ReportInbox:
                     facts.record_relayed(self._registry, device, report)
                     self._applied[key] = report.name
 
-    def _delete_and_read(self, listed: list[Key]) -> list[tuple[Key, bytes]]:
-        self._store.delete_reports(listed)
+    def _delete_and_read(self, finished_keys: list[Key]) -> list[tuple[Key, bytes]]:
+        self._store.delete_reports(finished_keys)
         # In rotation, or devices that report often would keep those behind them waiting for ever.
         new = [key for key in self._store.report_keys(self._last_read) if key not in self._applied]
-        found = []
+        reports = []
         for key in new[:_REPORTS_A_TURN]:
             self._last_read = key
             with contextlib.suppress(ObjectNotFound):  # a later report has replaced it
-                found.append((key, self._store.read_report(key)))
-        return found
+                reports.append((key, self._store.read_report(key)))
+        return reports
 
 
 @dataclass
@@ -127,8 +127,8 @@ class RelayedUpdate(Update):
         )
         last = device.report
         refusals = 0
-        held = -1
-        counted = last and last.attempts  # a result stays until the next attempt
+        received_bytes = -1
+        last_attempt = last and last.attempts  # a result stays until the next attempt
         with self._ordering(order):
             while not self._runs_new():
                 self._check_faults()
@@ -139,12 +139,14 @@ class RelayedUpdate(Update):
                 if (report := device.report) is last or report is None or self._runs_new():
                     continue
                 # It was told to fetch the module, and may run it before it reports again.
-                if report.received > held:
+                if report.received > received_bytes:
                     self.activating()
                 last = report
-                held = max(held, report.received)
-                if (weight := count_refusal(report.state.result)) and report.attempts != counted:
-                    counted = report.attempts
+                received_bytes = max(received_bytes, report.received)
+                if (
+                    weight := count_refusal(report.state.result)
+                ) and report.attempts != last_attempt:
+                    last_attempt = report.attempts
                     refusals = refusals + weight
                 if refusals >= MAX_REFUSALS:
                     self._check_faults()

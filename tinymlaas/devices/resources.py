@@ -29,32 +29,38 @@ class Malformed(ValueError):
 
 def parse_object_ids(links: str) -> tuple[int, ...]:
     """Return the objects that have an instance in a registration's links: ``</3/0>`` gives 3."""
-    return tuple(sorted({int(found) for found, _ in _INSTANCE_LINK.findall(links)})[:_MAX_OBJECTS])
+    return tuple(
+        sorted({int(object_id) for object_id, _ in _INSTANCE_LINK.findall(links)})[:_MAX_OBJECTS]
+    )
 
 
 def parse_instance_ids(links: str, object_id: int) -> set[int]:
     """Return the instances of one object in `links`."""
-    return {int(each) for found, each in _INSTANCE_LINK.findall(links) if int(found) == object_id}
+    return {
+        int(instance)
+        for link_object, instance in _INSTANCE_LINK.findall(links)
+        if int(link_object) == object_id
+    }
 
 
 def parse_alternate_path(links: str) -> str:
     """Return the alternate path under which an LwM2M client serves its objects; usually empty."""
-    found = _ROOT_LINK.search(links)
-    return found[1].strip("/") if found else ""
+    root_match = _ROOT_LINK.search(links)
+    return root_match[1].strip("/") if root_match else ""
 
 
 def tlv(settings: Settings) -> bytes:
     """Return resources with numbers below 256 as TLV."""
-    made = b""
+    encoding = b""
     for resource, value in settings.items():
         if isinstance(value, int):
             content = value.to_bytes(1 if value < 1 << 7 else 4, signed=True)
         else:
             content = value.encode() if isinstance(value, str) else value
         lengths = 1 if len(content) < 256 else 2
-        made += bytes([_RESOURCE << 6 | lengths << 3, resource])
-        made += len(content).to_bytes(lengths) + content
-    return made
+        encoding += bytes([_RESOURCE << 6 | lengths << 3, resource])
+        encoding += len(content).to_bytes(lengths) + content
+    return encoding
 
 
 def decode_tlv(data: bytes) -> dict[int, bytes]:
@@ -65,16 +71,16 @@ def decode_tlv(data: bytes) -> dict[int, bytes]:
     Raises:
         Malformed: it is no TLV.
     """
-    found: dict[int, bytes] = {}
+    resource_values: dict[int, bytes] = {}
     items = list(_iter_tlv_items(data))
     if items and items[0][0] == _OBJECT:  # some clients wrap the instance
         items = list(_iter_tlv_items(items[0][2]))
     for kind, number, content in items:
         if kind == _MULTIPLE:
-            found[number] = next((value for _, _, value in _iter_tlv_items(content)), b"")
+            resource_values[number] = next((value for _, _, value in _iter_tlv_items(content)), b"")
         elif kind == _RESOURCE:
-            found[number] = content
-    return found
+            resource_values[number] = content
+    return resource_values
 
 
 def _iter_tlv_items(data: bytes) -> Iterator[tuple[int, int, bytes]]:
@@ -83,27 +89,29 @@ def _iter_tlv_items(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     In an item's first byte, bits 7 and 6 are the type, and bit 5 marks an id of two bytes. Bits 4
     and 3 count the bytes of the length; if there are none, bits 2 to 0 are the length.
     """
-    at = 0
-    while at < len(data):
-        head = data[at]
+    offset = 0
+    while offset < len(data):
+        head = data[offset]
         id_bytes = 2 if head & 0x20 else 1
         length_bytes = head >> 3 & 3
-        begin = at + 1 + id_bytes + length_bytes
+        begin = offset + 1 + id_bytes + length_bytes
         if begin > len(data):
             raise Malformed("a TLV is truncated")
-        number = int.from_bytes(data[at + 1 : at + 1 + id_bytes])
+        number = int.from_bytes(data[offset + 1 : offset + 1 + id_bytes])
         size = int.from_bytes(data[begin - length_bytes : begin]) if length_bytes else head & 7
         if begin + size > len(data):
             raise Malformed("a TLV is truncated")
         yield head >> 6, number, data[begin : begin + size]
-        at = begin + size
+        offset = begin + size
 
 
 def to_text(value: Value | None) -> str:
     """Decode an LwM2M string resource, truncating it and replacing unprintable characters."""
-    shown = value.decode(errors="replace") if isinstance(value, bytes) else value or ""
-    shown = shown.rstrip("\0")[:_MAX_TEXT_CHARS]
-    return "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in shown)
+    text = value.decode(errors="replace") if isinstance(value, bytes) else value or ""
+    text = text.rstrip("\0")[:_MAX_TEXT_CHARS]
+    return "".join(
+        character if character.isprintable() else "\N{REPLACEMENT CHARACTER}" for character in text
+    )
 
 
 def to_int(value: Value | None) -> int:

@@ -135,7 +135,7 @@ class Rollout:
         """
         roster = self._members.roster
         done = self._members.at[Step.DONE]
-        wanted = min(self._gatekeeper.cumulative_group_sizes()[-1], len(self.progress))
+        target_count = min(self._gatekeeper.cumulative_group_sizes()[-1], len(self.progress))
         replaced = bool(self._members.overtaken) and self.progress.keys() <= self._members.overtaken
         replaced = replaced and not (self.going_back or self.busy)
         all_left = replaced and self._gatekeeper.gates.finished and not self.progress
@@ -154,13 +154,14 @@ class Rollout:
             hold=self._gatekeeper.hold,
             why=self._gatekeeper.held[1] if self._gatekeeper.held else "",
             overdue=self._gatekeeper.overdue,
-            incomplete=not all_left and (not self._gatekeeper.enough_updated(wanted) or not done),
+            incomplete=not all_left
+            and (not self._gatekeeper.enough_updated(target_count) or not done),
             firmware=bool(self.order.firmware),
             replaced=replaced,
             evidence=self._evidence(),
             revoked=len(revoked),
         )
-        chosen = self.progress if names is None else self.progress.keys() & names
+        included_names = self.progress if names is None else self.progress.keys() & names
         reasons = roster.counts_by_reason()
         examples = roster.example_devices_by_reason()
         # Not stored in `DeviceProgress.reason`, which on a done device means a failed rollback.
@@ -176,7 +177,7 @@ class Rollout:
             reasons=reasons,
             detail=detail,
             commands=self.commands,
-            progress={name: self.progress[name] for name in chosen},
+            progress={name: self.progress[name] for name in included_names},
             field=self._judgement.field,
             examples=examples,
             gates=self._gatekeeper.gates,
@@ -238,10 +239,10 @@ class Rollout:
 
     def may_continue_update(self, name: str, *, activation: bool = False) -> bool:
         """Return whether a device's update may go on. After a stop, only results are awaited."""
-        known = self.progress.get(name)
-        if known is None or self.going_back:
+        progress = self.progress.get(name)
+        if progress is None or self.going_back:
             return False
-        return not self._gatekeeper.has_stopped() or (known.activated and not activation)
+        return not self._gatekeeper.has_stopped() or (progress.activated and not activation)
 
     def claims_device(self, name: str) -> bool:
         """Return whether this rollout is updating a device, or is going to."""

@@ -111,8 +111,10 @@ class RolloutCache:
             return False
         if order.obstacle_for(device) or is_superseded(device, self._later_firmware_orders(number)):
             return False
-        newer = (each for each in self.loaded.values() if each.order.version > order.version)
-        return bool(order.firmware) or not any(each.claims_device(name) for each in newer)
+        newer = (
+            rollout for rollout in self.loaded.values() if rollout.order.version > order.version
+        )
+        return bool(order.firmware) or not any(rollout.claims_device(name) for rollout in newer)
 
     async def _register_new_rollout(self, number: int) -> None:
         order = await asyncio.to_thread(self._store.read_rollout_order, number)
@@ -123,11 +125,15 @@ class RolloutCache:
                 self._read_image, first.digest, image.format_interface
             )
             self._registry.interfaces[order.version] = interface
-            for each in order.images:
-                scales = each.scales
+            for rollout_image in order.images:
+                scales = rollout_image.scales
                 if not scales and "int" in interface:
-                    scales = await asyncio.to_thread(self._read_image, each.digest, image.scales)
-                self._registry.scales[order.version, each.code_id or each.core] = scales
+                    scales = await asyncio.to_thread(
+                        self._read_image, rollout_image.digest, image.scales
+                    )
+                self._registry.scales[
+                    order.version, rollout_image.code_id or rollout_image.core
+                ] = scales
             if meaning := first.meaning:
                 self._registry.meanings[order.version] = meaning
         self.orders[number] = order
@@ -171,7 +177,11 @@ class RolloutCache:
     def _later_firmware_orders(self, number: int) -> list[RolloutOrder]:
         if not self.orders[number].firmware:
             return []
-        return [each for at, each in self.orders.items() if at > number and each.firmware]
+        return [
+            order
+            for order_number, order in self.orders.items()
+            if order_number > number and order.firmware
+        ]
 
     def _skip_unreadable_rollout(self, number: int, reasons: Iterable[str]) -> None:
         _log.error("skipping a rollout that cannot be read", reasons=reasons)
@@ -179,5 +189,5 @@ class RolloutCache:
         self._forget(number)
 
     def _forget(self, number: int) -> None:
-        for kept in (self.orders, self.summaries, self.loaded, self._dormant, self._stays):
-            kept.pop(number, None)
+        for table in (self.orders, self.summaries, self.loaded, self._dormant, self._stays):
+            table.pop(number, None)

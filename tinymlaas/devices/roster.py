@@ -34,8 +34,8 @@ class ProgressIndex:
         self.excluded: set[str] = set()
         self.unsaved: set[str] = set()
         self._by_reason: dict[str, set[str]] = defaultdict(set)
-        for name, each in progress.items():
-            self.put(name, each)
+        for name, device_progress in progress.items():
+            self.put(name, device_progress)
         self.unsaved.clear()
 
     def put(self, name: str, progress: DeviceProgress | None) -> None:
@@ -57,9 +57,9 @@ class ProgressIndex:
 
     def counts_by_step(self) -> DeviceCounts:
         """Return how many devices are at each step."""
-        found = {name: len(self.at[Step(name)]) for name in DeviceCounts.model_fields}
-        found["updating"] += len(self.at[Step.RETURNING])
-        return DeviceCounts(**found)
+        step_counts = {name: len(self.at[Step(name)]) for name in DeviceCounts.model_fields}
+        step_counts["updating"] += len(self.at[Step.RETURNING])
+        return DeviceCounts(**step_counts)
 
     def counts_by_reason(self) -> dict[str, int]:
         """Count a rollout's devices for each of the commonest reasons for waiting or failing."""
@@ -68,16 +68,18 @@ class ProgressIndex:
 
     def example_devices_by_reason(self) -> dict[str, tuple[str, ...]]:
         """Return a few device names for each of the commonest reasons for waiting or failing."""
-        return {why: example_names(self._by_reason[why]) for why in self.counts_by_reason()}
+        return {
+            reason: example_names(self._by_reason[reason]) for reason in self.counts_by_reason()
+        }
 
     def _index_sets_for(self, progress: DeviceProgress) -> list[set[str]]:
-        found = [self.at[progress.step]]
+        index_sets = [self.at[progress.step]]
         if progress.reason:
-            found.append(self._by_reason[progress.reason])
+            index_sets.append(self._by_reason[progress.reason])
         if progress.step is Step.UPDATING and progress.on_trial:
-            found.append(self.on_trial)
+            index_sets.append(self.on_trial)
         elif progress.step is Step.WAITING and progress.activated:
-            found.append(self.unconfirmed)
+            index_sets.append(self.unconfirmed)
         elif progress.step is Step.FAILED and progress.excluded:
-            found.append(self.excluded)
-        return found
+            index_sets.append(self.excluded)
+        return index_sets

@@ -35,10 +35,12 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
         Malformed: it is not in that format.
     """
     try:
-        found = json.loads(data) if content_format == JSON else cbor2.loads(data)
+        document = json.loads(data) if content_format == JSON else cbor2.loads(data)
         if content_format == LWM2M_CBOR:
-            return dict(itertools.islice(_leaves(found, ()), len(data)))  # CBOR can repeat branches
-        timed = sorted(_iter_senml_records(found), key=lambda record: record[0])
+            return dict(
+                itertools.islice(_leaves(document, ()), len(data))
+            )  # CBOR can repeat branches
+        timed = sorted(_iter_senml_records(document), key=lambda record: record[0])
     except (cbor2.CBORError, ValueError, TypeError, ArithmeticError, RecursionError):
         raise Malformed("the payload is not in the format that it names") from None
     return {path: value for _, path, value in timed}
@@ -46,7 +48,7 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
 
 def _iter_senml_records(pack: Any) -> Iterator[tuple[float, Path, str]]:
     base: dict[str, Any] = {"bn": "", "bt": 0, "bv": 0}
-    if not isinstance(pack, list) or not all(isinstance(each, dict) for each in pack):
+    if not isinstance(pack, list) or not all(isinstance(raw_record, dict) for raw_record in pack):
         raise TypeError
     for record in pack:
         fields = {name: record.get(name, record.get(label)) for name, label in _LABELS.items()}
@@ -90,4 +92,6 @@ def encode_senml(path: str, settings: Settings, content_format: int) -> bytes:
         pack.append(record)
     if content_format == JSON:
         return json.dumps(pack, separators=(",", ":")).encode()
-    return cbor2.dumps([{_LABELS[name]: each[name] for name in each} for each in pack])
+    return cbor2.dumps(
+        [{_LABELS[name]: senml_record[name] for name in senml_record} for senml_record in pack]
+    )

@@ -42,6 +42,10 @@ _NAMES = {
 
 def append_sensor_names(peripherals: str, objects: Iterable[int]) -> str:
     """Return the `peripherals` that a device names, followed by the sensors among its `objects`."""
-    named = {each.strip().lower() for each in peripherals.split(",")}
-    more = [_NAMES[each] for each in objects if each in _NAMES and _NAMES[each] not in named]
-    return ",".join(filter(None, (peripherals, *more)))
+    declared_names = {peripheral.strip().lower() for peripheral in peripherals.split(",")}
+    sensor_names = [
+        _NAMES[object_id]
+        for object_id in objects
+        if object_id in _NAMES and _NAMES[object_id] not in declared_names
+    ]
+    return ",".join(filter(None, (peripherals, *sensor_names)))

@@ -210,23 +210,26 @@ class DeviceService:
         """
         written = 0.0
         changed = 0.0
-        asked = -math.inf
+        last_wake = -math.inf
         while True:
             self.last_turn = time.monotonic()
-            found = await asyncio.to_thread(self._store.read_header)
-            if found.written != written:
-                written = found.written
+            header = await asyncio.to_thread(self._store.read_header)
+            if header.written != written:
+                written = header.written
                 changed = time.monotonic()
             silent = max(time.time() - written, time.monotonic() - changed)
-            if found.server in ("", self._id) or silent > ABSENT_SECONDS:
+            if header.server in ("", self._id) or silent > ABSENT_SECONDS:
                 self.active_elsewhere = ""
                 return
-            if written > time.time() + _ASK_SECONDS and time.monotonic() - asked >= _ASK_SECONDS:
-                asked = time.monotonic()
+            if (
+                written > time.time() + _ASK_SECONDS
+                and time.monotonic() - last_wake >= _ASK_SECONDS
+            ):
+                last_wake = time.monotonic()
                 await asyncio.to_thread(self._wakes.wake_others)
-            if found.server != self.active_elsewhere:
-                _log.warning("standby: another server has this fleet", server=found.server)
-            self.active_elsewhere = found.server
+            if header.server != self.active_elsewhere:
+                _log.warning("standby: another server has this fleet", server=header.server)
+            self.active_elsewhere = header.server
             await asyncio.sleep(_RETRY_SECONDS)
 
     async def _announce_shutdown(self) -> None:
@@ -260,8 +263,8 @@ class DeviceService:
         forward = [rollout for rollout in rollouts if not rollout.going_back]
         advance_all(rollouts, time.time(), self._can_be_updated)
         self._metrics.count_failed_rollouts(sum(bool(rollout.going_back) for rollout in forward))
-        wanted = {name for rollout in rollouts for name in rollout.updating}
-        for name in self._updates.keys() - wanted:
+        updating_names = {name for rollout in rollouts for name in rollout.updating}
+        for name in self._updates.keys() - updating_names:
             self._updates.pop(name).cancel()
         await self._save_status([rollout for rollout in rollouts if rollout.changed])
         for rollout in rollouts:
@@ -316,9 +319,11 @@ class DeviceService:
             self._stale.add(device.facts.name)
 
     async def _poll_device(self, device: Device) -> None:
-        seen = device.seen
+        last_contact = device.seen
         await self._refresh_device(device)
-        if device.seen == seen and not device.has(facts.MODULE):  # there was nothing to read
+        if device.seen == last_contact and not device.has(
+            facts.MODULE
+        ):  # there was nothing to read
             with contextlib.suppress(NoAnswer):
                 await facts.read_object(self.server, device, facts.DEVICE)
 
@@ -327,7 +332,7 @@ class DeviceService:
         relayed = any(device.relayed for device in devices)
         activity = Activity(
             news=bool(self.registry.changed) or self._reports.has_work,
-            working=not all(each.is_idle for each in self._rollout_cache.loaded.values()),
+            working=not all(rollout.is_idle for rollout in self._rollout_cache.loaded.values()),
             connected=relayed or any(device.peer is not None for device in devices),
             relayed=relayed,
         )
@@ -392,7 +397,10 @@ class DeviceService:
             self._seen_listed = now
         listing = bool(due) or self._pace.is_heartbeat_due
         changes = [rollout.take_changes() for rollout in changed]
-        statuses = [each.status(names) for each, names in zip(changed, changes, strict=True)]
+        statuses = [
+            changed_rollout.status(names)
+            for changed_rollout, names in zip(changed, changes, strict=True)
+        ]
         try:
             if listing or changed:
                 await asyncio.to_thread(self._check_not_superseded)
@@ -417,14 +425,16 @@ class DeviceService:
     async def _write_device_list(self, *due: set[str]) -> None:
         """Store that this server is alive, and the devices in the sets `due`, which it empties."""
         names = set[str]().union(*due)
-        for each in due:
-            each.clear()
+        for due_names in due:
+            due_names.clear()
         devices = tuple(map(self.registry.status, names & self.registry.devices.keys()))
         # Released clients and servers know no other sign of life than a recent date.
         lease = self._pace.lease_seconds if self._id else 0.0
-        listed = DeviceList(written=time.time() + lease, server=self._id, devices=devices)
+        device_list = DeviceList(written=time.time() + lease, server=self._id, devices=devices)
         try:
-            self._list_version = await asyncio.to_thread(self._store.write_devices, listed, names)
+            self._list_version = await asyncio.to_thread(
+                self._store.write_devices, device_list, names
+            )
         except BaseException:
             self._unlisted |= names
             raise
@@ -451,13 +461,16 @@ class DeviceService:
             [summaries[number] for number in sorted(summaries)], len(self._rollout_cache.loaded)
         )
 
-    def _on_module_fault(self, found: DeviceFacts) -> None:
-        fault = found.module_fault.value
-        version = found.fault_version
+    def _on_module_fault(self, device_facts: DeviceFacts) -> None:
+        fault = device_facts.module_fault.value
+        version = device_facts.fault_version
         _log.warning(
-            "a device stopped using a module", device=found.name, fault=fault, version=version
+            "a device stopped using a module",
+            device=device_facts.name,
+            fault=fault,
+            version=version,
         )
-        self._metrics.count_module_fault(found.module_fault)
+        self._metrics.count_module_fault(device_facts.module_fault)
 
     def _on_device_report(self, device: Device) -> None:
         name = device.facts.name
@@ -503,8 +516,8 @@ class DeviceService:
             if self._keys.next_list_for(device):  # a key list was held back during the update
                 self._schedule_device_read(device)
         self._notify_rollouts_of_device(name)
-        own = isinstance(fault, DeviceSideFailure | StoreError)
-        return rollout.on_update_ended(name, time.time(), str(fault or ""), own=own)
+        is_local_fault = isinstance(fault, DeviceSideFailure | StoreError)
+        return rollout.on_update_ended(name, time.time(), str(fault or ""), own=is_local_fault)
 
     async def _install_or_roll_back(
         self, rollout: Rollout, device: Device, progress: DeviceProgress, stall: StallWatchdog
@@ -573,12 +586,12 @@ class DeviceService:
         at its header. Raises DeviceSideFailure if no image fits, or all signing keys are revoked.
         """
         usable = [
-            each for each in order.images_for(device.facts) if each.may_verify_on(device.facts)
+            image for image in order.images_for(device.facts) if image.may_verify_on(device.facts)
         ]
         if not usable:
             raise DeviceSideFailure(order.obstacle(device.facts))
-        best = (each for each in usable if each.extensions == usable[0].extensions)
-        allowed = [each for each in best if not await self._keys.is_revoked(each.digest)]
+        best = (image for image in usable if image.extensions == usable[0].extensions)
+        allowed = [image for image in best if not await self._keys.is_revoked(image.digest)]
         if not allowed:
             raise DeviceSideFailure("the key that signed the image is revoked: start a new rollout")
         return allowed
@@ -587,11 +600,15 @@ class DeviceService:
         """Return the smallest package for a device with version `base`; for None, the image."""
         if base is None:
             return await self._packages.get(image.digest)
-        former = (each for each in self._rollout_cache.orders.values() if each.version == base)
-        candidates = (one for each in former for one in each.images_for(device.facts))
+        former = (order for order in self._rollout_cache.orders.values() if order.version == base)
+        candidates = (
+            former_image for order in former for former_image in order.images_for(device.facts)
+        )
         # The delta's base is most likely the image that was signed with the new image's key.
         base_image = max(
-            candidates, key=lambda one: bool({*one.signers} & {*image.signers}), default=None
+            candidates,
+            key=lambda candidate: bool({*candidate.signers} & {*image.signers}),
+            default=None,
         )
         return await self._packages.get(
             image.digest,

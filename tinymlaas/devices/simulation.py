@@ -69,7 +69,9 @@ class Devices:
     def simulator_command(self, program: Path, flash: Path, key: PublicKey) -> list[str]:
         """Return the simulator's command line; devices keep their flash in the folder `flash`."""
         numbers = (self.count, self.first, round(self.loss * 1000), self.lifetime)
-        words = [str(each) for each in (program, flash, key_as_hex(key), *self.server, *numbers)]
+        words = [
+            str(argument) for argument in (program, flash, key_as_hex(key), *self.server, *numbers)
+        ]
         words += [f"{name}={value:d}" for name in _SWITCHES if (value := getattr(self, name))]
         words += [f"sensor={number}" for number in self.sensors]
         if self.root is not None:
@@ -94,8 +96,13 @@ def compile_simulator(folder: Path, *flags: str, code: Mapping[str, bytes] | Non
     sources = map(str, (AGENT / "posix" / "simulator.c", *sorted(AGENT.glob("*.c"))))
     command = [gcc, "-std=gnu11", "-O2", f"-I{AGENT}", *flags, *sources, "-o", str(program)]
     if code:
-        write_to_new_folder(code, own := folder / "updatable")
-        command += [f"-D{WEIGHTS_ONLY}", f"-I{own}", *map(str, sorted(own.glob("*.c"))), "-lm"]
+        write_to_new_folder(code, module_folder := folder / "updatable")
+        command += [
+            f"-D{WEIGHTS_ONLY}",
+            f"-I{module_folder}",
+            *map(str, sorted(module_folder.glob("*.c"))),
+            "-lm",
+        ]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         advice = "; compile the module with --board host" if code else ""
@@ -115,16 +122,16 @@ def parse_server_address(server: str | None) -> tuple[str, int]:
     Raises:
         UsageError: it is malformed, or there is no such host.
     """
-    given = server or os.environ.get(DEVICES_URL_VARIABLE) or "127.0.0.1"
+    address = server or os.environ.get(DEVICES_URL_VARIABLE) or "127.0.0.1"
     try:
-        url = urlsplit(given if "//" in given else f"coap://{given}")
+        url = urlsplit(address if "//" in address else f"coap://{address}")
         if url.scheme != "coap":
             raise UsageError("simulated devices speak plain CoAP: give a coap:// address")
         port = url.port or COAP_PORT
-        found = socket.getaddrinfo(url.hostname or "?", port, type=socket.SOCK_DGRAM)
+        address_infos = socket.getaddrinfo(url.hostname or "?", port, type=socket.SOCK_DGRAM)
     except (ValueError, OSError) as error:
-        raise UsageError(f"{given[:80]!a} is not a device server's HOST:PORT: {error}") from None
-    return str(min(found)[4][0]), port  # IPv4 first, as the server listens by default
+        raise UsageError(f"{address[:80]!a} is not a device server's HOST:PORT: {error}") from None
+    return str(min(address_infos)[4][0]), port  # IPv4 first, as the server listens by default
 
 
 def run(
@@ -142,8 +149,10 @@ def run(
         UsageError: `folder` cannot be used.
         Failure: the simulator cannot be compiled, or ends.
     """
-    with TemporaryDirectory() as made, _flash_folder(folder) as flash:
-        command = devices.simulator_command(compile_simulator(Path(made), code=code), flash, key)
+    with TemporaryDirectory() as build_folder, _flash_folder(folder) as flash:
+        command = devices.simulator_command(
+            compile_simulator(Path(build_folder), code=code), flash, key
+        )
         names = devices.names
         (host, port) = devices.server
         say(f"{names[0]} to {names[-1]} register at {host} port {port}; Ctrl-C stops them")
@@ -171,5 +180,5 @@ def _flash_folder(folder: Path | None) -> Iterator[Path]:
             raise UsageError(f"--folder {folder}: {error.strerror}") from None
         yield folder
         return
-    with TemporaryDirectory() as made:
-        yield Path(made)
+    with TemporaryDirectory() as temporary_folder:
+        yield Path(temporary_folder)

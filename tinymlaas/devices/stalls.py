@@ -28,9 +28,9 @@ class StallWatchdog:
         self._timer: asyncio.TimerHandle | None = None
         self._reported = ""
 
-    def begin(self, why: Callable[[], str]) -> None:
-        """Start the timer for a stalled update; `why` returns what the update is waiting for."""
-        self._why = why
+    def begin(self, describe_wait: Callable[[], str]) -> None:
+        """Start the timer for a stalled update; `describe_wait` returns what it waits for."""
+        self._why = describe_wait
         self.on_progress()
 
     def on_progress(self) -> None:

@@ -117,12 +117,12 @@ def _increase(last: Sequence[int], now: Sequence[int], good: int) -> list[int]:
     return grown
 
 
-def _add_bins(one: Sequence[int], other: Sequence[int]) -> tuple[int, ...]:
-    return tuple(a + b for a, b in zip_longest(one, other, fillvalue=0))
+def _add_bins(bins: Sequence[int], other: Sequence[int]) -> tuple[int, ...]:
+    return tuple(a + b for a, b in zip_longest(bins, other, fillvalue=0))
 
 
 def add_comparison(
-    known: tuple[AnswerComparison, ...],
+    comparisons: tuple[AnswerComparison, ...],
     reading: AnswerComparison | None,
     version: int,
     times: tuple[float, float],
@@ -132,32 +132,38 @@ def add_comparison(
     `version` is the module that it runs, and `times` are those of its last news and of this report.
     A device that has finished forgets its counts at a reset.
     """
-    since, until = times
-    if not known or known[-1].version != version:
-        return (reading.model_copy(update={"since": since, "until": until}),) if reading else ()
-    *earlier, last = known
+    since, end_time = times
+    if not comparisons or comparisons[-1].version != version:
+        return (reading.model_copy(update={"since": since, "until": end_time}),) if reading else ()
+    *earlier, last = comparisons
     if reading is None:
         return (*earlier, last.model_copy(update={"running": False}))
     if reading.series != last.series or reading.compared < last.compared:
-        earlier = [sum_comparisons(known)]
+        earlier = [sum_comparisons(comparisons)]
     elif reading.compared == last.compared:
-        until = last.until
-    return (*earlier, reading.model_copy(update={"since": last.since, "until": until}))
+        end_time = last.until
+    return (*earlier, reading.model_copy(update={"since": last.since, "until": end_time}))
 
 
 def sum_comparisons(series: Sequence[AnswerComparison]) -> AnswerComparison:
     """Return one device's comparisons as one, in the state of the last."""
     if len(series) == 1:
         return series[0]
-    widest = max(series, key=lambda each: each.elements)
-    answering = [each for each in series if each.compared and each.elements == widest.elements]
+    widest = max(series, key=lambda comparison: comparison.elements)
+    answering = [
+        comparison
+        for comparison in series
+        if comparison.compared and comparison.elements == widest.elements
+    ]
     sums: dict[str, object] = {"elements": widest.elements, "step": widest.step}
     for name in ("compared", "skipped", "failed", "changed"):
-        sums[name] = sum(getattr(each, name) for each in series)
+        sums[name] = sum(getattr(comparison, name) for comparison in series)
     for name in ("former_classes", "classes", "kept"):
-        sums[name] = tuple(map(sum, zip(*(getattr(each, name) for each in series), strict=True)))
-    rows = zip(*(each.values for each in answering), strict=True)
-    counts = [each.compared for each in answering]
+        sums[name] = tuple(
+            map(sum, zip(*(getattr(comparison, name) for comparison in series), strict=True))
+        )
+    rows = zip(*(comparison.values for comparison in answering), strict=True)
+    counts = [comparison.compared for comparison in answering]
     sums["values"] = tuple(pool_moments([*zip(row, counts, strict=True)]) for row in rows)
     return series[-1].model_copy(update=sums)
 
@@ -166,9 +172,13 @@ def pool_moments(parts: Sequence[tuple[Moments, float]]) -> Moments:
     """Return the moments of several sets of values together, given each set's weight."""
     total = sum(weight for _, weight in parts)
     # Average all five fields, then add the variance between the sets' means.
-    pooled = Moments(*(sum(each[at] * weight for each, weight in parts) / total for at in range(5)))
-    former = sum(weight * (each.former_mean - pooled.former_mean) ** 2 for each, weight in parts)
-    new = sum(weight * (each.mean - pooled.mean) ** 2 for each, weight in parts)
+    pooled = Moments(
+        *(sum(moments[index] * weight for moments, weight in parts) / total for index in range(5))
+    )
+    former = sum(
+        weight * (moments.former_mean - pooled.former_mean) ** 2 for moments, weight in parts
+    )
+    new = sum(weight * (moments.mean - pooled.mean) ** 2 for moments, weight in parts)
     return pooled._replace(
         former_variance=max(0.0, pooled.former_variance + former / total),
         variance=max(0.0, pooled.variance + new / total),

@@ -102,8 +102,8 @@ class Transfer:
         """
         if self.device.has(facts.MODULE):
             with contextlib.suppress(CoapError, struct.error):  # earlier agents lack the resource
-                found = await self.server.read_opaque(self.device, _UNFINISHED)
-                return PartialPackage(*_HELD.unpack_from(found, index * _HELD.size))
+                payload = await self.server.read_opaque(self.device, _UNFINISHED)
+                return PartialPackage(*_HELD.unpack_from(payload, index * _HELD.size))
         return PartialPackage()
 
     async def send(self, package: Package, target: PackageResources, *, pull: bool) -> None:
@@ -116,9 +116,9 @@ class Transfer:
         self.inherited = False
         if is_open and pull:
             return await self._offer_download(package, target, None)
-        held = await self.read_partial(target.index)
-        count = held.bytes_of(package)
-        start = self.pushed if is_open and not held.count else None
+        partial_package = await self.read_partial(target.index)
+        count = partial_package.bytes_of(package)
+        start = self.pushed if is_open and not partial_package.count else None
         if start and start[0] >= len(package.data):  # a full image's position, but this is a delta
             start = None
         if count or start:
@@ -138,10 +138,10 @@ class Transfer:
             self.gains = self.gains + 1
 
     async def _push(
-        self, package: Package, target: PackageResources, held: int, start: Position | None
+        self, package: Package, target: PackageResources, offset: int, start: Position | None
     ) -> bool:
-        """Write the package after its first `held` bytes; False if the device supports no push."""
-        data = package.resume_payload(held)
+        """Write the package from byte `offset` on; False if the device supports no push."""
+        data = package.resume_payload(offset)
         began = start is not None
         noted, noted_at = start[0] if start else 0, time.monotonic()
 
@@ -150,7 +150,7 @@ class Transfer:
             self.progress()
             began, now = True, time.monotonic()
             due = position[0] - noted >= len(data) / _MAX_SAVES and now - noted_at >= _NOTE_SECONDS
-            if due and not held and position[0] < len(data):
+            if due and not offset and position[0] < len(data):
                 noted = position[0]
                 noted_at = now
                 self.note(position)
@@ -170,18 +170,18 @@ class Transfer:
         return True
 
     async def _offer_download(
-        self, package: Package, target: PackageResources, held: int | None
+        self, package: Package, target: PackageResources, offset: int | None
     ) -> None:
-        """Have the device download the package from byte `held` on.
+        """Have the device download the package from byte `offset` on.
 
-        If `held` is None, the device is already downloading and is not sent a URI.
+        If `offset` is None, the device is already downloading and is not sent a URI.
         """
         peer = await self.server.wait_until_awake(self.device)
         with self.server.downloads.offer_package(self.device.facts.name, peer, package) as offer:
-            if held is not None:
-                await self.server.put(self.device, target.uri, offer.uri(held).encode(), TEXT)
+            if offset is not None:
+                await self.server.put(self.device, target.uri, offer.uri(offset).encode(), TEXT)
             await self._await_download(offer, target)
-            if held is None and not offer.whole.is_set():  # it may have fetched another package
+            if offset is None and not offer.whole.is_set():  # it may have fetched another package
                 raise Interrupted("it has not gone on with its download")
 
     async def _await_download(self, offer: Offer, target: PackageResources) -> None:

@@ -32,11 +32,11 @@ class Peer(interfaces.EndpointAddress):  # type: ignore[misc]
     maximum_block_size_exp = 6
     maximum_payload_size = 1024
 
-    def __init__(self, port: Port, address: Address, own: str = "") -> None:
-        """Represent the device at `address`, which contacted `port` at our IP address `own`."""
+    def __init__(self, port: Port, address: Address, local_ip: str = "") -> None:
+        """Represent the device at `address`, which contacted `port` at our address `local_ip`."""
         self.port = port
         self.address = address
-        self.own = own
+        self.own = local_ip
 
     @property
     def server_uri(self) -> str:
@@ -121,14 +121,14 @@ class Port:
         self.address = self._socket.address
         self.hostinfo = hostportjoin(*self.address[:2])
 
-    def _on_datagram(self, datagram: bytes, address: Address, own: str) -> None:
+    def _on_datagram(self, datagram: bytes, address: Address, local_ip: str) -> None:
         self._traffic("received", len(datagram))
         if self._manager is not None and datagram:
-            self.receive(datagram, address, own)
+            self.receive(datagram, address, local_ip)
 
-    def receive(self, datagram: bytes, address: Address, own: str) -> None:
-        """Deliver the CoAP message in a datagram that arrived at the local IP address `own`."""
-        self.deliver(PlainPeer(self, address, own), datagram)
+    def receive(self, datagram: bytes, address: Address, local_ip: str) -> None:
+        """Deliver the CoAP message in a datagram that arrived at our address `local_ip`."""
+        self.deliver(PlainPeer(self, address, local_ip), datagram)
 
     def deliver(self, peer: Peer, data: bytes) -> None:
         """Hand a message to aiocoap; a malformed one is dropped (RFC 7252, section 4.2)."""

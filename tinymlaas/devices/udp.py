@@ -28,9 +28,11 @@ class Socket:
 
     def __init__(self, host: str, port: int, receiver: Receiver) -> None:
         """Bind the port. Raises OSError."""
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
+        address_infos = socket.getaddrinfo(
+            host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE
+        )
         # `left` counts up to 0 at the last address, whose error is raised.
-        for left, (family, kind, _, _, address) in enumerate(found, 1 - len(found)):
+        for left, (family, kind, _, _, address) in enumerate(address_infos, 1 - len(address_infos)):
             try:
                 with contextlib.ExitStack() as failed:
                     self._socket = failed.enter_context(socket.socket(family, kind))
@@ -53,11 +55,11 @@ class Socket:
             self._socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
         asyncio.get_running_loop().add_reader(self._socket, self._read)
 
-    def send(self, datagram: bytes, address: Address, own: str) -> None:
-        """Send a datagram from the local IP address `own`, if known; drop it if sending fails."""
+    def send(self, datagram: bytes, address: Address, local_ip: str) -> None:
+        """Send a datagram from our address `local_ip`, if known; drop it if sending fails."""
         source = []
-        if self._on_all_addresses and own:
-            packed = socket.inet_pton(self._socket.family, own)
+        if self._on_all_addresses and local_ip:
+            packed = socket.inet_pton(self._socket.family, local_ip)
             if self._is_ipv6:  # the structures are in6_pktinfo and in_pktinfo
                 source.append((socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, packed + bytes(4)))
             else:
@@ -76,11 +78,11 @@ class Socket:
                 datagram, notes, _, sender = self._socket.recvmsg(_MAX_BYTES, socket.CMSG_SPACE(32))
             except OSError:
                 return
-            own = self.address[0]
+            local_ip = self.address[0]
             # The ancillary data is an in6_pktinfo or in_pktinfo, with the address that was
             # contacted.
             for _, _, note in notes:
-                own = socket.inet_ntop(
+                local_ip = socket.inet_ntop(
                     self._socket.family, note[:16] if self._is_ipv6 else note[8:12]
                 )
-            self._receiver(datagram, sender, own)
+            self._receiver(datagram, sender, local_ip)

@@ -24,8 +24,8 @@ _OBSTACLES = {
 def find_obstacle(members: Membership) -> str:
     """Return the most common reason that devices report for not comparing the two modules."""
     counters = (members.progress[name].after for name in members.at[Step.DONE])
-    numbers = Counter(each.obstacle for each in counters if each and each.obstacle)
-    if not numbers and any(each.no_room for each in members.comparisons.values()):
+    numbers = Counter(snapshot.obstacle for snapshot in counters if snapshot and snapshot.obstacle)
+    if not numbers and any(comparison.no_room for comparison in members.comparisons.values()):
         return _OBSTACLES[_NO_ROOM]  # released agents give no other reason
     for number, _ in numbers.most_common(1):
         return _OBSTACLES.get(number, f"its devices give the reason {number}")
@@ -38,6 +38,6 @@ def explain_no_pairs(members: Membership) -> str:
         return "its updated devices had another module than most"
     if obstacle := find_obstacle(members):
         return obstacle
-    if any(each.skipped for each in members.comparisons.values()):
+    if any(comparison.skipped for comparison in members.comparisons.values()):
         return "its devices' inputs do not vary"
     return "its devices' firmware does not run both modules"

@@ -260,9 +260,15 @@ class Update:
 
         The device may hold part of the image, whereas a delta cannot be resumed after a reset.
         """
-        if package.is_delta and (held := await self.transfer.read_partial(_UNFINISHED_INDEX)).count:
+        if (
+            package.is_delta
+            and (partial_package := await self.transfer.read_partial(_UNFINISHED_INDEX)).count
+        ):
             both = (package, await package_for(None))
-            return min(both, key=lambda each: len(each.data) - held.bytes_of(each))
+            return min(
+                both,
+                key=lambda candidate: len(candidate.data) - partial_package.bytes_of(candidate),
+            )
         return package
 
     def _log_failed_transfer(self, reason: str) -> None:
@@ -329,15 +335,17 @@ class Update:
             if not active or device.has(facts.MODULE):  # some activate what they install
                 raise
 
-    async def _await_state(self, wanted: int, before: Iterable[int]) -> bool:
+    async def _await_state(self, target_state: int, before: Iterable[int]) -> bool:
         """Wait for a state of object 9; return whether the module is active. Raises Interrupted."""
         seconds = _POLL_SECONDS / 4
         while True:
-            found = await self._read(self._object_path(), (facts.STATE, facts.RESULT, facts.ACTIVE))
-            state = to_int(found.get(facts.STATE))
-            if state == wanted:
-                return bool(to_int(found.get(facts.ACTIVE)))
-            if state not in before or to_int(found.get(facts.RESULT)) >= _FIRST_ERROR:
+            resource_values = await self._read(
+                self._object_path(), (facts.STATE, facts.RESULT, facts.ACTIVE)
+            )
+            state = to_int(resource_values.get(facts.STATE))
+            if state == target_state:
+                return bool(to_int(resource_values.get(facts.ACTIVE)))
+            if state not in before or to_int(resource_values.get(facts.RESULT)) >= _FIRST_ERROR:
                 raise Interrupted("it lost the image")
             await self.device.wait_for_registration(seconds)
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
@@ -376,12 +384,12 @@ class Update:
 
     async def _read_state(self) -> tuple[int, int]:
         """Return the State and the Update Result of object 9."""
-        found = await self._read(self._object_path(), (facts.STATE, facts.RESULT))
-        return to_int(found.get(facts.STATE)), to_int(found.get(facts.RESULT))
+        resource_values = await self._read(self._object_path(), (facts.STATE, facts.RESULT))
+        return to_int(resource_values.get(facts.STATE)), to_int(resource_values.get(facts.RESULT))
 
-    async def _read(self, path: str, wanted: Iterable[int]) -> dict[int, Value]:
+    async def _read(self, path: str, resource_ids: Iterable[int]) -> dict[int, Value]:
         while True:
             try:
-                return await self.server.read(self.device, path, wanted)
+                return await self.server.read(self.device, path, resource_ids)
             except NoAnswer:
                 await self.server.back_off(self.device)

@@ -36,7 +36,7 @@ def _covers_journal(firmware: bytes, board: str) -> bool:
     try:
         device = catalog.find_by_name(board).profile
         layout = flash_layout.layout_for_board(device)
-        origin = next(each.origin for each in device.memory if each.kind is MemoryKind.FLASH)
+        origin = next(region.origin for region in device.memory if region.kind is MemoryKind.FLASH)
         room = flash_layout.find_firmware_room(layout, origin)
         if len(room) == 1 or firmware_containers.unpack_container(firmware) is not None:
             return False

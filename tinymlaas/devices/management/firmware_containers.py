@@ -104,7 +104,7 @@ def _coalesce(kind: str, records: Iterable[Record], advice: str) -> Container:
         raise VerificationError(
             f"the {kind} is damaged, as {problem}: build or copy it again"
         ) from None
-    return Container(kind, {f"{at:#x}": bytes(data) for at, data in parts.items()}, advice)
+    return Container(kind, {f"{origin:#x}": bytes(data) for origin, data in parts.items()}, advice)
 
 
 def _decode_record_line(line: bytes, skipped: int, number: int, overhead: int, total: int) -> bytes:
@@ -120,12 +120,12 @@ def _decode_record_line(line: bytes, skipped: int, number: int, overhead: int, t
     if number > _MAX_RECORDS:
         raise UsageError(f"the firmware file has more than {_MAX_RECORDS:,} records: {_BINARY}")
     try:
-        found = binascii.unhexlify(line[skipped:])
+        record = binascii.unhexlify(line[skipped:])
     except binascii.Error:
-        found = b""
-    if not found or len(found) != found[0] + overhead or sum(found) % 256 != total:
+        record = b""
+    if not record or len(record) != record[0] + overhead or sum(record) % 256 != total:
         raise ValueError(f"record {number:,} is cut off or has a wrong checksum")
-    return found
+    return record
 
 
 def _parse_intel_hex(text: bytes) -> Iterator[Record]:
@@ -187,13 +187,15 @@ def _read_zip_firmware_files(data: bytes) -> dict[str, bytes]:
                     return member.read(archive.getinfo(name).file_size + 1)
 
             names = archive.namelist()
-            listed = _files_in_manifest(read("manifest.json")) if "manifest.json" in names else []
+            manifest_files = (
+                _files_in_manifest(read("manifest.json")) if "manifest.json" in names else []
+            )
             binaries = [
                 name
                 for name in names
                 if name.lower().endswith((".bin", ".img")) and not name.startswith("__MACOSX/")
             ]
-            return {ascii(name): read(name) for name in dict.fromkeys(listed or binaries)}
+            return {ascii(name): read(name) for name in dict.fromkeys(manifest_files or binaries)}
     except _DAMAGED_ZIP:
         raise VerificationError(
             "the zip file is incomplete, damaged or encrypted: build or copy it again"
@@ -202,6 +204,6 @@ def _read_zip_firmware_files(data: bytes) -> dict[str, bytes]:
 
 def _files_in_manifest(manifest: bytes) -> list[str]:
     try:
-        return [str(each["file"]) for each in json.loads(manifest)["files"]]
+        return [str(file_record["file"]) for file_record in json.loads(manifest)["files"]]
     except (ValueError, TypeError, KeyError, RecursionError):  # another tool's manifest
         return []

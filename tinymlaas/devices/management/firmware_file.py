@@ -36,10 +36,12 @@ def prepare(data: bytes, remarks: list[str], *, as_is: bool = False) -> bytes:
         UsageError: the file is a container, and does not hold exactly one MCUboot image.
         VerificationError: the container or the image in it is incomplete or damaged.
     """
-    found = None if as_is else firmware_containers.unpack_container(data)
-    if found is not None:
-        data = _extract_single_image(found)
-        remarks.append(f"the image for MCUboot in the {found.kind} is sent: {len(data):,} bytes")
+    container = None if as_is else firmware_containers.unpack_container(data)
+    if container is not None:
+        data = _extract_single_image(container)
+        remarks.append(
+            f"the image for MCUboot in the {container.kind} is sent: {len(data):,} bytes"
+        )
     if data.startswith(_MAGIC) and data.endswith(_BOOT_MAGIC) and data[_IMAGE_OK:][0] == 1:
         remarks.append(
             "the image was signed with --confirm, so MCUboot will not go back to the former "
@@ -105,16 +107,16 @@ def version_of(data: bytes) -> str:
     return ".".join(map(str, numbers)) + (f"+{build}" if build else "")
 
 
-def _read_trailer_hashes(data: bytes, at: int) -> list[tuple[str, bytes]]:
-    magic, size = _RECORD.unpack_from(data, at)
-    if magic != _TRAILER or at + size > len(data):
+def _read_trailer_hashes(data: bytes, offset: int) -> list[tuple[str, bytes]]:
+    magic, size = _RECORD.unpack_from(data, offset)
+    if magic != _TRAILER or offset + size > len(data):
         raise struct.error
-    found = []
-    end = at + size
-    at = at + _RECORD.size
-    while at < end:
-        kind, size = _RECORD.unpack_from(data, at)
-        at += _RECORD.size + size
+    hashes = []
+    end = offset + size
+    offset = offset + _RECORD.size
+    while offset < end:
+        kind, size = _RECORD.unpack_from(data, offset)
+        offset += _RECORD.size + size
         if kind in _HASHES:
-            found.append((_HASHES[kind], data[at - size : at]))
-    return found
+            hashes.append((_HASHES[kind], data[offset - size : offset]))
+    return hashes

@@ -119,20 +119,24 @@ class Fleet(Devices):
         if self._maker is None:
             raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
         plan = plan or RolloutPlan()
-        given = Options(compiler=compiler, objective=objective, calibration=calibration, data=data)
-        options = with_limits(given, limits, modules)
-        chosen = select_rollout_devices(self._devices_matching_plan(plan), plan)
-        signers = fleet_keys.signers_for(chosen, self._key_lists(), sign_with, self.remarks)
-        made = make_images(self._maker, model, chosen, modules, plan, options, say, meaning)
-        plan = self._maker.compare_with_running(
-            self, made, chosen, plan, options.data, options.calibration
+        base_options = Options(
+            compiler=compiler, objective=objective, calibration=calibration, data=data
         )
-        warn_of_uncompared_devices(self, made, chosen, plan)
-        name = Path(model).name if isinstance(model, str | Path) else made[0].name
+        options = with_limits(base_options, limits, modules)
+        target_devices = select_rollout_devices(self._devices_matching_plan(plan), plan)
+        signers = fleet_keys.signers_for(target_devices, self._key_lists(), sign_with, self.remarks)
+        images = make_images(
+            self._maker, model, target_devices, modules, plan, options, say, meaning
+        )
+        plan = self._maker.compare_with_running(
+            self, images, target_devices, plan, options.data, options.calibration
+        )
+        warn_of_uncompared_devices(self, images, target_devices, plan)
+        name = Path(model).name if isinstance(model, str | Path) else images[0].name
         while True:
             number = self._store.next_rollout_number()
             used = (order.version for order in self._read_orders(self._store.read_inbox().rollouts))
-            files = self._maker.sign(made, next_image_version(used, chosen), signers)
+            files = self._maker.sign(images, next_image_version(used, target_devices), signers)
             if order := self._store_rollout(_make_order(files, plan, name, number), files):
                 return order
 
@@ -158,7 +162,7 @@ class Fleet(Devices):
         """
         plan = plan or RolloutPlan()
         images = [image.decode(file) for file in files]
-        if len({each.version for each in images}) != 1:
+        if len({module_image.version for module_image in images}) != 1:
             raise UsageError("give images of one version: make each with the same --version")
         options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
         if self._maker is not None:
@@ -167,9 +171,11 @@ class Fleet(Devices):
         if data is not None:
             if self._maker is None:
                 raise UsageError("only a client can run modules on samples: leave the data out")
-            chosen = select_rollout_devices(self._devices_matching_plan(plan), plan)
-            plan = self._maker.compare_with_running(self, images, chosen, plan, options.data)
-        matching = (each.facts for each in self._devices_matching_plan(plan))
+            target_devices = select_rollout_devices(self._devices_matching_plan(plan), plan)
+            plan = self._maker.compare_with_running(
+                self, images, target_devices, plan, options.data
+            )
+        matching = (device.facts for device in self._devices_matching_plan(plan))
         warn_of_uncompared_devices(self, images, matching, plan)
         while True:
             order = _make_order(files, plan, images[0].name, self._store.next_rollout_number())
@@ -259,7 +265,7 @@ class Fleet(Devices):
     def keys(self) -> FleetKeys:
         """Group the devices by the signing keys that they trust, and list the stored key lists."""
         return fleet_keys.group_by_keys(
-            (each.facts for each in self.each_device()[1]), self._key_lists()
+            (device.facts for device in self.each_device()[1]), self._key_lists()
         )
 
     def trust(self, keys: Sequence[str] = (), *, former_root: Path | None = None) -> FleetKeys:
@@ -378,8 +384,8 @@ class Fleet(Devices):
                 "a firmware cannot be rolled back: stop this rollout, and roll out the former one"
             )
         before = self._status(order, None, 0)
-        if command != Command.BACK and (why := before.going_back):
-            raise UsageError(f"{rollout_id} was rolled back ({why}): start a new rollout")
+        if command != Command.BACK and (reason := before.going_back):
+            raise UsageError(f"{rollout_id} was rolled back ({reason}): start a new rollout")
         replaced = order.firmware and before.detail and before.detail.replaced
         if command == Command.RESUME and replaced:
             raise UsageError(
@@ -388,12 +394,12 @@ class Fleet(Devices):
             )
         number = self._store.add_command(parse_number(order.rollout_id), Command(command))
         deadline = time.monotonic() + (wait if self._is_served(self._store.read_header()) else 0.0)
-        while (found := self._read_rollout_progress(order, None))[0].commands < number:
+        while (status_and_rows := self._read_rollout_progress(order, None))[0].commands < number:
             if time.monotonic() >= deadline:
                 self.remarks.append(f"'{command}' is stored, and waits for the device server")
                 break
             time.sleep(_POLL_SECONDS)
-        status = _with_device_progress(*found, limit)
+        status = _with_device_progress(*status_and_rows, limit)
         if status.state is RolloutState.BACK and status.devices.done:
             self.remarks.append(
                 f"{status.devices.done:,} of its devices are offline or run a newer module: they "
@@ -431,7 +437,9 @@ class Fleet(Devices):
         examples = dict[str, str]()
         lists = self._key_lists() if order.images else []
         _check_signatures(order, lists)
-        for device in (_with_key_lists(each, lists) for each in self._devices_matching_plan(order)):
+        for device in (
+            _with_key_lists(status, lists) for status in self._devices_matching_plan(order)
+        ):
             needs_update = order.is_for(device)
             if order.firmware and order.is_run_by(device.facts):
                 obstacle = f"it runs firmware {device.facts.firmware} already"
@@ -512,8 +520,8 @@ class Fleet(Devices):
         self._find_rollout_order(order.rollout_id)  # it may have been deleted
         # The orders of earlier versions have no count.
         waiting = order.devices or sum(map(order.is_for, self.each_device()[1]))
-        known = order.model_dump(include={"rollout_id", "model", "version"})
-        return RolloutStatus(**known, devices=DeviceCounts(waiting=waiting)), iter(())
+        order_fields = order.model_dump(include={"rollout_id", "model", "version"})
+        return RolloutStatus(**order_fields, devices=DeviceCounts(waiting=waiting)), iter(())
 
 
 def select_rollout_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -> list[DeviceFacts]:
@@ -522,10 +530,10 @@ def select_rollout_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -
     Raises:
         UsageError: there is none.
     """
-    found = [each.facts for each in meeting if each.facts.core]
-    if not found:
+    capable_devices = [device.facts for device in meeting if device.facts.core]
+    if not capable_devices:
         raise _no_matching_device_error(plan)
-    return found
+    return capable_devices
 
 
 def next_image_version(used: Iterable[int], devices: Iterable[DeviceFacts]) -> int:
@@ -534,16 +542,16 @@ def next_image_version(used: Iterable[int], devices: Iterable[DeviceFacts]) -> i
     It is at least the Unix time, so versions rise even if the store was lost. A device's version
     near the 32-bit limit is ignored, so that one device cannot use up the remaining versions.
     """
-    run = (each.newest for each in devices if each.newest < _VERSION_LIMIT - _SPARE_VERSIONS)
-    later = (each + 1 for each in itertools.chain(used, run))
-    return max([int(time.time()), *(each for each in later if each < _VERSION_LIMIT)])
+    run = (device.newest for device in devices if device.newest < _VERSION_LIMIT - _SPARE_VERSIONS)
+    later = (version + 1 for version in itertools.chain(used, run))
+    return max([int(time.time()), *(version for version in later if version < _VERSION_LIMIT)])
 
 
 def _check_signatures(order: RolloutOrder, lists: Sequence[key_list.SignedList]) -> None:
-    for each in order.images:
-        if not each.signers:
+    for rollout_image in order.images:
+        if not rollout_image.signers:
             raise VerificationError("an image has no valid signature: 'tinymlaas image' signs one")
-        if key_list.any_revoked(each.signers, key_list.revoked_prefixes(lists)):
+        if key_list.any_revoked(rollout_image.signers, key_list.revoked_prefixes(lists)):
             raise VerificationError(
                 "the fleet's key list revokes the key that signed the image: sign it with another"
             )
@@ -570,8 +578,8 @@ def _with_device_progress(
     status: RolloutStatus, rows: Iterator[tuple[str, DeviceProgress]], limit: int | None
 ) -> RolloutStatus:
     progress = dict(itertools.islice(rows, limit))
-    more = bool(progress) and next(rows, None) is not None
-    last = next(reversed(progress)) if more else None
+    has_more = bool(progress) and next(rows, None) is not None
+    last = next(reversed(progress)) if has_more else None
     return status.model_copy(update={"progress": progress, "next": last})
 
 
@@ -579,18 +587,18 @@ def _make_rollout_id(name: str, number: int) -> str:
     return f"{re.sub(r'[^a-z0-9]+', '-', name.lower())[:39].strip('-') or 'module'}-{number}"
 
 
-def _image_interface(made: image.Image) -> str:
+def _image_interface(module_image: image.Image) -> str:
     try:
-        return image.format_interface(made)
+        return image.format_interface(module_image)
     except VerificationError:  # types of a newer version: devices compare them, or refuse it
         return ""
 
 
-def with_class_names(plan: RolloutPlan, made: Image) -> RolloutPlan:
+def with_class_names(plan: RolloutPlan, weights_image: Image) -> RolloutPlan:
     """Return the plan with the class names in an image of weights, unless it has some itself."""
-    if plan.classes or made.code_id is None:
+    if plan.classes or weights_image.code_id is None:
         return plan
-    names = decode_weights(made).class_names
+    names = decode_weights(weights_image).class_names
     return plan.model_copy(update={"classes": names if len(names) <= MAX_NAMED_CLASSES else ()})
 
 
@@ -598,20 +606,20 @@ def _make_order(files: Sequence[bytes], plan: RolloutPlan, model: str, number: i
     images = [image.decode(data) for data in files]
     stored = tuple(
         RolloutImage(
-            **each.target.model_dump(include={"core", "fpu", "mve", "dsp"}),
+            **module_image.target.model_dump(include={"core", "fpu", "mve", "dsp"}),
             bytes=len(data),
-            arena_bytes=each.arena_bytes,
+            arena_bytes=module_image.arena_bytes,
             digest=sha256(data),
-            interface=_image_interface(each),
-            scales=image.scales(each) if _image_interface(each) else "",
-            stack_bytes=each.stack_bytes,
+            interface=_image_interface(module_image),
+            scales=image.scales(module_image) if _image_interface(module_image) else "",
+            stack_bytes=module_image.stack_bytes,
             signers=image_signature.recover_key_ids(data),
-            meaning=image.MEANINGS.get(each.meaning),
-            task=image.TASKS.get(each.task),
-            model_digest=each.model_digest,
-            code_id=each.code_id or "",
+            meaning=image.MEANINGS.get(module_image.meaning),
+            task=image.TASKS.get(module_image.task),
+            model_digest=module_image.model_digest,
+            code_id=module_image.code_id or "",
         )
-        for each, data in zip(images, files, strict=True)
+        for module_image, data in zip(images, files, strict=True)
     )
     return RolloutOrder(
         **with_class_names(plan, images[0]).model_dump(include=set(RolloutPlan.model_fields)),

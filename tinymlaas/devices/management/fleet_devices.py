@@ -107,18 +107,19 @@ class Devices:
 
     def census(self) -> Census:
         """Count the fleet's devices from stored totals, without reading each device's record."""
-        listed = self._store.listed.current()
+        device_list = self._store.listed.current()
         enrolled = self._store.enrolled.current()
-        tags = listed.tags if listed else {}
+        tags = device_list.tags if device_list else {}
         running = {}
         for tag, count in tags.items():
             if tag.startswith(RUNS):
                 version, _, module = tag.removeprefix(RUNS).partition(" ")
                 running[module, int(version)] = count
         total = max(
-            listed.count if listed else 0, enrolled.tags.get(ENROLLED, 0) if enrolled else 0
+            device_list.count if device_list else 0,
+            enrolled.tags.get(ENROLLED, 0) if enrolled else 0,
         )
-        served = self._is_served(listed.head if listed else DeviceList())
+        served = self._is_served(device_list.head if device_list else DeviceList())
         return Census(total, tags.get(ONLINE, 0) * served, running)
 
     def add(
@@ -151,23 +152,32 @@ class Devices:
                 raise UsageError("each device needs its own key: give only one name with a key")
         labelled = _same_labels_for(names, labels or {})
         seed = seed or secrets.token_bytes(SEED_BYTES)
-        made = {name: key or _derive_device_key(seed, name) for name in names}
+        new_keys = {name: key or _derive_device_key(seed, name) for name in names}
         if identity is not None and len(names) != 1:
             raise UsageError(
                 "each device needs its own identity: give only one name with a PSK identity"
             )
-        found = self._enrol(
+        enrolled_devices = self._enrol(
             labelled,
-            lambda name, old: key or old.key or made[name],
+            lambda name, old: key or old.key or new_keys[name],
             {} if identity is None else dict.fromkeys(names, identity),
         )
-        kept = [name for name, each in found.items() if each.key != made[name]]
+        already_keyed = [
+            name for name, device in enrolled_devices.items() if device.key != new_keys[name]
+        ]
         if new_keys_only:
-            found |= {name: found[name].model_copy(update={"key": ""}) for name in kept}
-        elif kept:
-            which = kept[0] if len(kept) == 1 else f"{len(kept):,} of the devices"
+            enrolled_devices |= {
+                name: enrolled_devices[name].model_copy(update={"key": ""})
+                for name in already_keyed
+            }
+        elif already_keyed:
+            which = (
+                already_keyed[0]
+                if len(already_keyed) == 1
+                else f"{len(already_keyed):,} of the devices"
+            )
             self.remarks.append(f"{which} had a key already, which is unchanged: --key replaces it")
-        return Enrolment(devices=found)
+        return Enrolment(devices=enrolled_devices)
 
     def import_keys(
         self, devices: Mapping[str, Enrolled], *, replace: bool = False
@@ -179,11 +189,11 @@ class Devices:
         """
         done: dict[str, str] = {}
         owners: dict[str, str] = {}
-        for name, each in devices.items():
-            if not each.key:
+        for name, device in devices.items():
+            if not device.key:
                 raise UsageError(f"device {name[:120]!a} has no key to import")
-            if owners.setdefault(each.key, name) != name:
-                both = f"{owners[each.key][:120]!a} and {name[:120]!a}"
+            if owners.setdefault(device.key, name) != name:
+                both = f"{owners[device.key][:120]!a} and {name[:120]!a}"
                 raise UsageError(f"{both} have the same key: each device needs its own")
 
         def key_of(name: str, old: Enrolled) -> str:
@@ -195,8 +205,16 @@ class Devices:
             done.setdefault(name, "added" if not old.key else "replaced" if other else "unchanged")
             return new.key
 
-        identities = {name: each.identity for name, each in devices.items() if each.identity}
-        self._enrol({name: each.labels for name, each in devices.items()}, key_of, identities)
+        identities = {
+            name: imported_device.identity
+            for name, imported_device in devices.items()
+            if imported_device.identity
+        }
+        self._enrol(
+            {name: imported_device.labels for name, imported_device in devices.items()},
+            key_of,
+            identities,
+        )
         return ImportedKeys(**Counter(done.values()))
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
@@ -217,37 +235,37 @@ class Devices:
         with fleet_identities.track_device_removal(self._store, names):
             self._store.update_enrolment(names, lambda *_: gone)
 
-    def _is_served(self, listed: DeviceList) -> bool:
-        served = bool(listed.server) and time.time() - listed.written < ABSENT_SECONDS
+    def _is_served(self, header: DeviceList) -> bool:
+        served = bool(header.server) and time.time() - header.written < ABSENT_SECONDS
         if not served and _NO_SERVER not in self.remarks:
             self.remarks.append(_NO_SERVER)
         return served
 
     def _read_devices_by_name(self, names: Sequence[str]) -> list[DeviceStatus]:
         store = self._store
-        listed = store.listed.current()
+        device_list = store.listed.current()
         entries = store.enrolled.get(store.enrolled.current(), names)
-        rows = store.listed.get(listed, names)
-        served = self._is_served(_device_list_header(listed))
-        found = []
+        rows = store.listed.get(device_list, names)
+        served = self._is_served(_device_list_header(device_list))
+        statuses = []
         for name in names:
             if (device := _device_status(name, rows.get(name), entries.get(name), served)) is None:
                 raise UnknownDevice(
                     f"there is no device {name[:120]!a}: see 'tinymlaas devices list'"
                 )
-            found.append(device)
-        return found
+            statuses.append(device)
+        return statuses
 
     def _iterate_matching_devices(
         self, to: Sequence[str], after: str | None
     ) -> tuple[DeviceList, Iterator[DeviceStatus]]:
         store = self._store
-        listed = store.listed.current()
+        device_list = store.listed.current()
         enrolled = store.enrolled.current()
         _check_conditions(to, enrolled.tags if enrolled else ())
-        served = self._is_served(_device_list_header(listed))
+        served = self._is_served(_device_list_header(device_list))
         sides: list[Iterator[tuple[str, Any]]] = [
-            store.listed.rows(listed, after),
+            store.listed.rows(device_list, after),
             store.enrolled.rows(enrolled, after),
         ]
 
@@ -260,7 +278,7 @@ class Devices:
                 ):
                     yield device
 
-        return _device_list_header(listed), every()
+        return _device_list_header(device_list), every()
 
     def _enrol(
         self,
@@ -275,18 +293,20 @@ class Devices:
         for name in labels:
             _check_name(name)
         # Many devices may share one mapping, which is then checked and copied once.
-        distinct = {id(each): each for each in labels.values()}
-        checked = {key: _validate_labels(each) for key, each in distinct.items()}
-        given = {name: checked[id(each)] for name, each in labels.items()}
+        distinct = {id(label_set): label_set for label_set in labels.values()}
+        checked = {key: _validate_labels(label_set) for key, label_set in distinct.items()}
+        valid_labels = {name: checked[id(label_set)] for name, label_set in labels.items()}
 
         def change(old: dict[str, DeviceEntry], tags: Mapping[str, int]) -> dict[str, DeviceEntry]:
             new = {}
             count = tags.get(ENROLLED, 0)
-            for name, more in given.items():
+            for name, new_labels in valid_labels.items():
                 entry = old.get(name) or DeviceEntry()
                 before = entry.enrolled or _NOT_ENROLLED
-                kept = {label: value for label, value in (before.labels | more).items() if value}
-                if len(kept) > MAX_LABELS:
+                merged_labels = {
+                    label: value for label, value in (before.labels | new_labels).items() if value
+                }
+                if len(merged_labels) > MAX_LABELS:
                     raise UsageError(f"{name} would have more than {MAX_LABELS} labels")
                 if (count := count + (entry.enrolled is None)) > MAX_DEVICES:
                     raise UsageError(f"a tenant has at most {MAX_DEVICES:,} devices")
@@ -295,40 +315,42 @@ class Devices:
                 if identity == name:
                     identity = ""
                 enrolled = before.model_copy(
-                    update={"key": key, "labels": kept, "identity": identity}
+                    update={"key": key, "labels": merged_labels, "identity": identity}
                 )
                 new[name] = DeviceEntry(enrolled=enrolled, removed=entry.removed)
             return new
 
         with contextlib.ExitStack() as index:
             if identities is not None:
-                asked = {name: identities.get(name) for name in given}
-                index.enter_context(fleet_identities.track_identity_change(self._store, asked))
-            found = self._store.update_enrolment(given, change)
-        return {name: found[name].enrolled or _NOT_ENROLLED for name in given}
+                new_identities = {name: identities.get(name) for name in valid_labels}
+                index.enter_context(
+                    fleet_identities.track_identity_change(self._store, new_identities)
+                )
+            stored_entries = self._store.update_enrolment(valid_labels, change)
+        return {name: stored_entries[name].enrolled or _NOT_ENROLLED for name in valid_labels}
 
 
 def _derive_device_key(seed: bytes, name: str) -> str:
     return hmac.digest(seed, name.encode(errors="replace"), "sha256")[:_KEY_BYTES].hex()
 
 
-def _device_list_header(listed: Any) -> DeviceList:
-    head: DeviceList = listed.head if listed else DeviceList()
+def _device_list_header(device_list: Any) -> DeviceList:
+    head: DeviceList = device_list.head if device_list else DeviceList()
     # A server that is asleep dates its list ahead.
     return head.model_copy(update={"written": min(head.written, time.time())})
 
 
 def _device_status(
-    name: str, listed: DeviceStatus | None, entry: DeviceEntry | None, served: bool
+    name: str, status: DeviceStatus | None, entry: DeviceEntry | None, served: bool
 ) -> DeviceStatus | None:
     """Merge the device server's record of a device with the labels that its owner has enrolled."""
     enrolled = entry.enrolled if entry else None
     labels = enrolled.labels if enrolled else {}
-    if listed is None or (entry and listed.seen < entry.removed):
+    if status is None or (entry and status.seen < entry.removed):
         return DeviceStatus(facts=DeviceFacts(name=name), labels=labels) if enrolled else None
-    if listed.labels == labels and (served or not listed.online):
-        return listed
-    return listed.model_copy(update={"labels": labels, "online": served and listed.online})
+    if status.labels == labels and (served or not status.online):
+        return status
+    return status.model_copy(update={"labels": labels, "online": served and status.online})
 
 
 def _check_conditions(conditions: Sequence[str], tags: Iterable[str]) -> None:
@@ -336,13 +358,13 @@ def _check_conditions(conditions: Sequence[str], tags: Iterable[str]) -> None:
         raise UsageError("give conditions as a list, such as ['board=nucleo-*']")
     device_conditions.check_size(conditions)
     labels = sorted(tag.removeprefix(LABEL) for tag in tags if tag.startswith(LABEL))
-    known = [*DeviceFacts.model_fields, *labels]
+    condition_names = [*DeviceFacts.model_fields, *labels]
     for condition in conditions:
         name, equals, _ = condition.lower().partition("=")
-        if not equals or name not in known:
+        if not equals or name not in condition_names:
             raise UsageError(
                 f"{condition[:80]!a} is not a condition: write NAME=PATTERN, with a label that "
-                f"'tinymlaas devices label' has set or a fact ({', '.join(known[:40])})"
+                f"'tinymlaas devices label' has set or a fact ({', '.join(condition_names[:40])})"
             )
 
 
@@ -373,8 +395,8 @@ def _check_name(name: str) -> None:
 
 def _validate_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Validate device labels, and return them with their names in lower case."""
-    given = {label.lower(): value for label, value in labels.items()}
-    for label, value in given.items():
+    lowered_labels = {label.lower(): value for label, value in labels.items()}
+    for label, value in lowered_labels.items():
         if len(value) > MAX_VALUE or not value.isprintable():
             raise UsageError(f"label {label[:80]} takes up to {MAX_VALUE} printable characters")
         if label == BOARD_LABEL:
@@ -384,4 +406,4 @@ def _validate_labels(labels: Mapping[str, str]) -> dict[str, str]:
             raise UsageError(f"devices report '{label}' themselves: choose another label")
         if not re.fullmatch(LABEL_NAME, label):
             raise UsageError(f"{label[:80]!a} is not a label: a letter, then up to 62 of a-z0-9_.-")
-    return given
+    return lowered_labels

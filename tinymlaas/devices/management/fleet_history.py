@@ -34,22 +34,22 @@ class ImageSource(Protocol):
 
 def find_earlier_rollout(
     fleet: ImageSource,
-    made: Sequence[Image],
+    new_images: Sequence[Image],
     orders: Iterable[RolloutOrder],
     read_progress: Callable[
         [RolloutOrder], tuple[RolloutStatus, Iterable[tuple[str, DeviceProgress]]]
     ],
     running: Mapping[str, int],
 ) -> str:
-    """Return the first of the `orders` whose model the images `made` bring back, if there is one.
+    """Return the first of the `orders` whose model the `new_images` bring back, if there is one.
 
     That must have been done, and have reached a device that is now `running` another model.
     Most devices with a module must have had the model: a try on a few proves nothing.
     """
-    made = [each for each in made if each.model_digest.strip("0")]
-    same = [each for each in orders if _has_model(fleet, each, made)] if made else []
-    versions = {each.version for each in same}
-    found = ""
+    new_images = [new_image for new_image in new_images if new_image.model_digest.strip("0")]
+    same = [order for order in orders if _has_model(fleet, order, new_images)] if new_images else []
+    versions = {order.version for order in same}
+    earlier_id = ""
     had = set[str]()
     for other in same:
         status, rows = read_progress(other)
@@ -57,30 +57,30 @@ def find_earlier_rollout(
             reached = {name for name, row in rows if row.step is Step.DONE} & running.keys()
             had |= reached
             if any(running[name] not in versions for name in reached):
-                found = found or other.rollout_id
-    return found if 2 * len(had) > sum(map(bool, running.values())) else ""
+                earlier_id = earlier_id or other.rollout_id
+    return earlier_id if 2 * len(had) > sum(map(bool, running.values())) else ""
 
 
-def _has_model(fleet: ImageSource, order: RolloutOrder, made: Sequence[Image]) -> bool:
-    digests = {each.model_digest for each in made}
+def _has_model(fleet: ImageSource, order: RolloutOrder, new_images: Sequence[Image]) -> bool:
+    digests = {new_image.model_digest for new_image in new_images}
     for sent in order.images:
         if sent.model_digest in digests or not sent.model_digest:  # older versions did not note it
             with contextlib.suppress(UnknownRollout, ObjectDamaged, VerificationError):
                 stored = image.decode(fleet.image(sent.digest))
-                if any(_is_same_model(stored, each) for each in made):
+                if any(_is_same_model(stored, new_image) for new_image in new_images):
                     return True
                 if stored.model_digest not in digests:
                     return False
     return False
 
 
-def _is_same_model(one: Image, other: Image) -> bool:
+def _is_same_model(first: Image, other: Image) -> bool:
     """Return whether two images are of one file, and answer alike, whichever compiler made them.
 
     The digest alone does not say so: other features in front of a network leave it as it is.
     """
-    if one.model_digest != other.model_digest:
+    if first.model_digest != other.model_digest:
         return False
-    if describe_scale_change(image.scales(one), image.scales(other), followed=0):
+    if describe_scale_change(image.scales(first), image.scales(other), followed=0):
         return False
-    return one.content == other.content or image.selftests_agree(one, other)
+    return first.content == other.content or image.selftests_agree(first, other)

@@ -41,10 +41,13 @@ def track_identity_change(store: FleetStore, new: Mapping[str, str | None]) -> I
         _update_identity_index(store, _pairs(store.enrolled.rows(version)), keep=True)
     before = dict(_read_enrolled(store, new))
     # The identity that each device will have. A device without one of its own uses its name.
-    wanted = {n: before.get(n, n) if each is None else each or n for n, each in new.items()}
-    _refuse_duplicate_identities(store, wanted)
-    _update_identity_index(store, {*wanted.items()}, keep=True)
-    touched = {*before.items(), *wanted.items()}
+    final_identities = {
+        n: before.get(n, n) if new_identity is None else new_identity or n
+        for n, new_identity in new.items()
+    }
+    _refuse_duplicate_identities(store, final_identities)
+    _update_identity_index(store, {*final_identities.items()}, keep=True)
+    touched = {*before.items(), *final_identities.items()}
     try:
         yield
     except UsageError:
@@ -61,13 +64,19 @@ def track_device_removal(store: FleetStore, names: Iterable[str]) -> Iterator[No
     _prune_identity_index(store, before)
 
 
-def _refuse_duplicate_identities(store: FleetStore, wanted: Mapping[str, str]) -> None:
-    noted = store.identities.get(store.identities.current(), wanted.values())
-    others = {*wanted.values(), *(name for row in noted.values() for name in row.names)}
+def _refuse_duplicate_identities(store: FleetStore, new_identities: Mapping[str, str]) -> None:
+    noted = store.identities.get(store.identities.current(), new_identities.values())
+    possible_owners = {
+        *new_identities.values(),
+        *(name for row in noted.values() for name in row.names),
+    }
     owners: dict[str, str] = {}
-    for name, identity in (*sorted(_read_enrolled(store, others - wanted.keys())), *wanted.items()):
+    for name, identity in (
+        *sorted(_read_enrolled(store, possible_owners - new_identities.keys())),
+        *new_identities.items(),
+    ):
         other = owners.setdefault(identity, name)
-        if other != name and name in wanted:
+        if other != name and name in new_identities:
             raise UsageError(
                 f"{other} and {name} would have the same PSK identity, {identity!a}: "
                 "give one of them another"
@@ -76,37 +85,45 @@ def _refuse_duplicate_identities(store: FleetStore, wanted: Mapping[str, str]) -
 
 def _prune_identity_index(store: FleetStore, pairs: _Pairs) -> None:
     """Of these (device, PSK identity) pairs, keep in the index only those that are enrolled."""
-    own = {(name, identity) for name, identity in pairs if name != identity}
-    names = {name for name, _ in own}
-    held = _read_enrolled(store, names)
-    if own - held:
-        _update_identity_index(store, own - held, keep=False)
-        held = _read_enrolled(store, names)  # another writer may just have enrolled one of them
-    _update_identity_index(store, own & held, keep=True)  # or dropped it, before we had enrolled it
+    custom_pairs = {(name, identity) for name, identity in pairs if name != identity}
+    names = {name for name, _ in custom_pairs}
+    enrolled_pairs = _read_enrolled(store, names)
+    if custom_pairs - enrolled_pairs:
+        _update_identity_index(store, custom_pairs - enrolled_pairs, keep=False)
+        enrolled_pairs = _read_enrolled(
+            store, names
+        )  # another writer may just have enrolled one of them
+    _update_identity_index(
+        store, custom_pairs & enrolled_pairs, keep=True
+    )  # or dropped it, before we had enrolled it
 
 
 def _update_identity_index(store: FleetStore, pairs: _Pairs, *, keep: bool) -> None:
     """Add (device, PSK identity) pairs to the index if `keep` is set, or else remove them."""
-    named: dict[str, set[str]] = defaultdict(set)
+    names_by_identity: dict[str, set[str]] = defaultdict(set)
     for name, identity in pairs:
         if name != identity:
-            named[identity].add(name)
+            names_by_identity[identity].add(name)
 
     def edited(rows: dict[str, IdentityHolders], _: object) -> dict[str, IdentityHolders | None]:
-        found: dict[str, IdentityHolders | None] = {}
-        for identity, names in named.items():
+        new_rows: dict[str, IdentityHolders | None] = {}
+        for identity, names in names_by_identity.items():
             old = set(rows[identity].names if identity in rows else ())
             left = old | names if keep else old - names
-            found[identity] = IdentityHolders(names=tuple(sorted(left))) if left else None
-        return found
+            new_rows[identity] = IdentityHolders(names=tuple(sorted(left))) if left else None
+        return new_rows
 
-    if named:
-        store.identities.update_rows(named, edited)
+    if names_by_identity:
+        store.identities.update_rows(names_by_identity, edited)
 
 
 def _read_enrolled(store: FleetStore, names: Iterable[str]) -> _Pairs:
-    wanted = list(names)
-    return _pairs(store.enrolled.get(store.enrolled.current(), wanted).items()) if wanted else set()
+    device_names = list(names)
+    return (
+        _pairs(store.enrolled.get(store.enrolled.current(), device_names).items())
+        if device_names
+        else set()
+    )
 
 
 def _pairs(entries: Iterable[tuple[str, DeviceEntry]]) -> _Pairs:

@@ -43,18 +43,18 @@ class _Fleet(Protocol):
 
 def parse_key_lists(files: Iterable[bytes]) -> list[SignedList]:
     """Parse signed key lists, skipping damaged files, which devices would reject too."""
-    found = []
+    signed_lists = []
     for data in files:
         try:
-            found.append(key_list.read(data))
+            signed_lists.append(key_list.read(data))
         except VerificationError:
             continue
-    return found
+    return signed_lists
 
 
-def stored_key_lists(found: FleetKeys) -> list[SignedList]:
+def stored_key_lists(fleet_keys: FleetKeys) -> list[SignedList]:
     """Parse the signed lists of trusted keys that are stored for a fleet."""
-    return parse_key_lists(map(bytes.fromhex, found.lists))
+    return parse_key_lists(map(bytes.fromhex, fleet_keys.lists))
 
 
 def group_by_keys(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -> FleetKeys:
@@ -75,39 +75,49 @@ def group_by_keys(devices: Iterable[DeviceFacts], lists: Sequence[SignedList]) -
         )
         for keys, count in counts.most_common(_MAX_GROUPS)
     )
-    return FleetKeys(groups=tuple(groups), lists=tuple(each.data.hex() for each in lists))
+    return FleetKeys(
+        groups=tuple(groups), lists=tuple(signed_list.data.hex() for signed_list in lists)
+    )
 
 
-def revoked_but_trusted(found: FleetKeys, own: ImageKeys) -> set[str]:
+def revoked_but_trusted(fleet_keys: FleetKeys, user_keys: ImageKeys) -> set[str]:
     """Return the ids of keys that devices still trust, but a keyring or key list has revoked."""
-    ids = {key_id for group in found.groups if group.keys for key_id in group.keys.keys}
-    revoked = key_list.revoked_prefixes(stored_key_lists(found))
-    revoked.update(each.fingerprint[: key_list.REVOKED_DIGITS] for each in own.revoked)
+    ids = {key_id for group in fleet_keys.groups if group.keys for key_id in group.keys.keys}
+    revoked = key_list.revoked_prefixes(stored_key_lists(fleet_keys))
+    revoked.update(
+        revoked_key.fingerprint[: key_list.REVOKED_DIGITS] for revoked_key in user_keys.revoked
+    )
     return {key_id for key_id in ids if key_list.any_revoked([key_id], revoked)}
 
 
-def outdated_key_warnings(found: FleetKeys, own: ImageKeys, now: datetime) -> list[str]:
+def outdated_key_warnings(fleet_keys: FleetKeys, user_keys: ImageKeys, now: datetime) -> list[str]:
     """Return a warning for each revoked, replaced or invalid key that devices keep trusting.
 
     Key lists that are stored but not yet delivered count as applied.
     """
-    lists = stored_key_lists(found)
+    lists = stored_key_lists(fleet_keys)
     warnings = []
-    for keys in filter(None, (key_list.final_keys(each.keys, lists) for each in found.groups)):
-        entries = own.find(keys.keys)
-        current = [each for each in entries if not (each.overlap_end or each.revoked_at)]
-        builders = {builder for each in current for builder in each.builders}
+    for keys in filter(
+        None, (key_list.final_keys(group.keys, lists) for group in fleet_keys.groups)
+    ):
+        entries = user_keys.find(keys.keys)
+        current = [
+            key_entry
+            for key_entry in entries
+            if not (key_entry.overlap_end or key_entry.revoked_at)
+        ]
+        builders = {builder for key_entry in current for builder in key_entry.builders}
         step = "run 'tinymlaas devices trust'" if keys.root else "they need a new firmware"
         for entry in entries:
             if entry.revoked_at:
-                what = "which is revoked"
+                problem = "which is revoked"
             elif entry.overlap_end and builders.isdisjoint(entry.builders):
-                what = "but not the key that has replaced it"
+                problem = "but not the key that has replaced it"
             elif entry.refusal(now):
-                what = "which is no longer valid"
+                problem = "which is no longer valid"
             else:
                 continue
-            warnings.append(f"devices still trust key {entry.key.key_id}…, {what}: {step}")
+            warnings.append(f"devices still trust key {entry.key.key_id}…, {problem}: {step}")
     return list(dict.fromkeys(warnings))
 
 
@@ -124,18 +134,18 @@ def keys_for_firmware(
         UsageError: there is no such key.
         VerificationError: a key is revoked, or its file has no public key.
     """
-    own = ImageKeys(from_environment(), remarks)
+    user_keys = ImageKeys(from_environment(), remarks)
     now = datetime.now(UTC)
-    choices = [own.find_public_keys(key, now) for key in keys or [OWN]]
+    choices = [user_keys.find_public_keys(key, now) for key in keys or [OWN]]
     if root is None and keys:
         remarks.append("only a new firmware can change these keys, unless you give --root too")
-        return [key for each in choices for key in each], None, 0
+        return [key for choice in choices for key in choice], None, 0
     trusted = list(_select_keys_that_fit(choices))
     if root is None:
-        return trusted, *own.root_key_and_time()
-    given = load_public_key(read_input(root, "root key", MAX_KEY_BYTES))
-    is_own = given == root_public_key(from_environment().keys)
-    return trusted, given, own.root_key_and_time()[1] if is_own else 0
+        return trusted, *user_keys.root_key_and_time()
+    root_key = load_public_key(read_input(root, "root key", MAX_KEY_BYTES))
+    is_own = root_key == root_public_key(from_environment().keys)
+    return trusted, root_key, user_keys.root_key_and_time()[1] if is_own else 0
 
 
 def signers_for(
@@ -152,9 +162,9 @@ def signers_for(
     revoked = key_list.revoked_prefixes(lists)
     first, *former = ImageKeys(from_environment(), remarks).find_signers(key)
     signers = {
-        each.public_key.key_id: each
-        for each in (first, *former)
-        if not key_list.any_revoked([each.public_key.key_id], revoked)
+        signer.public_key.key_id: signer
+        for signer in (first, *former)
+        if not key_list.any_revoked([signer.public_key.key_id], revoked)
     }
     needed: set[str] = set()
     for reported in {facts.trusted_keys for facts in devices}:
@@ -174,7 +184,7 @@ def signers_for(
             f"signing with the former key {', '.join(older)} for devices that may trust no newer "
             "one: see 'tinymlaas devices keys'"
         )
-    return [each for key_id, each in signers.items() if key_id in needed]
+    return [signer for key_id, signer in signers.items() if key_id in needed]
 
 
 def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | None) -> FleetKeys:
@@ -187,17 +197,21 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
     lists = stored_key_lists(fleet_keys)
     authority = former.public_key if former else root
     # Only what our own root has signed is carried over: the store is not trusted.
-    own_lists = [each.content for each in lists if each.content.root in (root, authority)]
+    own_lists = [
+        signed_list.content
+        for signed_list in lists
+        if signed_list.content.root in (root, authority)
+    ]
     reached = _keys_after_pending_lists(fleet_keys, lists, authority, root)
     if keys or former or not own_lists:
-        wanted = _select_keys(user_keys, keys or [OWN], now)
+        trusted_keys = _select_keys(user_keys, keys or [OWN], now)
     else:
-        wanted = _carry_over_valid_keys(user_keys, own_lists[-1], now)
-    ids = tuple(key.key_id for key in wanted)
+        trusted_keys = _carry_over_valid_keys(user_keys, own_lists[-1], now)
+    ids = tuple(key.key_id for key in trusted_keys)
     if not keys and not former:
         _refuse_to_drop_unknown(user_keys, reached, ids)
     revoked = _revoked_prefixes(user_keys, own_lists, fleet_keys)
-    if root in wanted:
+    if root in trusted_keys:
         raise UsageError("the root key signs key lists and the keyring, and must not sign images")
     if key_list.any_revoked(ids, revoked):
         raise UsageError(
@@ -209,14 +223,20 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         own_lists[-1].revoked,
     ) == (
         root,
-        wanted,
+        trusted_keys,
         revoked,
     )
-    if is_unchanged and all((each.root, each.keys) == (root.key_id, ids) for each in reached):
+    if is_unchanged and all(
+        (device_keys.root, device_keys.keys) == (root.key_id, ids) for device_keys in reached
+    ):
         fleet.remarks.append("nothing has changed since the last key list")
         return fleet_keys
-    version = max(int(now.timestamp()), keyring_time + 1, *(each.version + 1 for each in own_lists))
-    content = KeyList(version, root, wanted, revoked, _highest_image_version(fleet, revoked, now))
+    version = max(
+        int(now.timestamp()), keyring_time + 1, *(own_list.version + 1 for own_list in own_lists)
+    )
+    content = KeyList(
+        version, root, trusted_keys, revoked, _highest_image_version(fleet, revoked, now)
+    )
     fleet_keys = fleet.add_key_list(
         key_list.sign_key_list(content, user_keys.root_signer(), former)
     )
@@ -228,7 +248,7 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
 
 
 def _keys_after_pending_lists(
-    found: FleetKeys, lists: Sequence[SignedList], authority: PublicKey, root: PublicKey
+    fleet_keys: FleetKeys, lists: Sequence[SignedList], authority: PublicKey, root: PublicKey
 ) -> list[DeviceKeys]:
     """Return the keys that devices with the root key `authority` trust after pending lists.
 
@@ -237,27 +257,33 @@ def _keys_after_pending_lists(
     """
     rooted = [
         keys
-        for each in found.groups
-        if (keys := key_list.final_keys(each.keys, lists)) and keys.root
+        for group in fleet_keys.groups
+        if (keys := key_list.final_keys(group.keys, lists)) and keys.root
     ]
-    if rooted and not any(each.root in (authority.key_id, root.key_id) for each in rooted):
+    if rooted and not any(
+        device_keys.root in (authority.key_id, root.key_id) for device_keys in rooted
+    ):
         raise UsageError(
             f"the devices take key lists from root {rooted[0].root}…, not from "
             f"{authority.key_id}…: give that root's private key with --former-root"
         )
-    return [each for each in rooted if each.root == authority.key_id]
+    return [device_keys for device_keys in rooted if device_keys.root == authority.key_id]
 
 
-def _select_keys(own: ImageKeys, names: Iterable[str], now: datetime) -> tuple[PublicKey, ...]:
+def _select_keys(
+    user_keys: ImageKeys, names: Iterable[str], now: datetime
+) -> tuple[PublicKey, ...]:
     """Return the keys with these names, plus as many of their predecessors as fit in a key list."""
-    return _select_keys_that_fit([own.find_public_keys(name, now) for name in names])
+    return _select_keys_that_fit([user_keys.find_public_keys(name, now) for name in names])
 
 
-def _carry_over_valid_keys(own: ImageKeys, last: KeyList, now: datetime) -> tuple[PublicKey, ...]:
+def _carry_over_valid_keys(
+    user_keys: ImageKeys, last: KeyList, now: datetime
+) -> tuple[PublicKey, ...]:
     """Return the still valid keys of the `last` key list, and the successors of rotated keys."""
-    names = {key: own.name_of(key) for key in last.keys}
-    current = [own.find_public_keys(name, now)[0] for name in names.values() if name]
-    valid = [key for key in last.keys if own.is_valid(key, now)]
+    names = {key: user_keys.name_of(key) for key in last.keys}
+    current = [user_keys.find_public_keys(name, now)[0] for name in names.values() if name]
+    valid = [key for key in last.keys if user_keys.is_valid(key, now)]
     needed = [*current, *(key for key in valid if names[key] is None)]
     if not needed:
         raise UsageError(
@@ -274,26 +300,29 @@ def _select_keys_that_fit(choices: Sequence[Sequence[PublicKey]]) -> tuple[Publi
     Raises:
         UsageError: the required keys alone are too many.
     """
-    needed = dict.fromkeys(each[0] for each in choices)
+    needed = dict.fromkeys(choice[0] for choice in choices)
     if len(needed) > key_list.MAX_KEYS:
         raise UsageError(
             f"a device whose keys are managed by a root key has at most {key_list.MAX_KEYS} keys, "
             f"not {len(needed)}: name fewer signing keys"
         )
-    more = dict.fromkeys(key for each in choices for key in each[1:])
-    return tuple(needed | more)[: key_list.MAX_KEYS]
+    optional_keys = dict.fromkeys(key for choice in choices for key in choice[1:])
+    return tuple(needed | optional_keys)[: key_list.MAX_KEYS]
 
 
 def _refuse_to_drop_unknown(
-    own: ImageKeys, reached: Iterable[DeviceKeys], ids: Sequence[str]
+    user_keys: ImageKeys, reached: Iterable[DeviceKeys], ids: Sequence[str]
 ) -> None:
     """Raise `UsageError` if a list of the keys `ids` would drop a trusted key by accident.
 
     A key may be dropped if the user's keyring shows it as rotated, revoked or having an expiry.
     """
-    for dropped in sorted({key_id for each in reached for key_id in each.keys} - set(ids)):
+    for dropped in sorted(
+        {key_id for device_keys in reached for key_id in device_keys.keys} - set(ids)
+    ):
         if not any(
-            each.overlap_end or each.not_after or each.revoked_at for each in own.find([dropped])
+            key_entry.overlap_end or key_entry.not_after or key_entry.revoked_at
+            for key_entry in user_keys.find([dropped])
         ):
             raise UsageError(
                 f"devices would stop trusting key {dropped}…: name all keys that they are to "
@@ -301,19 +330,26 @@ def _refuse_to_drop_unknown(
             )
 
 
-def _revoked_prefixes(own: ImageKeys, ours: Sequence[KeyList], found: FleetKeys) -> tuple[str, ...]:
+def _revoked_prefixes(
+    user_keys: ImageKeys, own_lists: Sequence[KeyList], fleet_keys: FleetKeys
+) -> tuple[str, ...]:
     """Return the fingerprint prefixes of the revoked keys to put in a new key list.
 
     A list has limited room. Keys that devices may have trusted, and the user's own, are preferred
     to other revoked keys, such as those of worker pools.
     """
-    known = {key.key_id for each in ours for key in each.keys}
-    known.update(key_id for group in found.groups if group.keys for key_id in group.keys.keys)
-    ranked = sorted(
-        own.revoked, key=lambda each: each.key.key_id in known or LOCAL_BUILDER in each.builders
+    trusted_ids = {key.key_id for own_list in own_lists for key in own_list.keys}
+    trusted_ids.update(
+        key_id for group in fleet_keys.groups if group.keys for key_id in group.keys.keys
     )
-    before = [prefix for each in ours for prefix in each.revoked]
-    prefixes = [each.fingerprint[: key_list.REVOKED_DIGITS] for each in ranked]
+    ranked = sorted(
+        user_keys.revoked,
+        key=lambda revoked_key: (
+            revoked_key.key.key_id in trusted_ids or LOCAL_BUILDER in revoked_key.builders
+        ),
+    )
+    before = [prefix for own_list in own_lists for prefix in own_list.revoked]
+    prefixes = [revoked_key.fingerprint[: key_list.REVOKED_DIGITS] for revoked_key in ranked]
     inherited = [prefix for prefix in before if prefix not in prefixes]  # from a former keyring
     return tuple(dict.fromkeys([*inherited, *prefixes]))[-key_list.MAX_REVOKED :]
 
@@ -324,11 +360,13 @@ def _highest_image_version(fleet: _Fleet, revoked: Sequence[str], now: datetime)
     Rollouts signed by a `revoked` key are ignored, since a thief may have chosen their version.
     """
     newest = int(now.timestamp())
-    for each in fleet.rollouts(_MAX_ROLLOUTS).rollouts:
-        if each.version > newest:
+    for rollout in fleet.rollouts(_MAX_ROLLOUTS).rollouts:
+        if rollout.version > newest:
             ids = (
-                key_id for image in fleet.order(each.rollout_id).images for key_id in image.signers
+                key_id
+                for image in fleet.order(rollout.rollout_id).images
+                for key_id in image.signers
             )
             if not key_list.any_revoked(ids, revoked):
-                newest = each.version
+                newest = rollout.version
     return newest

@@ -163,13 +163,13 @@ def _find_running_image(
     Raises `_NotCompared` if no device runs one or it is not stored, and UsageError if the candidate
     is weights without their module.
     """
-    by_kind = {find_kind(each.image): each for each in candidates}
+    by_kind = {find_kind(option.image): option for option in candidates}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     if not running:
         raise _NotCompared("no device runs one")
     # The commonest version; of equally common ones, the highest.
-    version, _ = max(Counter(each.version for each in running).items(), key=lambda it: it[::-1])
-    facts = next(each for each in running if each.version == version)
+    version, _ = max(Counter(device.version for device in running).items(), key=lambda it: it[::-1])
+    facts = next(device for device in running if device.version == version)
     candidate = by_kind[find_kind(facts)]
     if facts.code_id and candidate.code is None:
         raise UsageError("--data needs the code that these weights run in: give --for MODULE.zip")
@@ -180,8 +180,8 @@ def _find_running_image(
     order = find_order(fleet, version, facts)
     if order is None or (sent := order.image_for(facts)) is None:
         raise _NotCompared(f"no rollout has the image of version {version}")
-    found = image.decode(fleet.image(sent.digest))
-    return candidate, _Running(found, f"the module of {order.rollout_id}", order.classes)
+    running_image = image.decode(fleet.image(sent.digest))
+    return candidate, _Running(running_image, f"the module of {order.rollout_id}", order.classes)
 
 
 def match_outputs(
@@ -194,7 +194,7 @@ def match_outputs(
     differ.
     """
     sizes, former_sizes = (
-        [each.spec.size for each in image.decode_tensors(i)] for i in (new, running)
+        [tensor.spec.size for tensor in image.decode_tensors(i)] for i in (new, running)
     )
     first_output = new.inputs
     if first_output != running.inputs or (sizes[:first_output], sizes[first_output + 1 :]) != (
@@ -207,14 +207,14 @@ def match_outputs(
         by_name = match_classes(former_names, names)
         # Classes whose names have changed are still the same, unless another has taken the place.
         if any(place < len(names) for place in by_name):
-            taken = set(by_name)
-            renamed = [n for n in places if by_name[n] >= len(names) > n and n not in taken]
+            used_places = set(by_name)
+            renamed = [n for n in places if by_name[n] >= len(names) > n and n not in used_places]
             places = [n if n in renamed else by_name[n] for n in places]
     if sizes[first_output] == former_sizes[first_output] and places == list(
         range(former_sizes[first_output])
     ):
         return None
-    meanings = {image.MEANINGS.get(each.meaning) for each in (new, running)}
+    meanings = {image.MEANINGS.get(module_image.meaning) for module_image in (new, running)}
     if min(sizes[first_output], former_sizes[first_output]) < 2 or not meanings <= _WITH_CLASSES:
         raise _NotCompared("the running module has other inputs or outputs")
     return places
@@ -251,10 +251,12 @@ def _is_earlier_model(
         status = fleet.status(order.rollout_id, limit=_PAGE_DEVICES)
         return status, read_rows(status)
 
-    orders = (fleet.order(each.rollout_id) for each in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts)
-    made = [each.image for each in candidates]
+    orders = (
+        fleet.order(rollout.rollout_id) for rollout in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts
+    )
+    new_images = [candidate.image for candidate in candidates]
     running = {d.name: d.version for d in devices}
-    return bool(find_earlier_rollout(fleet, made, orders, read_progress, running))
+    return bool(find_earlier_rollout(fleet, new_images, orders, read_progress, running))
 
 
 def _compare_images(
@@ -274,17 +276,19 @@ def _compare_images(
         raise _NotCompared("the model keeps state, so only devices compare it")
     if have_other_steps(image.scales(running), image.scales(new)):
         raise _NotCompared("the sensor's axes have other steps in the new module")
-    specs = [each.spec for each in image.decode_tensors(new)]
+    specs = [tensor.spec for tensor in image.decode_tensors(new)]
     tensors = candidate.tensors or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
     if plan.classes not in ((), tuple(tensors.classes)):
         tensors = replace(tensors, classes=plan.classes)
     configure_sandbox()
     loaded = _load_some_samples(data, tensors, in_order=not new.stateless)
     real = [list(map(to_real_values, sample, specs)) for sample in loaded.samples]
-    before, after = (_run_image(each, real, tensors, candidate.code) for each in (running, new))
-    if not all(np.isfinite(each).all() for each in before):
+    before, after = (
+        _run_image(module_image, real, tensors, candidate.code) for module_image in (running, new)
+    )
+    if not all(np.isfinite(output).all() for output in before):
         raise _NotCompared("the running module gives numbers that are not finite")
-    if not all(np.isfinite(each).all() for each in after):
+    if not all(np.isfinite(output).all() for output in after):
         raise Rejection("the new module gives numbers that are not finite on these samples")
     meaning = image.MEANINGS.get(new.meaning)
     if meaning is Meaning.PROBABILITIES and tensors.outputs[0].size == 1:
@@ -304,19 +308,24 @@ def _compare_images(
     return verdict, loaded
 
 
-def choose_rows(count: int, most: int, labels: Array | None) -> Array:
-    """Return the sorted indices of up to `most` evenly spaced samples out of `count`.
+def choose_rows(count: int, max_rows: int, labels: Array | None) -> Array:
+    """Return the sorted indices of up to `max_rows` evenly spaced samples out of `count`.
 
-    With `labels`, up to `most` more are added from classes that would get too few.
+    With `labels`, up to `max_rows` more are added from classes that would get too few.
     """
-    rows = np.unique(np.linspace(0, count - 1, most).astype(int))
+    rows = np.unique(np.linspace(0, count - 1, max_rows).astype(int))
     if labels is None or labels.ndim != 1:
         return rows
     # A class is rare if the evenly spaced rows would hold too few of its samples.
     kinds, counts = np.unique(labels, return_counts=True)
-    rare = kinds[counts * len(rows) < _SAMPLES_OF_A_CLASS * count][: most // _SAMPLES_OF_A_CLASS]
-    more = (np.flatnonzero(labels == kind) for kind in rare)
-    spread = (each[choose_rows(len(each), _SAMPLES_OF_A_CLASS, None)] for each in more)
+    rare = kinds[counts * len(rows) < _SAMPLES_OF_A_CLASS * count][
+        : max_rows // _SAMPLES_OF_A_CLASS
+    ]
+    rare_class_rows = (np.flatnonzero(labels == kind) for kind in rare)
+    spread = (
+        class_rows[choose_rows(len(class_rows), _SAMPLES_OF_A_CLASS, None)]
+        for class_rows in rare_class_rows
+    )
     return np.unique(np.concatenate([rows, *spread]))
 
 
@@ -326,19 +335,19 @@ def _load_some_samples(data: GivenSamples, tensors: ModelTensors, *, in_order: b
     They are the first ones if `in_order`, as state requires, and else spread over the whole data.
     """
     size = max(tensors.sample_bytes, 1)
-    wanted = min(max(MAX_SAMPLES, _MAX_LABELLED_BYTES // size), MAX_LABELLED_SAMPLES)
+    sample_limit = min(max(MAX_SAMPLES, _MAX_LABELLED_BYTES // size), MAX_LABELLED_SAMPLES)
     if isinstance(data, str | PathLike):
-        file = open_samples(Path(data), "data", wanted, spread=True, classes=tensors.classes)
+        file = open_samples(Path(data), "data", sample_limit, spread=True, classes=tensors.classes)
     else:
         file = pack_samples(data, "data")
-    most = max(MAX_SAMPLES, _MAX_READ_BYTES // size)
-    loaded, _ = next(load_in_parts(file, tensors, CutSettings(None, most)))
+    read_limit = max(MAX_SAMPLES, _MAX_READ_BYTES // size)
+    loaded, _ = next(load_in_parts(file, tensors, CutSettings(None, read_limit)))
     count = len(loaded.samples)
-    wanted = MAX_SAMPLES if loaded.answers is None else wanted
+    sample_limit = MAX_SAMPLES if loaded.answers is None else sample_limit
     labelled = loaded.labels is not None and len(loaded.labels) == count
-    rows = np.arange(min(count, wanted))
+    rows = np.arange(min(count, sample_limit))
     if not in_order:
-        rows = choose_rows(count, wanted, loaded.labels if labelled else None)
+        rows = choose_rows(count, sample_limit, loaded.labels if labelled else None)
     return replace(
         loaded,
         samples=[loaded.samples[row] for row in rows],
@@ -348,7 +357,7 @@ def _load_some_samples(data: GivenSamples, tensors: ModelTensors, *, in_order: b
 
 
 def _run_image(
-    made: Image, real: list[list[Array]], tensors: ModelTensors, code: Archive | None
+    module_image: Image, real: list[list[Array]], tensors: ModelTensors, code: Archive | None
 ) -> list[Array]:
     """Run an image on real-valued inputs; return dequantised outputs with the shapes in `tensors`.
 
@@ -357,7 +366,7 @@ def _run_image(
     from tinymlaas.workers.build.delivery.device_image import run_image
     from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
 
-    specs = [each.spec for each in image.decode_tensors(made)]
+    specs = [tensor.spec for tensor in image.decode_tensors(module_image)]
     samples = [
         [
             quantised(values, spec).reshape(spec.shape)
@@ -366,11 +375,17 @@ def _run_image(
         for s in real
     ]
     cache = from_environment().toolchain_cache
-    ran = run_weights_image(made, code, samples, cache) if code else run_image(made, samples, cache)
-    outputs = stack_outputs(ran.outputs)
+    execution = (
+        run_weights_image(module_image, code, samples, cache)
+        if code
+        else run_image(module_image, samples, cache)
+    )
+    outputs = stack_outputs(execution.outputs)
     return [
         to_real_values(values, spec).reshape(len(real), *_shape_like(shaped.shape, spec.size))
-        for values, spec, shaped in zip(outputs, specs[made.inputs :], tensors.outputs, strict=True)
+        for values, spec, shaped in zip(
+            outputs, specs[module_image.inputs :], tensors.outputs, strict=True
+        )
     ]
 
 

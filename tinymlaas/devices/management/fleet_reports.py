@@ -18,7 +18,7 @@ from tinymlaas.devices.management import fleet_keys
 from tinymlaas.signing import key_list
 from tinymlaas.storage.fleet_store import FleetStore
 
-_MODULE_FAULT_CODES = {at for at, fault in enumerate(Fault) if fault in MODULE_FAULTS}
+_MODULE_FAULT_CODES = {code for code, fault in enumerate(Fault) if fault in MODULE_FAULTS}
 
 
 def answer_report(store: FleetStore, data: bytes) -> ReportAnswer:
@@ -32,22 +32,27 @@ def answer_report(store: FleetStore, data: bytes) -> ReportAnswer:
             f"the report is not signed with the key of {name}: give its firmware the key that "
             "'tinymlaas devices add' prints"
         )
-    this = LastReport.of(report, key)
+    report_stamp = LastReport.of(report, key)
     # In this order: the server deletes a report only after it has listed the report's number.
     waiting = store.waiting_reports(name)
-    listed = store.listed.get(store.listed.current(), [name]).get(name)
-    if listed and entry and listed.seen < entry.removed:
-        listed = None
-    known = [*waiting.values(), *([listed.last_report] if listed and listed.last_report else [])]
-    if any(each != this and not each.is_older_than(this) for each in known):
+    status = store.listed.get(store.listed.current(), [name]).get(name)
+    if status and entry and status.seen < entry.removed:
+        status = None
+    stored_stamps = [
+        *waiting.values(),
+        *([status.last_report] if status and status.last_report else []),
+    ]
+    if any(
+        stamp != report_stamp and not stamp.is_older_than(report_stamp) for stamp in stored_stamps
+    ):
         raise Rejection(
             f"{name} has sent a later report, so this one is ignored; if its flash was erased, "
             "give it a new key with 'tinymlaas devices add NAME --key HEX'"
         )
-    if this not in known:
-        store.add_report(name, this, data)
+    if report_stamp not in stored_stamps:
+        store.add_report(name, report_stamp, data)
         store.delete_reports(waiting)  # which bounds them while no server runs
-    return _choose_answer(store, report, listed.order if listed else None)
+    return _choose_answer(store, report, status.order if status else None)
 
 
 def _choose_answer(
@@ -69,5 +74,5 @@ def _choose_answer(
         return nothing
     if state.phase == ON_TRIAL and state.has_former:  # the image would overwrite the good module
         return ReportAnswer(device=report.name, action=Action.BACK, version=state.version)
-    held = report.received if report.received_version == order.version else 0
-    return order.model_copy(update={"offset": held})
+    resume_offset = report.received if report.received_version == order.version else 0
+    return order.model_copy(update={"offset": resume_offset})

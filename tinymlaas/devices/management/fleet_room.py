@@ -35,9 +35,13 @@ class OrderSource(Protocol):
 
 def find_order(fleet: OrderSource, version: int, facts: DeviceFacts) -> RolloutOrder | None:
     """Return the order of the newest rollout with an image of `version` for the device `facts`."""
-    same = (each for each in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts if each.version == version)
-    orders = (fleet.order(each.rollout_id) for each in same)
-    return next((each for each in orders if each.image_for(facts)), None)
+    same = (
+        rollout
+        for rollout in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts
+        if rollout.version == version
+    )
+    orders = (fleet.order(rollout.rollout_id) for rollout in same)
+    return next((order for order in orders if order.image_for(facts)), None)
 
 
 def find_kind(of: Image | DeviceFacts) -> str:
@@ -50,13 +54,13 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
 
     See agent/slots_comparison.h.
     """
-    specs = [each.spec for each in image.decode_tensors(new)]
+    specs = [tensor.spec for tensor in image.decode_tensors(new)]
     inputs = specs[: new.inputs]
     outputs = specs[new.inputs :]
-    copied = sum(each.nbytes for each in specs)
-    kinds = {(each.dtype, each.nbytes) for each in outputs}
-    if len(inputs) > 1 and any((each.dtype, each.nbytes) in kinds for each in inputs):
-        copied += sum(each.nbytes for each in outputs)  # the firmware may feed one back
+    copied = sum(spec.nbytes for spec in specs)
+    kinds = {(spec.dtype, spec.nbytes) for spec in outputs}
+    if len(inputs) > 1 and any((spec.dtype, spec.nbytes) in kinds for spec in inputs):
+        copied += sum(spec.nbytes for spec in outputs)  # the firmware may feed one back
     if new.stateless:
         return max(new.arena_bytes, former_arena_bytes) + copied
     step = max(new.arena_alignment, 1)
@@ -72,19 +76,22 @@ def measure_room_without_frame(weights: Image) -> int:
 
 
 def warn_of_uncompared_devices(
-    fleet: OrderSource, made: Sequence[Image], devices: Iterable[DeviceFacts], plan: RolloutPlan
+    fleet: OrderSource,
+    new_images: Sequence[Image],
+    devices: Iterable[DeviceFacts],
+    plan: RolloutPlan,
 ) -> None:
-    """Warn in `fleet.remarks` of devices that cannot compare the new images (`made`) with theirs.
+    """Warn in `fleet.remarks` of devices that cannot compare the `new_images` with theirs.
 
     Such devices lack RAM, or their module has other inputs or outputs. It also warns if the classes
     were reordered and the `plan` does not allow that, since devices would reject the update.
     """
-    by_kind = {find_kind(each): each for each in made}
+    by_kind = {find_kind(new_image): new_image for new_image in new_images}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     # Devices are grouped by version, code id or core, and arena size. The first two, `kind[:2]`,
     # decide which rollout has their module.
-    kinds = {(each.version, find_kind(each), each.arena_bytes): each for each in running}
-    counts = Counter((each.version, find_kind(each), each.arena_bytes) for each in running)
+    kinds = {(device.version, find_kind(device), device.arena_bytes): device for device in running}
+    counts = Counter((device.version, find_kind(device), device.arena_bytes) for device in running)
     orders: dict[tuple[int, str], RolloutOrder | None] = {}
     reasons = Counter[str]()
     moved = ""
@@ -93,8 +100,8 @@ def warn_of_uncompared_devices(
             facts = kinds[kind]
             if kind[:2] not in orders:
                 orders[kind[:2]] = find_order(fleet, facts.version, facts)
-            if why := _find_obstacle(by_kind[find_kind(facts)], facts, orders[kind[:2]]):
-                reasons[why] += count
+            if obstacle := _find_obstacle(by_kind[find_kind(facts)], facts, orders[kind[:2]]):
+                reasons[obstacle] += count
             elif former := orders[kind[:2]]:
                 new = by_kind[find_kind(facts)]
                 names = plan.classes or (decode_weights(new).class_names if new.code_id else ())
@@ -104,10 +111,10 @@ def warn_of_uncompared_devices(
             f"{moved}; devices compare classes by number, so they will reject the update: restore "
             "the order, or if your firmware follows it, start with --change-answers"
         )
-    for why, count in reasons.most_common(3):
+    for obstacle, count in reasons.most_common(3):
         fleet.remarks.append(
             f"{count:,} of {len(running):,} devices cannot compare the new module with theirs: "
-            f"{why}; only their counters are judged, so give --soak and labelled --data"
+            f"{obstacle}; only their counters are judged, so give --soak and labelled --data"
         )
 
 

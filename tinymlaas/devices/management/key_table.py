@@ -78,14 +78,19 @@ def read(
     columns, rows = columns or Columns(), _parse_rows(data)
     first = rows[0][1]
     has_titles = _is_header_row(first, key_format)
-    titles = rows.pop(0)[1] if has_titles else [str(at) for at in range(1, len(first) + 1)]
+    titles = (
+        rows.pop(0)[1]
+        if has_titles
+        else [str(column_number) for column_number in range(1, len(first) + 1)]
+    )
     if not rows:
         raise UsageError("the key table has no device below its first line")
     keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
     key_column = _choose_column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
     name_column = _choose_column(titles, columns.name, _NAMES, "name", fallback=1 - key_column)
     labels = {
-        _to_label(titles[at]): at for at in (_index_of(titles, each) for each in columns.labels)
+        _to_label(titles[column]): column
+        for column in (_index_of(titles, label_title) for label_title in columns.labels)
     }
     identity_column = name_column
     if columns.identity or any(re.fullmatch(_IDENTITY, _normalise(title)) for title in titles):
@@ -115,7 +120,7 @@ def read(
             raise UsageError(f"line {number}: a PSK identity has 1 to 128 ASCII characters")
         entry = Enrolled(
             key=secret.hex(),
-            labels={label: cells[at] for label, at in labels.items()},
+            labels={label: cells[column] for label, column in labels.items()},
             identity="" if cells[identity_column] == device else cells[identity_column],
         )
         if devices.setdefault(device, entry).key != entry.key:
@@ -141,7 +146,9 @@ def _parse_rows(data: bytes) -> list[Row]:
         raise UsageError("the key table is not a text file: save the table as CSV")
     try:
         # The separator is the one that gives the first lines the most cells, and equally many.
-        separator = max(_SEPARATORS, key=lambda each: _score_separator(text[: 1 << 14], each))
+        separator = max(
+            _SEPARATORS, key=lambda candidate: _score_separator(text[: 1 << 14], candidate)
+        )
         rows = []
         for row in _split(text, separator):
             rows.append(row)
@@ -187,7 +194,8 @@ def _is_key(cell: str, key_format: KeyFormat | None) -> bool:
     if key_format is KeyFormat.TEXT:  # any long word is one
         return bool(_decode(cell, key_format)) and " " not in cell
     return any(
-        _decode(cell, each) for each in ([key_format] if key_format else _likely_formats(cell))
+        _decode(cell, candidate_format)
+        for candidate_format in ([key_format] if key_format else _likely_formats(cell))
     )
 
 
@@ -200,39 +208,46 @@ def _to_label(title: str) -> str:
 
 
 def _choose_column(
-    titles: list[str], given: str | None, patterns: Sequence[str], what: str, fallback: int
+    titles: list[str], user_column: str | None, patterns: Sequence[str], role: str, fallback: int
 ) -> int:
-    """Return the index of the `given` column, or of the only one that matches a title pattern.
+    """Return the index of `user_column`, or of the only column that matches a title pattern.
 
     A table of two columns without such a title gives `fallback`. Otherwise the user must choose.
     """
-    if given is not None:
-        return _index_of(titles, given)
+    if user_column is not None:
+        return _index_of(titles, user_column)
     for pattern in patterns:
-        found = [at for at, title in enumerate(titles) if re.fullmatch(pattern, _normalise(title))]
-        if len(found) == 1:
-            return found[0]
-        if found:
+        matching_columns = [
+            column
+            for column, title in enumerate(titles)
+            if re.fullmatch(pattern, _normalise(title))
+        ]
+        if len(matching_columns) == 1:
+            return matching_columns[0]
+        if matching_columns:
             break
     else:
         if len(titles) == 2:
             return fallback
-    raise UsageError(f"choose the column of {what}s with --{what}-column: {_format_titles(titles)}")
+    raise UsageError(f"choose the column of {role}s with --{role}-column: {_format_titles(titles)}")
 
 
-def _index_of(titles: list[str], given: str) -> int:
+def _index_of(titles: list[str], user_column: str) -> int:
     plain = [_normalise(title) for title in titles]
-    if _normalise(given) in plain:
-        return plain.index(_normalise(given))
-    if re.fullmatch("[0-9]{1,4}", given) and 0 < int(given) <= len(titles):
-        return int(given) - 1
-    raise UsageError(f"there is no column {given[:40]!a}, only {_format_titles(titles)}")
+    if _normalise(user_column) in plain:
+        return plain.index(_normalise(user_column))
+    if re.fullmatch("[0-9]{1,4}", user_column) and 0 < int(user_column) <= len(titles):
+        return int(user_column) - 1
+    raise UsageError(f"there is no column {user_column[:40]!a}, only {_format_titles(titles)}")
 
 
 def _format_titles(titles: list[str]) -> str:
     # A long title may be a key, in a table whose first line was not understood.
-    shown = (ascii(title) if len(title) < 22 else str(at) for at, title in enumerate(titles, 1))
-    return ", ".join(list(shown)[:20])
+    printable_titles = (
+        ascii(title) if len(title) < 22 else str(column_number)
+        for column_number, title in enumerate(titles, 1)
+    )
+    return ", ".join(list(printable_titles)[:20])
 
 
 def _likely_formats(cell: str) -> list[KeyFormat]:
@@ -241,8 +256,8 @@ def _likely_formats(cell: str) -> list[KeyFormat]:
 
 
 def _detect_key_format(title: str, keys: list[str]) -> KeyFormat:
-    marked = all(_decode(each, KeyFormat.BASE64) for each in keys) and any(
-        KeyFormat.BASE64 in _likely_formats(each) for each in keys
+    marked = all(_decode(key, KeyFormat.BASE64) for key in keys) and any(
+        KeyFormat.BASE64 in _likely_formats(key) for key in keys
     )
     return KeyFormat.BASE64 if marked or _normalise(title).endswith("64") else KeyFormat.HEX
 

@@ -56,13 +56,13 @@ class ImageSource(Protocol):
     ) -> list[Image]:
         """Return one unsigned image of weights for the code of each of the `modules`."""
 
-    def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
+    def check_weights(self, images: Iterable[Image], modules: Modules, options: Options) -> None:
         """Check finished images of weights against their modules' limits, such as accuracy."""
 
     def compare_with_running(
         self,
         fleet: RolloutSource,
-        made: Iterable[Image],
+        images: Iterable[Image],
         devices: Iterable[DeviceFacts],
         plan: RolloutPlan,
         data: Samples | None,
@@ -70,7 +70,7 @@ class ImageSource(Protocol):
     ) -> RolloutPlan:
         """Compare new images with the running module on samples; add the result to the plan."""
 
-    def sign(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
+    def sign(self, images: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
         """Encode the images with this version number, signed once by each signer."""
 
     def check_keys(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
@@ -129,7 +129,7 @@ def make_images(
             raise UsageError("--for keeps the module's code: leave out --compiler and --objective")
         options = replace(options, classes=plan.classes or None)
         return maker.make_weights(model, devices, modules, options, say, meaning)
-    if all(each.code_id for each in devices):
+    if all(device.code_id for device in devices):
         raise UsageError(
             f"the devices take only weights for the code in their firmware "
             f"({devices[0].code_id[:12]}): give that firmware's module as --for MODULE.zip"

@@ -74,24 +74,26 @@ def judge_samples(
         new[0] = _move_classes(after[0], range(after[0][0].size), width)
     evaluation = evaluate(former, new, context, meanings=infer_meanings(former, context))
     metrics = evaluation.all_metrics
-    main = [each for each in main_metrics(evaluation) if each.original]
-    main = main or [each for each in metrics if each.name is MetricName.AUC and each.original]
-    is_better = any(each.loss and each.loss.high < 0 for each in main)
-    worse = [each for each in metrics if each.original and _is_worse(each, metrics)]
-    differs = [
-        each
-        for each in metrics
-        if not (each.original or (is_better and each.output == main[0].output))
-        and _differs(each, evaluation)
+    main = [metric for metric in main_metrics(evaluation) if metric.original]
+    main = main or [
+        metric for metric in metrics if metric.name is MetricName.AUC and metric.original
     ]
-    shown = main or differs or main_metrics(evaluation) or metrics
+    is_better = any(metric.loss and metric.loss.high < 0 for metric in main)
+    worse = [metric for metric in metrics if metric.original and _is_worse(metric, metrics)]
+    differs = [
+        metric
+        for metric in metrics
+        if not (metric.original or (is_better and metric.output == main[0].output))
+        and _differs(metric, evaluation)
+    ]
+    headline_metrics = main or differs or main_metrics(evaluation) or metrics
     expected = None
     if main and context.labelled_output == 0:
         expected = ExpectedChange()
         output = evaluation.outputs[0]
         loss = main[0].loss
         if output.task in (TaskName.BINARY, TaskName.MULTI_CLASS) and context.labels is not None:
-            was, moved, now = (_classes_of(each[0], output) for each in (before, former, new))
+            was, moved, now = (_classes_of(outputs[0], output) for outputs in (before, former, new))
             if not accepts_worse:
                 now = np.where(moved == context.labels.ravel(), moved, now)
             expected = _expect_classes(was, now, context.labels.ravel())
@@ -102,7 +104,9 @@ def judge_samples(
             values = _measure_values(before[0], after[0], output, context.signal)
             expected = expected.model_copy(update={"values": values})
     return SampleVerdict(
-        _describe(shown[0], evaluation) if shown else "there is nothing to measure",
+        _describe(headline_metrics[0], evaluation)
+        if headline_metrics
+        else "there is nothing to measure",
         _describe(worse[0], evaluation) if worse else "",
         _describe(differs[0], evaluation) if differs else "",
         expected,
@@ -114,7 +118,7 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
 
     Classes that no longer exist get indices after the last new class.
     """
-    numbers = {name.casefold(): at for at, name in reversed(list(enumerate(new)))}
+    numbers = {name.casefold(): index for index, name in reversed(list(enumerate(new)))}
     lost = iter(range(len(new), len(new) + len(former)))
     return [numbers[n] if (n := name.casefold()) in numbers else next(lost) for name in former]
 
@@ -136,7 +140,9 @@ def _classes_of(values: Array, output: OutputMeaning) -> Array:
 def _describe(metric: Metric, evaluation: Evaluation) -> str:
     if metric.original is None:
         return format_change(metric, evaluation)
-    now, was = (format_value(metric.name, each.value) for each in (metric.module, metric.original))
+    now, was = (
+        format_value(metric.name, interval.value) for interval in (metric.module, metric.original)
+    )
     return f"{describe_metric(metric, evaluation)} is {now}, and was {was}"
 
 
@@ -153,12 +159,14 @@ def _is_worse(metric: Metric, metrics: Sequence[Metric]) -> bool:
     ]
     if len(both) != len(kinds):
         return True
-    was = _harmonic_mean(*(each.original.value if each.original else 0.0 for each in both))
-    return _harmonic_mean(*(each.module.value for each in both)) < was
+    was = _harmonic_mean(
+        *(class_metric.original.value if class_metric.original else 0.0 for class_metric in both)
+    )
+    return _harmonic_mean(*(class_metric.module.value for class_metric in both)) < was
 
 
-def _harmonic_mean(one: float, other: float) -> float:
-    return 2 * one * other / (one + other) if one + other else 0.0
+def _harmonic_mean(first: float, other: float) -> float:
+    return 2 * first * other / (first + other) if first + other else 0.0
 
 
 def _differs(metric: Metric, evaluation: Evaluation) -> bool:
@@ -166,7 +174,9 @@ def _differs(metric: Metric, evaluation: Evaluation) -> bool:
 
     The low end of its confidence interval decides.
     """
-    output = next(each for each in evaluation.outputs if each.output == metric.output)
+    output = next(
+        candidate for candidate in evaluation.outputs if candidate.output == metric.output
+    )
     if metric.loss and metric.loss.low > _RETRAINING_FACTOR * damage_threshold(metric):
         return True
     if metric.noise is None or output.task is None or output.meaning is Meaning.LOGITS:
@@ -188,7 +198,7 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     samples = counts[0].sum(1)
     former, new = counts / np.maximum(samples, 1)[:, None]
     new_recall = new.diagonal()
-    known = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
+    former_recall = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
     # A count of false alarms is uncertain, so a class that the new module is shown to find may lose
     # two standard errors more, and one that is too rare to be among the samples.
     repaired = (counts[0] - counts[1]).clip(0).sum(0)
@@ -196,7 +206,7 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     unseen *= samples * new_recall >= _MIN_OF_A_CLASS
     return ExpectedChange(
         changed=float((former_answers != new_answers).mean()),
-        known=known.clip(0, 1).round(6).tolist(),
+        known=former_recall.clip(0, 1).round(6).tolist(),
         dropped=((former - new).max(0).clip(0) + unseen).clip(0, 1).round(6).tolist(),
     )
 
@@ -209,10 +219,12 @@ def _measure_values(
     They are computed as a device computes them. For an autoencoder, reconstruction errors are used.
     """
     if output.meaning is Meaning.RECONSTRUCTION and signal is not None:
-        before, after = (anomaly_scores(each, signal) * signal[0].size for each in (before, after))
-    before, after = (each.reshape(len(each), -1).astype(float) for each in (before, after))
+        before, after = (
+            anomaly_scores(outputs, signal) * signal[0].size for outputs in (before, after)
+        )
+    before, after = (outputs.reshape(len(outputs), -1).astype(float) for outputs in (before, after))
     rows = (
-        (before[:, at::_ROWS], after[:, at::_ROWS]) for at in range(min(before.shape[1], _ROWS))
+        (before[:, row::_ROWS], after[:, row::_ROWS]) for row in range(min(before.shape[1], _ROWS))
     )
     return tuple(
         Moments(*map(float, (a.mean(), a.var(), b.mean(), b.var(), ((b - a) ** 2).mean())))
