@@ -67,8 +67,8 @@ def accuracy_key(
     """
     facts: dict[str, object] = {"module": module, "data": data, "service": service}
     parts = sorted({limit.part for limit in limits if limit.part is not None})
-    asked = {"sequence": sequence, "meanings": dict(meanings or {}), "parts": parts}
-    facts |= {name: value for name, value in asked.items() if value}
+    optional_facts = {"sequence": sequence, "meanings": dict(meanings or {}), "parts": parts}
+    facts |= {name: value for name, value in optional_facts.items() if value}
     return keys.accuracy(pool, digest_of(facts))
 
 

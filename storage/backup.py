@@ -47,8 +47,8 @@ def back_up(
             f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
             "load its operator.env; if this is the right store, add --allow-empty"
         )
-    listed = (info.key for info in store.list())
-    documents = [key for key in listed if not (_is_content(key) or keys.is_step_result(key))]
+    all_keys = (info.key for info in store.list())
+    documents = [key for key in all_keys if not (_is_content(key) or keys.is_step_result(key))]
     backup = _Backup(store, DirectoryStore(folder))
     backup.copy(documents)
     for tenant in fleet_store.list_tenants(store):
@@ -126,14 +126,16 @@ class _Backup:
         self.damaged: set[str] = set()
         self.bytes = 0
 
-    def copy(self, wanted: Iterable[Key]) -> bool:
-        """Copy the `wanted` objects; return False if one of them is gone."""
+    def copy(self, object_keys: Iterable[Key]) -> bool:
+        """Copy the objects with these keys; return False if one of them is gone."""
         is_complete = True
-        for key, found in _map(self._copy, (each for each in wanted if each not in self.digests)):
-            if found is None:
+        for key, digest_and_size in _map(
+            self._copy, (object_key for object_key in object_keys if object_key not in self.digests)
+        ):
+            if digest_and_size is None:
                 is_complete = False
             else:
-                self.digests[key], size = found
+                self.digests[key], size = digest_and_size
                 self.bytes += size
         return is_complete
 
@@ -141,9 +143,9 @@ class _Backup:
         """Copy one version of a document with all its pages, which a new version may delete."""
         for _ in range(TRIES):
             try:
-                wanted = document.current_keys()
+                version_keys = document.current_keys()
                 # If a page is missing from an unchanged version, it is lost: a retry cannot help.
-                if self.copy(wanted) or wanted == document.current_keys():
+                if self.copy(version_keys) or version_keys == document.current_keys():
                     return
             except BadDocument:  # it was copied as it is
                 return
@@ -168,12 +170,12 @@ def _is_content(key: Key) -> bool:
     return key.sha256 is not None or keys.module_of(key) is not None
 
 
-def _map(work: Callable[[Key], T], wanted: Iterable[Key]) -> Iterator[tuple[Key, T]]:
+def _map(work: Callable[[Key], T], object_keys: Iterable[Key]) -> Iterator[tuple[Key, T]]:
     """Yield each key with the result of `work` for it, computed on several threads.
 
     The keys go in batches, since `pool.map` creates a future for every item at once.
     """
-    rest = iter(wanted)
+    rest = iter(object_keys)
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         while batch := list(islice(rest, _BATCH)):
             yield from zip(batch, pool.map(work, batch), strict=True)

@@ -34,23 +34,25 @@ def read_board_times(
     Raises:
         StoreError: the store does not answer.
     """
-    found = {}
+    board_times = {}
     for module in modules:
         key = _board_time_key(pool, module, conditions)
         with contextlib.suppress(ObjectNotFound, ObjectDamaged, ValidationError):
             if (info := store.head(key)) is not None and info.size <= _MAX_RECORD_BYTES:
-                found[module] = parse_stored(store.get(key), BoardTime)
-    return found
+                board_times[module] = parse_stored(store.get(key), BoardTime)
+    return board_times
 
 
-def store_board_time(store: ObjectStore, pool: str, module: str, found: BoardTime) -> BoardTime:
+def store_board_time(
+    store: ObjectStore, pool: str, module: str, board_time: BoardTime
+) -> BoardTime:
     """Store a measurement and return it, or the one that another board has stored meanwhile.
 
     Raises:
         StoreError: the store does not answer.
     """
-    key = _board_time_key(pool, module, found)
+    key = _board_time_key(pool, module, board_time)
     if (earlier := read_finished(store, key, BoardTime)) is not None:  # removes a damaged one
         return earlier
-    store.put_if_absent(key, found.model_dump_json().encode())
-    return found
+    store.put_if_absent(key, board_time.model_dump_json().encode())
+    return board_time

@@ -112,7 +112,7 @@ class DirectoryStore:
         Foreign files are skipped.
         """
         folder = self._root / checked_prefix(prefix).rpartition("/")[0]
-        found = []
+        object_infos = []
         with self._translate_os_errors("list", prefix or "."):
             for path in _files_below(folder):
                 relative = path.relative_to(self._root).as_posix()
@@ -120,8 +120,8 @@ class DirectoryStore:
                     key = Key(relative)
                     size = _file_size_or_none(path)
                     if relative.startswith(prefix) and size is not None:
-                        found.append(ObjectInfo(key, size))
-        return iter(sorted(found, key=lambda info: info.key))
+                        object_infos.append(ObjectInfo(key, size))
+        return iter(sorted(object_infos, key=lambda info: info.key))
 
     def last_modified(self, key: Key) -> datetime | None:
         """Return when an object in the directory was last written, or None."""
@@ -175,13 +175,13 @@ class DirectoryStore:
                     path.unlink()
 
     @contextlib.contextmanager
-    def _translate_os_errors(self, verb: str, what: str) -> Iterator[None]:
+    def _translate_os_errors(self, verb: str, target: str) -> Iterator[None]:
         """Translate errors of the file system into StoreError."""
         try:
             yield
         except OSError as error:
             reason = error.strerror or str(error)
-            place = "" if what == "." else f"{what} in "
+            place = "" if target == "." else f"{target} in "
             raise StoreError(f"cannot {verb} {place}the store {self._root}: {reason}") from error
 
 

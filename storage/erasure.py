@@ -56,11 +56,13 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
     used = set(_reachable_digests(index.others, index.refs_of))
     referrers: dict[bytes, _Digests] = defaultdict(set)
     for digest in index.shared.keys() - used:
-        for named in index.refs_of(digest):
-            referrers[named].add(digest)
+        for referent in index.refs_of(digest):
+            referrers[referent].add(digest)
     # An unfinished job has no record yet, and may use anything that was made from its files.
     pending = {digest for upload in index.unrecorded for digest in referrers[upload]}
-    pending = pending.union(*(each for each in index.records if each & index.unrecorded))
+    pending = pending.union(
+        *(record_digests for record_digests in index.records if record_digests & index.unrecorded)
+    )
     used.update(_reachable_digests(pending, index.refs_of, used | index.uploads))
     seeds = index.own.union(*index.records)
     to_delete = _reachable_digests(
@@ -68,28 +70,30 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
     )
     common = index.objects(sorted(used.intersection(_reachable_digests(seeds, index.refs_of))))
     steps = tuple(info for info in common if keys.is_step_result(info.key))
-    kept = tuple(info for info in common if not keys.is_step_result(info.key))
-    own = {
+    still_shared = tuple(info for info in common if not keys.is_step_result(info.key))
+    tenant_objects = {
         path: size for prefix in keys.tenant_prefixes(tenant) for path, size in store.paths(prefix)
     }
     # Delete in the reverse order of discovery, so that a repeated run can still reach the rest.
-    return ErasurePlan(tenant, own, steps + index.objects(reversed(to_delete)), kept)
+    return ErasurePlan(
+        tenant, tenant_objects, steps + index.objects(reversed(to_delete)), still_shared
+    )
 
 
-def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
-    """Delete what was `shown`, unless another tenant has begun to use it since; return the result.
+def erase(store: S3Store, approved_plan: ErasurePlan, now: datetime) -> ErasurePlan:
+    """Delete what `approved_plan` lists and no other tenant has begun to use; return the result.
 
     The tenant's own objects go last, so an interrupted run can be repeated.
 
     Raises:
         StoreError: the store cannot be read or written.
     """
-    current = plan_erasure(store, shown.tenant, now)
-    allowed = set(shown.shared)
+    current = plan_erasure(store, approved_plan.tenant, now)
+    allowed = set(approved_plan.shared)
     shared = tuple(info for info in current.shared if info in allowed)
     for info in shared:
         store.delete(info.key)
-    for prefix in keys.tenant_prefixes(shown.tenant):
+    for prefix in keys.tenant_prefixes(approved_plan.tenant):
         store.delete_prefix(prefix)
     return replace(current, shared=shared)
 
@@ -125,16 +129,16 @@ def _reachable_digests(
     start: Iterable[bytes], follow: Callable[[bytes], _Digests], avoid: Iterable[bytes] = ()
 ) -> list[bytes]:
     """Return the digests that `follow` leads to from `start`, in the order in which it does."""
-    seen = set(avoid)
-    found = []
+    visited = set(avoid)
+    reachable = []
     todo = sorted(start)
     while todo:
         digest = todo.pop()
-        if digest not in seen:
-            seen.add(digest)
-            found.append(digest)
+        if digest not in visited:
+            visited.add(digest)
+            reachable.append(digest)
             todo += sorted(follow(digest))
-    return found
+    return reachable
 
 
 class _SharedObjectIndex:
@@ -178,12 +182,12 @@ class _SharedObjectIndex:
         self.shared = dict(self.shared)
         for key, ended in records.items():
             owner = keys.parse_job_key(key)[0]
-            named = digests_in(store, key, signed=False)
+            record_digests = digests_in(store, key, signed=False)
             if owner == tenant:
-                self.records.append(self._keep_stored_digests(named))
+                self.records.append(self._keep_stored_digests(record_digests))
             else:
-                self.others |= self._keep_stored_digests(named)
-                for digest in named & unrecorded[owner].keys():
+                self.others |= self._keep_stored_digests(record_digests)
+                for digest in record_digests & unrecorded[owner].keys():
                     if unrecorded[owner][digest] <= ended:  # else a later job has uploaded it again
                         del unrecorded[owner][digest]
         self.unrecorded = _Digests().union(*unrecorded.values())
@@ -191,11 +195,11 @@ class _SharedObjectIndex:
     def refs_of(self, digest: bytes) -> _Digests:
         """Return the digests of stored objects that the shared objects under `digest` name."""
         if digest not in self._named:
-            found = [info.key for info in self.shared.get(digest, ())]
-            documents = (key for key in found if not key.path.startswith(_REFERENCES))
-            signed = any(map(keys.signer_of, found))
-            named = (digests_in(self._store, key, signed=signed) for key in documents)
-            self._named[digest] = self._keep_stored_digests(_Digests().union(*named))
+            object_keys = [info.key for info in self.shared.get(digest, ())]
+            documents = (key for key in object_keys if not key.path.startswith(_REFERENCES))
+            signed = any(map(keys.signer_of, object_keys))
+            digest_sets = (digests_in(self._store, key, signed=signed) for key in documents)
+            self._named[digest] = self._keep_stored_digests(_Digests().union(*digest_sets))
         return self._named[digest]
 
     def objects(self, digests: Iterable[bytes]) -> tuple[ObjectInfo, ...]:
@@ -204,4 +208,4 @@ class _SharedObjectIndex:
 
     def _keep_stored_digests(self, digests: _Digests) -> _Digests:
         """Leave out the digests of compilers, keys and the like, which unrelated jobs share."""
-        return {each for each in digests if each in self.shared or each in self.uploads}
+        return {digest for digest in digests if digest in self.shared or digest in self.uploads}

@@ -107,9 +107,9 @@ def read_finished(store: ObjectStore, key: Key, kind: type[M]) -> M | None:
     if data is None:
         return None
     try:
-        found = parse_stored(data, kind)
-        for each in _list_needed_objects(found):
-            store.get(each)
+        record = parse_stored(data, kind)
+        for needed_key in _list_needed_objects(record):
+            store.get(needed_key)
     except ValidationError:
         if is_damaged(data):
             discard(store, key, ObjectDamaged(f"{key.path} is damaged: it is not a JSON object"))
@@ -117,7 +117,7 @@ def read_finished(store: ObjectStore, key: Key, kind: type[M]) -> M | None:
     except ObjectUnusable as error:
         discard(store, key, error)
         return None
-    return found
+    return record
 
 
 def discard(store: ObjectStore, key: Key, cause: ObjectUnusable) -> None:

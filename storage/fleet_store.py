@@ -87,8 +87,8 @@ def _split_enrolment(enrolment: Enrolment) -> tuple[Enrolment, dict[str, DeviceE
 
 def _join_enrolment(_: Enrolment, entries: dict[str, DeviceEntry]) -> Enrolment:
     return Enrolment(
-        devices={name: each.enrolled for name, each in entries.items() if each.enrolled},
-        removed={name: each.removed for name, each in entries.items() if each.removed},
+        devices={name: device.enrolled for name, device in entries.items() if device.enrolled},
+        removed={name: device.removed for name, device in entries.items() if device.removed},
     )
 
 
@@ -110,16 +110,16 @@ _ENROLMENT_FORMAT = Format(Enrolment, DeviceEntry, _split_enrolment, _join_enrol
 _IDENTITIES_FORMAT: Format[PskIdentityIndex, IdentityHolders] = Format(
     PskIdentityIndex,
     IdentityHolders,
-    lambda whole: (PskIdentityIndex(), whole.devices),
+    lambda index: (PskIdentityIndex(), index.devices),
     lambda _, rows: PskIdentityIndex(devices=rows),
     lambda row: [IDENTIFIED] * len(row.names),
 )
 _DEVICES_FORMAT: Format[DeviceList, DeviceStatus] = Format(
     DeviceList,
     DeviceStatus,
-    lambda whole: (
-        whole.model_copy(update={"devices": ()}),
-        {each.facts.name: each for each in whole.devices},
+    lambda device_list: (
+        device_list.model_copy(update={"devices": ()}),
+        {device.facts.name: device for device in device_list.devices},
     ),
     lambda head, rows: head.model_copy(update={"devices": tuple(rows.values())}),
     _device_tags,
@@ -127,7 +127,7 @@ _DEVICES_FORMAT: Format[DeviceList, DeviceStatus] = Format(
 _STATUS_FORMAT: Format[RolloutStatus, DeviceProgress] = Format(
     RolloutStatus,
     DeviceProgress,
-    lambda whole: (whole.model_copy(update={"progress": {}}), whole.progress),
+    lambda status: (status.model_copy(update={"progress": {}}), status.progress),
     lambda head, rows: head.model_copy(update={"progress": rows}),
 )
 
@@ -139,8 +139,8 @@ def parse_number(rollout_id: str) -> int:
 
 def list_tenants(store: ObjectStore) -> list[str]:
     """Return the tenants that have a fleet. Raises StoreError."""
-    listed = (info.key for info in store.list(FLEETS))
-    return sorted({key.path.split("/")[1] for key in listed if parse_pin_key(key) is None})
+    fleet_keys = (info.key for info in store.list(FLEETS))
+    return sorted({key.path.split("/")[1] for key in fleet_keys if parse_pin_key(key) is None})
 
 
 class FleetStore:
@@ -194,9 +194,9 @@ class FleetStore:
         change: Callable[[dict[str, DeviceEntry], Mapping[str, int]], Mapping[str, DeviceEntry]],
     ) -> dict[str, DeviceEntry]:
         """Change devices' keys and labels; see `PagedDocument.update_rows`."""
-        found = self.enrolled.update_rows(names, change)
+        updated_entries = self.enrolled.update_rows(names, change)
         self._wake()
-        return found
+        return updated_entries
 
     def compact_enrolment(self, before: float) -> None:
         """Forget devices removed `before` a time, and convert an old large enrolment into pages."""
@@ -206,7 +206,7 @@ class FleetStore:
 
         self.enrolled.update_rows(
             [name for name, entry in self.enrolled.rows(self.enrolled.current()) if is_old(entry)],
-            lambda found, _: {name: None for name, entry in found.items() if is_old(entry)},
+            lambda entries, _: {name: None for name, entry in entries.items() if is_old(entry)},
         )
 
     def read_devices(self) -> DeviceList:
@@ -235,9 +235,9 @@ class FleetStore:
         """Return a signed image or a firmware."""
         return self._store.get(self._image_key(digest))
 
-    def key_lists(self, known: int = 0) -> list[bytes]:
-        """Return the signed key lists, oldest first, skipping the first `known` of them."""
-        return [self._store.get(info.key) for info in self._key_lists()[known:]]
+    def key_lists(self, skip_count: int = 0) -> list[bytes]:
+        """Return the signed key lists, oldest first, skipping the first `skip_count` of them."""
+        return [self._store.get(info.key) for info in self._key_lists()[skip_count:]]
 
     def add_key_list(self, data: bytes) -> None:
         """Append a signed key list. Older lists are kept, because a device may still need them.
@@ -261,11 +261,11 @@ class FleetStore:
 
     def waiting_reports(self, name: str) -> dict[Key, LastReport]:
         """Return the stored reports of one device."""
-        found = {}
+        reports = {}
         for info in self._store.list(self._reports_of(name)):
             key_id, sequence, count = info.key.path.split(".")[-4:-1]
-            found[info.key] = LastReport(number=(int(sequence), int(count)), key_id=key_id)
-        return found
+            reports[info.key] = LastReport(number=(int(sequence), int(count)), key_id=key_id)
+        return reports
 
     def report_keys(self, after: Key | None = None) -> list[Key]:
         """Return the keys of all stored reports; those of one device are in their order.
@@ -292,9 +292,11 @@ class FleetStore:
         """Return a number that no rollout has had, not even one that was deleted."""
         # In this order, a rollout that is being deleted is found in at least one place.
         ordered = self.read_inbox().rollouts
-        seen = (int(i.key.path.split("/")[-2]) for i in self._store.list(f"{self._root}status/"))
+        with_status = (
+            int(i.key.path.split("/")[-2]) for i in self._store.list(f"{self._root}status/")
+        )
         deleted = (_key_numbers(info)[0] for info in self._store.list(f"{self._root}deleted/"))
-        return max([0, *ordered, *seen, *deleted]) + 1
+        return max([0, *ordered, *with_status, *deleted]) + 1
 
     def add_rollout_order(self, order: RolloutOrder) -> bool:
         """Store the order for a new rollout; return False if another rollout has its number."""
@@ -346,9 +348,11 @@ class FleetStore:
 
         Devices may still run its modules, so a pin keeps those.
         """
-        for each in order.images:
+        for rollout_image in order.images:
             with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-                self._pins.add_image(self.read_image(each.digest), f"rollout {order.rollout_id}")
+                self._pins.add_image(
+                    self.read_image(rollout_image.digest), f"rollout {order.rollout_id}"
+                )
         number = parse_number(order.rollout_id)
         unused_images = order.digests
         # Keep the highest deleted number, so that `next_rollout_number` never reuses one.

@@ -111,9 +111,9 @@ class StoreHealth(StoreOutageDetector):
         """Have the store probed soon, because some request has got no answer."""
         self._has_doubt = True
 
-    def on_request_ended(self, who: Hashable, fault: str | None) -> None:
+    def on_request_ended(self, caller: Hashable, fault: str | None) -> None:
         """Record the end of a request. Only a probe decides: a refusal may be of one object."""
-        super().on_request_ended(who, fault)
+        super().on_request_ended(caller, fault)
         if fault == _REFUSED:
             self.was_refused = True
         if fault in AWAY or fault == _REFUSED:

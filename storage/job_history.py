@@ -162,25 +162,28 @@ def summaries_since(store: PagedStore, tenant: str, since: datetime | None) -> I
 def read_history_page(
     store: PagedStore | None,
     tenant: str,
-    wanted: JobFilter,
+    job_filter: JobFilter,
     before: Position | None,
-    most: int,
+    max_jobs: int,
     recent: Iterable[EndLine] = (),
 ) -> Page:
-    """Return up to `most` jobs before a position, from the store and the `recent` ones.
+    """Return up to `max_jobs` jobs before a position, from the store and the `recent` ones.
 
     Raises:
         StoreError: the store cannot be read.
     """
-    if wanted.until is not None:
-        until = Position(_epoch_microseconds(wanted.until), "")
-        before = min(until, before or until)
-    collector = _PageCollector(wanted, before, most)
+    if job_filter.until is not None:
+        filter_end = Position(_epoch_microseconds(job_filter.until), "")
+        before = min(filter_end, before or filter_end)
+    collector = _PageCollector(job_filter, before, max_jobs)
     collector.add(recent)
     if store is None:
         return collector.to_page()
     latest = None if before is None else before.microseconds
-    listed = (_segments(store, tenant, name, latest, wanted.since) for name in _indexes_for(wanted))
+    index_listings = (
+        _segments(store, tenant, name, latest, job_filter.since)
+        for name in _indexes_for(job_filter)
+    )
     to_read: list[keys.Key] = []
     lines = segments = waiting_lines = 0
     copies: dict[bytes, bytes] = {}  # of earlier segments, from the segment that was read last
@@ -188,14 +191,14 @@ def read_history_page(
     with ThreadPoolExecutor(_AT_ONCE, "history") as pool:
 
         def read_waiting() -> None:
-            for own, others in pool.map(partial(_read_segment, store), to_read):
-                collector.add(_parse_summaries(own))
+            for own_lines, earlier_copies in pool.map(partial(_read_segment, store), to_read):
+                collector.add(_parse_summaries(own_lines))
                 copies.clear()
-                copies.update(others)
+                copies.update(earlier_copies)
             to_read.clear()
 
         # Every segment that is still to come is no later than the present one.
-        for segment, key in merge(*listed, reverse=True):
+        for segment, key in merge(*index_listings, reverse=True):
             if collector.is_full_after(segment.latest):
                 break
             is_over_budget = lines >= _MAX_LINES or segments >= _MAX_SEGMENTS
@@ -211,7 +214,7 @@ def read_history_page(
             waiting_lines += segment.lines
             # Read at once if the segment is likely to hold copies of the next ones. Otherwise
             # collect several, to read them in parallel.
-            if segments == 1 or copies or len(to_read) == _AT_ONCE or waiting_lines > most:
+            if segments == 1 or copies or len(to_read) == _AT_ONCE or waiting_lines > max_jobs:
                 read_waiting()
                 waiting_lines = 0
         read_waiting()
@@ -221,22 +224,25 @@ def read_history_page(
 class _PageCollector:
     """Collects the newest jobs that match a filter: a page plus one, to detect a next page."""
 
-    def __init__(self, wanted: JobFilter, before: Position | None, most: int) -> None:
-        self._wanted = wanted
+    def __init__(self, job_filter: JobFilter, before: Position | None, max_jobs: int) -> None:
+        self._wanted = job_filter
         self._before = before
-        self._most = most
+        self._most = max_jobs
         self._lines: list[tuple[Position, EndLine]] = []
 
     def add(self, lines: Iterable[EndLine]) -> None:
-        wanted = self._wanted
-        known = dict(self._lines)
+        job_filter = self._wanted
+        lines_by_position = dict(self._lines)
         for line in lines:
-            if wanted.matches(line.state, line.board, line.labels) and wanted.has_time(line.time):
+            if job_filter.matches(line.state, line.board, line.labels) and job_filter.has_time(
+                line.time
+            ):
                 position = Position.from_summary(line)
                 if self._before is None or position < self._before:
-                    known[position] = line
+                    lines_by_position[position] = line
         self._lines = [
-            (each, known[each]) for each in sorted(known, reverse=True)[: self._most + 1]
+            (line_position, lines_by_position[line_position])
+            for line_position in sorted(lines_by_position, reverse=True)[: self._most + 1]
         ]
 
     def is_full_after(self, microseconds: int) -> bool:
@@ -250,15 +256,15 @@ class _PageCollector:
         return Page(tuple(line for _, line in complete[: self._most]), following)
 
 
-def _indexes_for(wanted: JobFilter) -> list[str]:
+def _indexes_for(job_filter: JobFilter) -> list[str]:
     """Choose the job history's indexes that cover a filter with the fewest extra entries."""
-    states = [state.value for state in wanted.states if state.final]
-    if wanted.states and not states:
+    states = [state.value for state in job_filter.states if state.final]
+    if job_filter.states and not states:
         return []
-    if wanted.labels:
-        return [_label_index(*max(wanted.labels.items(), key=lambda pair: len(pair[1])))]
-    if wanted.board is not None and (not states or "done" in states):
-        return [_board_index(wanted.board)]
+    if job_filter.labels:
+        return [_label_index(*max(job_filter.labels.items(), key=lambda pair: len(pair[1])))]
+    if job_filter.board is not None and (not states or "done" in states):
+        return [_board_index(job_filter.board)]
     return states or [_ALL]
 
 
@@ -290,10 +296,10 @@ def _read_segment(store: ObjectStore, key: keys.Key) -> tuple[bytes, dict[bytes,
     Both are empty if the segment has just expired.
     """
     try:
-        own, *copies = store.get(key).split(b"\n#")
+        own_lines, *copies = store.get(key).split(b"\n#")
     except ObjectNotFound:
         return b"", {}
-    return own, dict(copy.partition(b"\n")[::2] for copy in copies)
+    return own_lines, dict(copy.partition(b"\n")[::2] for copy in copies)
 
 
 def _parse_summaries(data: bytes) -> Iterator[EndLine]:

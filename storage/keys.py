@@ -127,8 +127,8 @@ def _match_layout_or_none(path: str) -> re.Match[str] | None:
 
 
 def _match_layout(path: str) -> re.Match[str]:
-    if found := _match_layout_or_none(path):
-        return found
+    if path_match := _match_layout_or_none(path):
+        return path_match
     raise StoreError(f"{path[:200]!a} is not a key of the object store's layout")
 
 
@@ -305,14 +305,14 @@ class ModuleCopy(NamedTuple):
 
 def module_of(key: Key) -> ModuleCopy | None:
     """Return the module that an archive, envelope or image belongs to; None for any other key."""
-    found = _MODULE_FILE.match(key.path)
-    return found and ModuleCopy(found[1], found[2])
+    path_match = _MODULE_FILE.match(key.path)
+    return path_match and ModuleCopy(path_match[1], path_match[2])
 
 
 def signer_of(key: Key) -> str | None:
     """Return the fingerprint in the key of an envelope; None for any other key."""
-    found = _MODULE_FILE.match(key.path)
-    return found and found[3]
+    path_match = _MODULE_FILE.match(key.path)
+    return path_match and path_match[3]
 
 
 class PinName(NamedTuple):
@@ -335,8 +335,8 @@ def pin(tenant: str, digest: str, job_id: str | None = None) -> Key:
 
 def parse_pin_key(key: Key) -> PinName | None:
     """Parse the key of a pin; None for any other key."""
-    found = _PIN.fullmatch(key.path)
-    return found and PinName(found[1], found[2], found[3])
+    path_match = _PIN.fullmatch(key.path)
+    return path_match and PinName(path_match[1], path_match[2], path_match[3])
 
 
 def tenant_blob(tenant: str, digest: str) -> Key:
@@ -351,7 +351,7 @@ def tenant_log(tenant: str, digest: str) -> Key:
 
 def tenant_prefixes(tenant: str) -> tuple[str, ...]:
     """Return the prefixes of all keys that have a tenant's name."""
-    folders = (f"{each}{tenant}/" for each in _OF_TENANTS)
+    folders = (f"{folder}{tenant}/" for folder in _OF_TENANTS)
     return f"{WEBHOOKS}{tenant}{DELIVERIES}", *folders
 
 
@@ -400,8 +400,10 @@ def history_segment(tenant: str, index: str, segment: HistorySegment, digest: st
 
 def parse_segment_key(key: Key) -> HistorySegment | None:
     """Parse time, span and job count from a history segment's key; None for any other key."""
-    found = re.fullmatch(_SEGMENT, key.path)
-    return found and HistorySegment(_LAST_MICROSECOND - int(found[1]), int(found[2]), int(found[3]))
+    path_match = re.fullmatch(_SEGMENT, key.path)
+    return path_match and HistorySegment(
+        _LAST_MICROSECOND - int(path_match[1]), int(path_match[2]), int(path_match[3])
+    )
 
 
 def ledgers_prefix(tenant: str) -> str:
@@ -416,8 +418,8 @@ def usage_ledger_key(tenant: str, number: int) -> Key:
 
 def ledger_number(key: Key) -> int:
     """Return the version number in the key of a usage record, or 0 for any other key."""
-    found = re.fullmatch(_LEDGER, key.path)
-    return _LAST_VERSION - int(found[1]) if found else 0
+    path_match = re.fullmatch(_LEDGER, key.path)
+    return _LAST_VERSION - int(path_match[1]) if path_match else 0
 
 
 def pool_description(pool: str) -> Key:

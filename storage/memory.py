@@ -67,9 +67,9 @@ class MemoryStore:
         """Yield the objects in memory whose keys start with `prefix`."""
         checked_prefix(prefix)
         with self._lock:
-            found = [ObjectInfo(key, len(data)) for key, data in self._objects.items()]
-        found.sort(key=lambda info: info.key)
-        return iter([info for info in found if info.key.path.startswith(prefix)])
+            object_infos = [ObjectInfo(key, len(data)) for key, data in self._objects.items()]
+        object_infos.sort(key=lambda info: info.key)
+        return iter([info for info in object_infos if info.key.path.startswith(prefix)])
 
     def list_after(self, prefix: str, after: str) -> Iterator[ObjectInfo]:
         """Yield the objects in memory under `prefix` that sort after `after`."""

@@ -36,27 +36,25 @@ class StoreOutageDetector:
 
         return ObservedStore(store, ended, lambda: self.on_request_started(threading.get_ident()))
 
-    def on_request_started(self, who: Hashable) -> None:
-        """Record that the caller `who` has started a request to the object store."""
-        self._open[who] = self._now()
+    def on_request_started(self, caller: Hashable) -> None:
+        """Record that `caller` has started a request to the object store."""
+        self._open[caller] = self._now()
 
-    def on_request_ended(self, who: Hashable, fault: str | None) -> None:
-        """Record that the store request of the caller `who` has ended, with `fault` if
-        it failed.
-        """
-        self.forget_request(who)
+    def on_request_ended(self, caller: Hashable, fault: str | None) -> None:
+        """Record that the store request of `caller` has ended, with `fault` if it failed."""
+        self.forget_request(caller)
         self._last = fault, self._now()
 
-    def forget_request(self, who: Hashable) -> None:
-        """Forget the pending store request of the caller `who`."""
-        self._open.pop(who, None)
+    def forget_request(self, caller: Hashable) -> None:
+        """Forget the pending store request of `caller`."""
+        self._open.pop(caller, None)
 
     def describe_outage(self) -> str | None:
         """Return a description of the store's outage for waiting jobs, or None if it
         is available.
         """
-        fault, at = self._last
-        if fault in AWAY and (self._open or self._now() - at < _REMEMBERED_SECONDS):
+        fault, end_time = self._last
+        if fault in AWAY and (self._open or self._now() - end_time < _REMEMBERED_SECONDS):
             return AWAY[fault]
         return AWAY["unavailable"] if self.seconds_without_answer() > _SLOW_SECONDS else None
 
@@ -67,5 +65,5 @@ class StoreOutageDetector:
 
     def seconds_without_answer(self) -> float:
         """Return for how long requests have been open without any of them ending."""
-        begun = list(self._open.values())
-        return self._now() - max(min(begun), self._last[1]) if begun else 0.0
+        start_times = list(self._open.values())
+        return self._now() - max(min(start_times), self._last[1]) if start_times else 0.0

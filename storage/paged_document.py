@@ -127,11 +127,11 @@ class PagedDocument(Generic[M, R]):
     def current(self) -> Version[M, R] | None:
         """Return the current version, without reading its pages."""
         for _ in range(TRIES):
-            found = list(self._store.list(self._folder))
-            if not found:
+            version_infos = list(self._store.list(self._folder))
+            if not version_infos:
                 return None
-            key = found[-1].key
-            size = found[-1].size
+            key = version_infos[-1].key
+            size = version_infos[-1].size
             if size > _MAX_OBJECT_BYTES:
                 raise BadDocument(
                     f"the stored document {key.path} has {size:,} bytes; "
@@ -152,10 +152,10 @@ class PagedDocument(Generic[M, R]):
 
     def get(self, version: Version[M, R] | None, names: Iterable[str]) -> dict[str, R]:
         """Return the rows that exist of `names`, from `version` or a later one."""
-        wanted = list(names)
+        row_names = list(names)
         while version is not None:
             try:
-                return self._read_named_rows(version, wanted)
+                return self._read_named_rows(version, row_names)
             except _PageReplaced as error:
                 version = self._newer_or_raise(version, error)
         return {}
@@ -194,10 +194,10 @@ class PagedDocument(Generic[M, R]):
         `change` gets the rows and the tag counts. It is applied until it has no more effect, so
         that concurrent writers lose no update.
         """
-        wanted = list(names)
+        row_names = list(names)
         for _ in range(TRIES):
             version = self.current()
-            old = self.get(version, wanted)
+            old = self.get(version, row_names)
             new = change(old, version.tags if version else {})
             differing = {name: row for name, row in new.items() if row != old.get(name)}
             if not differing and not (version and len(version.inline) > INLINE_ROWS):
@@ -234,14 +234,14 @@ class PagedDocument(Generic[M, R]):
     def _read_named_rows(self, version: Version[M, R], names: list[str]) -> dict[str, R]:
         if not version.pages:
             return {name: version.inline[name] for name in names if name in version.inline}
-        found = {}
-        for at, wanted in _group_names_by_page(version.pages, names).items():
-            key, data = self._fetch(version.pages[at])
+        rows = {}
+        for page_index, page_names in _group_names_by_page(version.pages, names).items():
+            key, data = self._fetch(version.pages[page_index])
             lines = _parse_page_rows(data)
-            for name in wanted:
+            for name in page_names:
                 if line := lines.get(_encode_row_name(name)):
-                    found[name] = parse_object(key, line, self._form.row)
-        return found
+                    rows[name] = parse_object(key, line, self._form.row)
+        return rows
 
     def _iterate_rows(self, version: Version[M, R], after: str | None) -> Iterator[tuple[str, R]]:
         begin = None if after is None else sort_key(after)
@@ -274,11 +274,13 @@ class PagedDocument(Generic[M, R]):
         pages: list[str] = []
         # An inline document is written anew from all its rows, as if the old one were empty.
         if not old.pages:
-            kept = {name: row for name, row in {**old.inline, **rows}.items() if row is not None}
+            merged_rows = {
+                name: row for name, row in {**old.inline, **rows}.items() if row is not None
+            }
             old = Version(old.number, head, 0, {}, [], {})
-            rows = kept
-        if not old.pages and len(kept) <= INLINE_ROWS:
-            document = self._form.join(head, kept)
+            rows = merged_rows
+        if not old.pages and len(merged_rows) <= INLINE_ROWS:
+            document = self._form.join(head, merged_rows)
         else:
             try:
                 document = index = self._write_pages(old, head, rows)
@@ -310,10 +312,10 @@ class PagedDocument(Generic[M, R]):
         # Each old page has a slot, since it may be replaced by several pages or by none.
         pages = [[page] for page in old.pages] or [[]]
         counts = Counter[str | None](old.tags)
-        for at, (new_pages, count_changes) in zip(
+        for page_index, (new_pages, count_changes) in zip(
             changes, _map(rewrite, list(changes.items())), strict=True
         ):
-            pages[at] = new_pages
+            pages[page_index] = new_pages
             counts.update(count_changes)
         return _Index(
             head=head.model_dump(mode="json"),
@@ -347,15 +349,15 @@ class PagedDocument(Generic[M, R]):
             counts.update(tags(row) if tags else ())
         counts[None] = len(lines) - size
         order = (
-            sorted(lines, key=lambda each: sort_key(_decode_name(key, each)))
+            sorted(lines, key=lambda quoted_name: sort_key(_decode_name(key, quoted_name)))
             if has_new_name
             else lines
         )
-        whole = [b"%b\t%b\n" % (quoted, lines[quoted]) for quoted in order]
-        if page and b"".join(whole) == before:
+        page_lines = [b"%b\t%b\n" % (quoted, lines[quoted]) for quoted in order]
+        if page and b"".join(page_lines) == before:
             return [page], counts
         new_pages = []
-        for data in _split_into_pages(whole):
+        for data in _split_into_pages(page_lines):
             first = _decode_name(key, data[: data.index(b"\t")])
             new_pages.append(f"{number:010}.{secrets.token_hex(6)} {first}")
             self._store.put_if_absent(self._page_key(new_pages[-1]), data)
@@ -384,20 +386,20 @@ def _split_into_pages(lines: list[bytes]) -> Iterator[bytes]:
     """Yield `lines` as pages of about equal size."""
     total = sum(map(len, lines))
     begin = size = 0
-    for at, line in enumerate(lines, 1):
+    for line_count, line in enumerate(lines, 1):
         size += len(line)
         # The divisor is the number of pages, rounded up.
-        if size >= total / -(-total // _PAGE_BYTES) or at == len(lines):
-            yield b"".join(lines[begin:at])
-            begin = at
+        if size >= total / -(-total // _PAGE_BYTES) or line_count == len(lines):
+            yield b"".join(lines[begin:line_count])
+            begin = line_count
             size = 0
 
 
 def _find_page_index(pages: list[str], name: str) -> int:
-    at = bisect.bisect_right(
+    insertion_point = bisect.bisect_right(
         pages, sort_key(name), key=lambda page: sort_key(page.partition(" ")[2])
     )
-    return max(at - 1, 0)
+    return max(insertion_point - 1, 0)
 
 
 def _group_names_by_page(pages: list[str], names: Iterable[str]) -> dict[int, list[str]]:

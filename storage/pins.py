@@ -60,10 +60,10 @@ class PinStore:
             UsageError: the tenant has too many pins.
         """
         key = keys.pin(self._tenant, digest, job_id)
-        listed = self._list()
-        if existing := next((each for each in listed if each.key == key), None):
+        pin_infos = self._list()
+        if existing := next((info for info in pin_infos if info.key == key), None):
             return self._read(existing)
-        if len(listed) >= MAX_PINS:
+        if len(pin_infos) >= MAX_PINS:
             raise UsageError(
                 f"a tenant has at most {MAX_PINS:,} pins: remove some with 'tinymlaas store unpin'"
             )
@@ -77,8 +77,8 @@ class PinStore:
     def all(self) -> tuple[Pin, ...]:
         """Return the pins, the oldest first."""
         with ThreadPoolExecutor(_READERS) as pool:
-            found = list(pool.map(self._read, self._list()))
-        return tuple(sorted(found, key=lambda pin: pin.time.timestamp() if pin.time else 0.0))
+            pins = list(pool.map(self._read, self._list()))
+        return tuple(sorted(pins, key=lambda pin: pin.time.timestamp() if pin.time else 0.0))
 
     def remove(self, target: str) -> tuple[Pin, ...]:
         """Remove and return the pin of the job `target`, or those whose digest begins with it.
@@ -86,20 +86,28 @@ class PinStore:
         Raises:
             UsageError: no pin matches, or those of several modules do.
         """
-        named = {each: name for each in self._list() if (name := keys.parse_pin_key(each.key))}
-        found = [each for each, name in named.items() if name.job_id == target]
-        if not found and len(target) >= _MIN_PREFIX_DIGITS:
-            found = [each for each, name in named.items() if name.digest.startswith(target.lower())]
-            if len({named[each].digest for each in found}) > 1:
+        pin_names = {
+            pin_info: name
+            for pin_info in self._list()
+            if (name := keys.parse_pin_key(pin_info.key))
+        }
+        matches = [pin_info for pin_info, name in pin_names.items() if name.job_id == target]
+        if not matches and len(target) >= _MIN_PREFIX_DIGITS:
+            matches = [
+                pin_info
+                for pin_info, name in pin_names.items()
+                if name.digest.startswith(target.lower())
+            ]
+            if len({pin_names[pin_info].digest for pin_info in matches}) > 1:
                 raise UsageError(f"several pinned modules begin with {target}: give more digits")
-        if not found:
+        if not matches:
             raise UsageError(
                 f"no pin matches the job or digest {target[:80]!a}: 'tinymlaas store pins' lists "
                 "them"
             )
-        removed = tuple(map(self._read, found))
-        for each in found:
-            self._store.delete(each.key)
+        removed = tuple(map(self._read, matches))
+        for info in matches:
+            self._store.delete(info.key)
         return removed
 
     def _list(self) -> list[ObjectInfo]:
@@ -123,9 +131,9 @@ class PinStore:
 
 
 def find_pinned(
-    store: ObjectStore, listed: Collection[Key], images: ImageModels | None = None
+    store: ObjectStore, stored_keys: Collection[Key], images: ImageModels | None = None
 ) -> set[Key]:
-    """Return the files of modules and the job records in `listed` that pins or rollouts keep.
+    """Return the files of modules and the job records in `stored_keys` that pins or rollouts keep.
 
     A tenant can keep only the modules that it has got. Calls that share `images` read each
     image and provenance once.
@@ -135,12 +143,12 @@ def find_pinned(
     """
     images = {} if images is None else images
     digests: dict[str, set[str]] = defaultdict(set)  # of modules and of models, by tenant
-    found = set()
-    for key in listed:
+    pinned_keys = set()
+    for key in stored_keys:
         if (pin := keys.parse_pin_key(key)) is not None:
             digests[pin.tenant].add(pin.digest)
             if pin.job_id is not None:
-                found.add(keys.job_result(pin.tenant, pin.job_id))
+                pinned_keys.add(keys.job_result(pin.tenant, pin.job_id))
         elif (image := _FLEET_IMAGE.match(key.path)) is not None:
             if key not in images:
                 with contextlib.suppress(ObjectNotFound, ObjectDamaged):
@@ -148,16 +156,16 @@ def find_pinned(
             if (model := images.get(key)) is not None:
                 digests[image[1]].add(model)
     modules: dict[keys.ModuleCopy, list[Key]] = defaultdict(list)
-    for key in listed:
+    for key in stored_keys:
         if (copy := keys.module_of(key)) is not None:
             modules[copy].append(key)
     for copy, files in modules.items():
-        wanted = digests.get(_owner_of(store, copy) or "")
-        if wanted and copy.digest not in wanted and files[0] not in images:
+        pinned_digests = digests.get(_owner_of(store, copy) or "")
+        if pinned_digests and copy.digest not in pinned_digests and files[0] not in images:
             images[files[0]] = read_model_digest(store, files)
-        if wanted and (copy.digest in wanted or images[files[0]] in wanted):
-            found.update(files)
-    return {key for key in found if key in listed}
+        if pinned_digests and (copy.digest in pinned_digests or images[files[0]] in pinned_digests):
+            pinned_keys.update(files)
+    return {key for key in pinned_keys if key in stored_keys}
 
 
 def find_pinned_now(store: ObjectStore, files: Collection[Key], images: ImageModels) -> set[Key]:
@@ -167,12 +175,12 @@ def find_pinned_now(store: ObjectStore, files: Collection[Key], images: ImageMod
         StoreError: the store cannot be read.
     """
     copies = set(filter(None, map(keys.module_of, files)))
-    listed = dict.fromkeys(files)
+    stored_keys = dict.fromkeys(files)
     for tenant in filter(None, {_owner_of(store, copy) for copy in copies}):
         # Images first: a rollout that is deleted leaves its pin before its images go.
         for prefix in (f"{keys.FLEETS}{tenant}/images/", keys.pins(tenant)):
-            listed |= dict.fromkeys(info.key for info in store.list(prefix))
-    return find_pinned(store, listed, images)
+            stored_keys |= dict.fromkeys(info.key for info in store.list(prefix))
+    return find_pinned(store, stored_keys, images)
 
 
 def read_model_digest(store: ObjectStore, files: Collection[Key]) -> str | None:
@@ -202,5 +210,5 @@ def _read_first_chunk(store: ObjectStore, key: Key) -> bytes:
 
 def _model_of_image(data: bytes) -> str | None:
     """Return the digest of an image's model; None for a firmware."""
-    found = _IMAGE_HEADER.match(data)
-    return None if found is None else found[1].hex()
+    header_match = _IMAGE_HEADER.match(data)
+    return None if header_match is None else header_match[1].hex()

@@ -188,10 +188,10 @@ def read_at_most(store: ObjectStore, key: Key, max_bytes: int) -> bytes:
     read: Callable[[Key, int], bytes] | None = getattr(store, "get_at_most", None)
     if read is not None:
         return read(key, max_bytes)
-    found = store.head(key)
-    if found is None:
+    info = store.head(key)
+    if info is None:
         raise ObjectNotFound(f"the store has no object {key.path}")
-    check_size(key, found.size, max_bytes)
+    check_size(key, info.size, max_bytes)
     return store.get(key)
 
 

@@ -88,8 +88,10 @@ def sweep(
     if not dry_run:
         removed = _remove_all(store, removed, limit, now, images)
     gone = set(removed)
-    kept = [size for key, size in sizes.items() if key not in gone]
-    return SweepResult(tuple(removed), sum(sizes[key] for key in removed), len(kept), sum(kept))
+    kept_sizes = [size for key, size in sizes.items() if key not in gone]
+    return SweepResult(
+        tuple(removed), sum(sizes[key] for key in removed), len(kept_sizes), sum(kept_sizes)
+    )
 
 
 def _retention_timestamp(key: Key, written: datetime) -> datetime:
@@ -123,14 +125,14 @@ def _keys_to_keep(
 class _ReferenceCollector:
     """Collects the objects that others refer to, directly or indirectly, in `needed`."""
 
-    def __init__(self, store: AgedStore, listed: Iterable[Key]) -> None:
+    def __init__(self, store: AgedStore, stored_keys: Iterable[Key]) -> None:
         self._store = store
         self.needed: set[Key] = set()
         # By the tenant whose pins keep them. Under None are those that are kept without a pin.
         self._visited: dict[str | None, set[Key]] = defaultdict(set)
         self.under: dict[bytes, set[Key]] = defaultdict(set)  # by the first digest in the key
         self._signed: set[bytes] = set()
-        for key in listed:
+        for key in stored_keys:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
                 self.under[first_digest(key)].add(key)
             if layout.signer_of(key):
@@ -148,16 +150,18 @@ class _ReferenceCollector:
 
     def follow_origins(self, results: Iterable[Key]) -> None:
         """Add those `results` of quantisations and trainings that made a model which is needed."""
-        made = {
+        output_blobs = {
             key: set(map(layout.blob, _read_made_digests(self._store, key)))
             for key in results
             if key not in self._visited[None]
         }
         for tenant, visited in self._visited.items():
             # A training also needs the original's outputs, which another result has made.
-            while found := {key for key in made.keys() - visited if made[key] & visited}:
-                self._visit(found, tenant)
-                visited.update(found)
+            while origins := {
+                key for key in output_blobs.keys() - visited if output_blobs[key] & visited
+            }:
+                self._visit(origins, tenant)
+                visited.update(origins)
 
     def _visit(self, roots: set[Key], tenant: str | None) -> None:
         visited = self._visited[tenant]
@@ -177,7 +181,7 @@ class _ReferenceCollector:
 
 
 def _find_derived_objects(
-    store: AgedStore, listed: Collection[Key], needed: set[Key], uploads: Iterable[Key]
+    store: AgedStore, stored_keys: Collection[Key], needed: set[Key], uploads: Iterable[Key]
 ) -> set[Key]:
     """Return the quantisations of the `uploads`, and the modules built from either.
 
@@ -186,20 +190,22 @@ def _find_derived_objects(
     sources = set(map(first_digest, uploads))
     if not sources:
         return set()
-    found = set()
+    quantisations = set()
     models = set(sources)
-    for key in listed:
+    for key in stored_keys:
         if key.path.startswith(_QUANTISATIONS):
-            named = digests_in(store, key, signed=False)
-            if named & sources:
-                found.add(key)
-                models |= named
-    files = [key for key in listed if key.path.startswith(_MODULES) and key not in needed]
+            mentioned_digests = digests_in(store, key, signed=False)
+            if mentioned_digests & sources:
+                quantisations.add(key)
+                models |= mentioned_digests
+    files = [key for key in stored_keys if key.path.startswith(_MODULES) and key not in needed]
     envelopes = [key for key in files if layout.signer_of(key)]
     signed = set(map(first_digest, envelopes))
     unsigned = [key for key in files if first_digest(key) not in signed]  # they have not won yet
-    described = (*envelopes, *unsigned)
-    return found | {key for key in described if digests_in(store, key, signed=False) & models}
+    module_files = (*envelopes, *unsigned)
+    return quantisations | {
+        key for key in module_files if digests_in(store, key, signed=False) & models
+    }
 
 
 def _read_made_digests(store: AgedStore, result: Key) -> set[str]:
@@ -208,8 +214,8 @@ def _read_made_digests(store: AgedStore, result: Key) -> set[str]:
         data = store.get(result)
     except ObjectNotFound:
         return set()
-    named = {each.decode() for each in _DIGEST.findall(data)}
-    return named - read_input_digests(data) - _read_shared_outputs(data)
+    mentioned_digests = {digest.decode() for digest in _DIGEST.findall(data)}
+    return mentioned_digests - read_input_digests(data) - _read_shared_outputs(data)
 
 
 def _read_shared_outputs(data: bytes) -> set[str]:
@@ -251,8 +257,8 @@ def first_digest(key: Key) -> bytes:
 
     A job's id is no digest, even if it looks like one.
     """
-    found = None if key.path.startswith(layout.JOBS) else _DIGEST.search(key.path.encode())
-    return b"" if found is None else found.group()
+    digest_match = None if key.path.startswith(layout.JOBS) else _DIGEST.search(key.path.encode())
+    return b"" if digest_match is None else digest_match.group()
 
 
 def _envelope_payload(data: bytes) -> bytes:
@@ -302,15 +308,15 @@ def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterat
     that the ages are current. The files of a module are in one batch. Tenants' copies go first:
     only they can be pinned.
     """
-    wanted = set(keys)
+    candidates = set(keys)
     size = _BATCH if isinstance(store, BatchStore) else 1
-    for folder in sorted({key.path.partition("/")[0] for key in wanted}, reverse=True):
+    for folder in sorted({key.path.partition("/")[0] for key in candidates}, reverse=True):
         batch: list[Key] = []
         listed_since_first = 0
-        listed = ((info.key, written) for info, written in store.list_dated(f"{folder}/"))
-        for _, group in groupby(listed, lambda pair: module_of(pair[0]) or pair[0]):
+        dated_keys = ((info.key, written) for info, written in store.list_dated(f"{folder}/"))
+        for _, group in groupby(dated_keys, lambda pair: module_of(pair[0]) or pair[0]):
             for key, written in group:
-                if key in wanted and _retention_timestamp(key, written) < limit:
+                if key in candidates and _retention_timestamp(key, written) < limit:
                     batch.append(key)
                 listed_since_first += bool(batch)
             if listed_since_first >= size:

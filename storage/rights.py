@@ -40,12 +40,16 @@ def scheduler_rights() -> Rights:
     facts about pools, and the devices, rollouts and webhooks that arrive over HTTP.
     """
     written = ("blobs/*", "jobs/*", "pools/*", "races/*", "tenants/*", "fleets/*", _PROBE)
-    listed = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
+    listable = ("modules/*", "races/*", "fleets/*", "jobs/*", "tenants/*")
     # Only records that change as the farm runs. Uploads and tenants' modules are written once.
     deleted = ("jobs/*", "pools/*", "races/*", "fleets/*", _PROBE)
     hooks = ("webhooks/*",)
     return Rights(
-        read=("*",), write=written + hooks, list=listed + hooks, delete=deleted + hooks, own=("*",)
+        read=("*",),
+        write=written + hooks,
+        list=listable + hooks,
+        delete=deleted + hooks,
+        own=("*",),
     )
 
 
@@ -54,22 +58,29 @@ def worker_rights(pool: str) -> Rights:
 
     It has no rights on tenants' objects.
     """
-    own = tuple(f"{kind}/{pool}/*" for kind in ("actions", "references", "accuracies"))
-    write = (*own, "modules/*", "blobs/*", _PROBE)
-    return Rights(read=(*write, "models/*"), write=write, delete=(*own, _PROBE), own=(*own, _PROBE))
+    pool_paths = tuple(f"{kind}/{pool}/*" for kind in ("actions", "references", "accuracies"))
+    write = (*pool_paths, "modules/*", "blobs/*", _PROBE)
+    return Rights(
+        read=(*write, "models/*"),
+        write=write,
+        delete=(*pool_paths, _PROBE),
+        own=(*pool_paths, _PROBE),
+    )
 
 
 def for_board_pool(pool: str) -> Rights:
     """Return the rights of a pool with real boards: to read modules and write its measurements."""
-    own = (f"accuracies/{pool}/*", _PROBE)
-    return Rights(read=(*own, "modules/*"), write=own, delete=own, own=own)
+    pool_paths = (f"accuracies/{pool}/*", _PROBE)
+    return Rights(
+        read=(*pool_paths, "modules/*"), write=pool_paths, delete=pool_paths, own=pool_paths
+    )
 
 
 def for_prepare_pool() -> Rights:
     """Return the rights of the pool that inspects and quantises: to read and write models."""
     places = ("blobs/*", "models/*", "quantisations/*", _PROBE)
-    own = ("models/*", "quantisations/*", _PROBE)
-    return Rights(read=places, write=places, delete=own, own=own)
+    pool_paths = ("models/*", "quantisations/*", _PROBE)
+    return Rights(read=places, write=places, delete=pool_paths, own=pool_paths)
 
 
 def tenant_rights(name: str) -> Rights:
@@ -77,10 +88,12 @@ def tenant_rights(name: str) -> Rights:
     its fleet. The tenant's device server has the same.
     """
     fleet = f"fleets/{name}/*"
-    own = (f"tenants/{name}/*", f"jobs/{name}/*", fleet)
-    listed = (fleet, f"tenants/{name}/history/*", f"tenants/{name}/usage/*")
+    tenant_paths = (f"tenants/{name}/*", f"jobs/{name}/*", fleet)
+    listable = (fleet, f"tenants/{name}/history/*", f"tenants/{name}/usage/*")
     written = (f"tenants/{name}/blobs/*", fleet)
-    return Rights(read=own, write=written, list=listed, delete=(fleet,), own=own)
+    return Rights(
+        read=tenant_paths, write=written, list=listable, delete=(fleet,), own=tenant_paths
+    )
 
 
 def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:
@@ -88,17 +101,19 @@ def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:
 
     If `bucket` has a prefix, the policy allows no object outside it.
     """
-    where = parse_bucket_location(bucket)
-    whole = f"arn:aws:s3:::{where.bucket}"
+    location = parse_bucket_location(bucket)
+    bucket_arn = f"arn:aws:s3:::{location.bucket}"
 
     def statement(sid: str, actions: list[str], keys: tuple[str, ...]) -> dict[str, Any]:
-        resources = [f"{whole}/{where.prefix}{key}" for key in keys]
+        resources = [f"{bucket_arn}/{location.prefix}{key}" for key in keys]
         return {"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources}
 
     statements: list[dict[str, Any]] = []
     if rights.all:
-        actions = ["s3:ListBucketMultipartUploads" if where.prefix else "s3:*"]
-        statements.append({"Sid": "All", "Effect": "Allow", "Action": actions, "Resource": [whole]})
+        actions = ["s3:ListBucketMultipartUploads" if location.prefix else "s3:*"]
+        statements.append(
+            {"Sid": "All", "Effect": "Allow", "Action": actions, "Resource": [bucket_arn]}
+        )
     if rights.read:
         statements.append(statement("Read", ["s3:GetObject"], rights.read))
     if rights.write:
@@ -106,15 +121,15 @@ def aws_policy(rights: Rights, bucket: str) -> dict[str, Any]:
         statements.append(statement("Write", put, rights.write))
     if rights.delete:
         statements.append(statement("Delete", ["s3:DeleteObject"], rights.delete))
-    listed = ["*"] if "*" in rights.own else sorted({*rights.list, *rights.own})
-    if listed and (where.prefix or not rights.all):
-        allowed = {"StringLike": {"s3:prefix": [where.prefix + each for each in listed]}}
+    listable = ["*"] if "*" in rights.own else sorted({*rights.list, *rights.own})
+    if listable and (location.prefix or not rights.all):
+        allowed = {"StringLike": {"s3:prefix": [location.prefix + pattern for pattern in listable]}}
         statements.append(
             {
                 "Sid": "List",
                 "Effect": "Allow",
                 "Action": ["s3:ListBucket"],
-                "Resource": [whole],
+                "Resource": [bucket_arn],
                 "Condition": allowed,
             }
         )
@@ -126,6 +141,6 @@ def seaweedfs_actions(rights: Rights, bucket: str) -> list[str]:
     if rights.all:
         return ["Admin", "Read", "Write", "List", "Tagging"]
     verbs = {"Read": rights.read, "Write": rights.write, "List": rights.list}
-    where = parse_bucket_location(bucket)
-    root = f"{where.bucket}/{where.prefix}"
+    location = parse_bucket_location(bucket)
+    root = f"{location.bucket}/{location.prefix}"
     return [f"{verb}:{root}{key}" for verb, keys in verbs.items() for key in keys]

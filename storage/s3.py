@@ -139,9 +139,9 @@ class S3Store:
         """
         self.attempts = attempts or StoreAttempts()
         self.client = client
-        where = parse_bucket_location(bucket)
-        self.bucket = where.bucket
-        self.prefix = where.prefix
+        location = parse_bucket_location(bucket)
+        self.bucket = location.bucket
+        self.prefix = location.prefix
         self._part_bytes = part_bytes
         # `open_s3` sets this to `S3ClientFactory.credentials_for_child`.
         self.lend: Callable[[], TemporaryCredentials | None] = lambda: None
@@ -317,9 +317,9 @@ class S3Store:
         while True:
             with translate_errors("list", prefix):
                 page = self.client.list_objects_v2(**request, **position, MaxKeys=page_size)
-            for found in page.get("Contents", ()):
-                if key := _key_or_none(found["Key"].removeprefix(self.prefix)):
-                    yield ObjectInfo(key, int(found["Size"]))
+            for s3_object in page.get("Contents", ()):
+                if key := _key_or_none(s3_object["Key"].removeprefix(self.prefix)):
+                    yield ObjectInfo(key, int(s3_object["Size"]))
             if not page.get("IsTruncated"):
                 return
             position = {"ContinuationToken": page["NextContinuationToken"]}
@@ -361,14 +361,17 @@ class S3Store:
 
     def paths(self, prefix: str) -> Iterator[tuple[str, int]]:
         """Yield path and size of each object under `prefix`, also of those outside the layout."""
-        return ((path, int(found["Size"])) for path, found in self._listing(checked_prefix(prefix)))
+        return (
+            (path, int(s3_object["Size"]))
+            for path, s3_object in self._listing(checked_prefix(prefix))
+        )
 
     def delete_prefix(self, prefix: str) -> None:
         """Delete all that `paths` yields, and the unfinished multipart uploads under `prefix`."""
-        found = [path for path, _ in self.paths(prefix)]
-        self._delete_paths(list(filter(_PLAIN_PATH.fullmatch, found)))
+        object_paths = [path for path, _ in self.paths(prefix)]
+        self._delete_paths(list(filter(_PLAIN_PATH.fullmatch, object_paths)))
         with translate_errors("delete", prefix):
-            for path in itertools.filterfalse(_PLAIN_PATH.fullmatch, found):
+            for path in itertools.filterfalse(_PLAIN_PATH.fullmatch, object_paths):
                 self.client.delete_object(Bucket=self.bucket, Key=self.prefix + path)
             for upload in self._unfinished_uploads(prefix):
                 self._abort({"Bucket": self.bucket, "Key": upload["Key"]}, upload["UploadId"])
@@ -378,9 +381,9 @@ class S3Store:
         pages = self.client.get_paginator("list_object_versions")
         with translate_errors("list", "the versions"):
             for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix):
-                for found in page.get("Versions", ()):
-                    if not found["IsLatest"]:
-                        yield found["Key"].removeprefix(self.prefix), int(found["Size"])
+                for version in page.get("Versions", ()):
+                    if not version["IsLatest"]:
+                        yield version["Key"].removeprefix(self.prefix), int(version["Size"])
 
     def server_name(self) -> str:
         """Return what the S3 server calls itself, such as ``SeaweedFS 30GB 4.48``."""
@@ -471,18 +474,18 @@ class S3Store:
         return any(entry["Key"] == path for entry in page.get("Contents", ()))
 
     def _list(self, prefix: str) -> Iterator[tuple[ObjectInfo, datetime]]:
-        for path, found in self._listing(prefix):
+        for path, s3_object in self._listing(prefix):
             if (key := _key_or_none(path)) is not None:
                 # In whole seconds, as a HEAD has it; MinIO lists milliseconds.
-                written = found["LastModified"].replace(microsecond=0)
-                yield ObjectInfo(key, int(found["Size"])), written
+                written = s3_object["LastModified"].replace(microsecond=0)
+                yield ObjectInfo(key, int(s3_object["Size"])), written
 
     def _listing(self, prefix: str) -> Iterator[tuple[str, Any]]:
         pages = self.client.get_paginator("list_objects_v2")
         with translate_errors("list", prefix or "the objects"):
             for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix + prefix):
-                for found in page.get("Contents", ()):
-                    yield found["Key"].removeprefix(self.prefix), found
+                for s3_object in page.get("Contents", ()):
+                    yield s3_object["Key"].removeprefix(self.prefix), s3_object
 
     def _put_conditionally(
         self, key: Key, data: bytes, writer: str, *, repeated: bool
@@ -584,11 +587,11 @@ def _create_bucket(client: Any, bucket: str) -> None:
     from botocore.exceptions import ClientError
 
     region = client.meta.region_name
-    named: dict[str, Any] = {"Bucket": bucket}
+    request: dict[str, Any] = {"Bucket": bucket}
     if region != "us-east-1":  # S3 refuses this one region as a LocationConstraint
-        named["CreateBucketConfiguration"] = {"LocationConstraint": region}
+        request["CreateBucketConfiguration"] = {"LocationConstraint": region}
     try:
-        client.create_bucket(**named)
+        client.create_bucket(**request)
     except ClientError as error:  # another process was faster
         if s3_error_code(error) not in {"BucketAlreadyOwnedByYou", "BucketAlreadyExists"}:
             raise

@@ -143,8 +143,8 @@ class S3ClientFactory:
 
         offline = Config(signature_version=UNSIGNED, defaults_mode="legacy")
         with contextlib.closing(self._client_with(offline)) as client:
-            found: Route = self._core.route_to(client.meta.endpoint_url)
-        return found
+            server_route: Route = self._core.route_to(client.meta.endpoint_url)
+        return server_route
 
     def _client_with(self, config: Any) -> Any:
         from botocore.exceptions import BotoCoreError
@@ -154,8 +154,8 @@ class S3ClientFactory:
                 "s3", endpoint_url=self.endpoint, region_name=self.region, config=config
             )
         except (ValueError, BotoCoreError) as error:
-            why = re.sub(r"\S*@", "", str(error))  # it quotes the URL, which may have a login
-            raise StoreError(f"no S3 client for region {self.region}: {why}") from None
+            reason = re.sub(r"\S*@", "", str(error))  # it quotes the URL, which may have a login
+            raise StoreError(f"no S3 client for region {self.region}: {reason}") from None
 
     def _create_client(self) -> Any:
         from botocore.config import Config
@@ -243,8 +243,8 @@ def _configuration_error(error: Exception) -> StoreError:
     return StoreError(f"the AWS configuration cannot be used: {error}; see AWS_* variables")
 
 
-def _no_credentials_error(why: object) -> StoreError:
-    return CredentialsUnavailable(f"cannot get credentials for the S3 store: {why}")
+def _no_credentials_error(reason: object) -> StoreError:
+    return CredentialsUnavailable(f"cannot get credentials for the S3 store: {reason}")
 
 
 class LazyClient:
@@ -259,7 +259,7 @@ class LazyClient:
 
 
 @contextlib.contextmanager
-def translate_errors(verb: str, what: str) -> Iterator[None]:
+def translate_errors(verb: str, target: str) -> Iterator[None]:
     """Translate boto3's errors into the store's errors.
 
     Raises:
@@ -290,30 +290,30 @@ def translate_errors(verb: str, what: str) -> Iterator[None]:
             raise _no_credentials_error(_error_text(error)) from error
         if (full := _store_full_fault(error)) is not None:
             raise StoreFull(
-                f"cannot {verb} {what}: {full.summary}; its operator must enlarge it, or run "
+                f"cannot {verb} {target}: {full.summary}; its operator must enlarge it, or run "
                 "'tinymlaas store gc'",
                 fault=full,
             ) from error
-        reason = f"cannot {verb} {what} in the S3 store: {_error_text(error)}"
+        reason = f"cannot {verb} {target} in the S3 store: {_error_text(error)}"
         if _is_transient(error):
             raise StoreUnavailable(reason) from error
-        raise StoreFault(reason, fault=_classify_refusal(error, verb, what)) from error
+        raise StoreFault(reason, fault=_classify_refusal(error, verb, target)) from error
     except (ConnectionError, HTTPClientError, IncompleteReadError, ResponseStreamingError) as error:
         if _is_credentials_error(error):
             raise _no_credentials_error(error) from error
-        raise StoreUnavailable(f"cannot {verb} {what} in the S3 store: {error}") from error
+        raise StoreUnavailable(f"cannot {verb} {target} in the S3 store: {error}") from error
     except RuntimeError as error:  # botocore's word for renewed credentials that are expired too
         if not _is_credentials_error(error):
             raise
         raise _no_credentials_error(error) from error
     except RefusedOnTheWay as error:
         fault = Fault(cause=Cause.STORE_REFUSED, summary="a proxy or an ingress refuses a request")
-        raise StoreFault(f"cannot {verb} {what} in the S3 store: {error}", fault=fault) from error
+        raise StoreFault(f"cannot {verb} {target} in the S3 store: {error}", fault=fault) from error
     except NoCredentialsError as error:
         fault = Fault(cause=Cause.STORE_CREDENTIALS, summary="the store's credentials are missing")
-        raise StoreFault(f"cannot {verb} {what} in the S3 store: {error}", fault=fault) from error
+        raise StoreFault(f"cannot {verb} {target} in the S3 store: {error}", fault=fault) from error
     except BotoCoreError as error:
-        raise StoreError(f"cannot {verb} {what} in the S3 store: {error}") from error
+        raise StoreError(f"cannot {verb} {target} in the S3 store: {error}") from error
 
 
 def _store_full_fault(error: ClientError) -> Fault | None:
@@ -338,10 +338,10 @@ def _sanitised_error_code(error: ClientError) -> str:
     return re.sub(r"[^\w.]", "", s3_error_code(error))[:64]
 
 
-def _classify_refusal(error: ClientError, verb: str, what: str) -> Fault:
+def _classify_refusal(error: ClientError, verb: str, target: str) -> Fault:
     """Classify an S3 refusal as a fault for the operator, naming only the key's top folder."""
     code = _sanitised_error_code(error)
-    folder, slash, _ = what.partition("/")
+    folder, slash, _ = target.partition("/")
     request = f"to {verb} {folder}/" if slash else f"to {verb} the bucket"
     if _is_credentials_error(error):
         cause = Cause.STORE_CREDENTIALS

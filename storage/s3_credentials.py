@@ -53,10 +53,10 @@ def _load_own() -> dict[str, str | None]:
 
     from tinymlaas.storage.s3_session import RoutedSession
 
-    found = TemporaryCredentials.from_botocore(RoutedSession().get_credentials())
-    if found is None:
+    credentials = TemporaryCredentials.from_botocore(RoutedSession().get_credentials())
+    if credentials is None:
         raise CredentialRetrievalError(
             provider=TemporaryCredentials.METHOD,
             error_msg="no new temporary credentials are available",
         )
-    return found._metadata()
+    return credentials._metadata()

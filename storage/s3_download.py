@@ -35,9 +35,9 @@ class UserBucket:
         pages = self._client.get_paginator("list_objects_v2").paginate(
             Bucket=self._name, Prefix=prefix
         )
-        listed = (each["Key"] for page in pages for each in page.get("Contents", ()))
+        all_keys = (s3_object["Key"] for page in pages for s3_object in page.get("Contents", ()))
         try:
-            keys = [*islice(listed, MAX_OBJECTS + 1)]
+            keys = [*islice(all_keys, MAX_OBJECTS + 1)]
         except self._client.exceptions.ClientError as error:
             if error.response["Error"]["Code"] != "AccessDenied":
                 raise

@@ -40,8 +40,10 @@ def parse_bucket_location(text: str) -> BucketLocation:
     Raises:
         UsageError: the prefix is one that S3 servers or their policies would read differently.
     """
-    found = _LOCATION.fullmatch(text.strip())
-    bucket, prefix = (found[1], found[2].rstrip("/")) if found else (text, "")
+    location_match = _LOCATION.fullmatch(text.strip())
+    bucket, prefix = (
+        (location_match[1], location_match[2].rstrip("/")) if location_match else (text, "")
+    )
     if not prefix:
         return BucketLocation(bucket)
     if not prefix.isprintable() or len(prefix.encode()) > _PREFIX_BYTES:
@@ -64,8 +66,8 @@ class Encryption:
     @property
     def parameters(self) -> dict[str, str]:
         """The arguments of boto3's PutObject and CreateMultipartUpload."""
-        named = {"ServerSideEncryption": self.algorithm, "SSEKMSKeyId": self.key}
-        return {name: value for name, value in named.items() if value}
+        arguments = {"ServerSideEncryption": self.algorithm, "SSEKMSKeyId": self.key}
+        return {name: value for name, value in arguments.items() if value}
 
 
 def read_encryption_settings(environment: Mapping[str, str]) -> Encryption:
@@ -97,9 +99,9 @@ def read_addressing_style(environment: Mapping[str, str], of_profile: str | None
     )
 
 
-def _read_choice(environment: Mapping[str, str], name: str, known: tuple[str, ...]) -> str | None:
+def _read_choice(environment: Mapping[str, str], name: str, choices: tuple[str, ...]) -> str | None:
     text = environment.get(name, "").strip()
-    found = next((each for each in known if each.lower() == text.lower()), None)
-    if text and found is None:
-        raise UsageError(f"{name} must be one of {', '.join(known)}, not '{text[:80]}'")
-    return found
+    matching_choice = next((choice for choice in choices if choice.lower() == text.lower()), None)
+    if text and matching_choice is None:
+        raise UsageError(f"{name} must be one of {', '.join(choices)}, not '{text[:80]}'")
+    return matching_choice

@@ -49,19 +49,22 @@ class RoutedSession(Session):  # type: ignore[misc]
             UsageError: such a file cannot be read.
         """
         provider = self.get_component("credential_provider").get_provider("env")
-        own = read_store_credentials(os.environ) if for_farm else {}
-        provider.environ = own or with_secrets(os.environ, AWS_SECRETS)
+        farm_credentials = read_store_credentials(os.environ) if for_farm else {}
+        provider.environ = farm_credentials or with_secrets(os.environ, AWS_SECRETS)
 
     def route_to(self, url: str) -> Route:
         """Return the proxy and CAs for `url`. Raises UsageError if the proxy's URL is malformed."""
         bundle = self.get_config_variable("ca_bundle")
         setting = _CA_VARIABLE if _CA_VARIABLE in os.environ else "ca_bundle of the AWS profile"
-        named = {setting: bundle, tls.REQUESTS_VARIABLE: os.environ.get(tls.REQUESTS_VARIABLE)}
-        return find_route(url, tls.read_library_settings(named, _PUBLIC_CAS))
+        ca_settings = {
+            setting: bundle,
+            tls.REQUESTS_VARIABLE: os.environ.get(tls.REQUESTS_VARIABLE),
+        }
+        return find_route(url, tls.read_library_settings(ca_settings, _PUBLIC_CAS))
 
-    def create_client(self, *arguments: Any, **more: Any) -> Any:
+    def create_client(self, *arguments: Any, **options: Any) -> Any:
         """Create a client that uses our proxy and CAs. botocore's token service calls this too."""
-        client = super().create_client(*arguments, **more)
+        client = super().create_client(*arguments, **options)
         # botocore has no public way to give a client a TLS context.
         endpoint = client._endpoint
         route = self.route_to(client.meta.endpoint_url)
@@ -98,20 +101,20 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
             self._pools.close()  # a gateway that has dropped one connection has often dropped all
             self._attempts.on_doubt()
-            why = self._route.explain_failure(error)
-            raise Unreachable(why=f"{self._route.origin} cannot be reached: {why}") from error
+            reason = self._route.explain_failure(error)
+            raise Unreachable(why=f"{self._route.origin} cannot be reached: {reason}") from error
         status = response.status_code
         headers = response.headers
         if status >= 500:
             self._attempts.on_doubt()
         if not self._is_foreign(request.method, status, headers) or b"<Error" in response.content:
             return response
-        why = self._route.explain_answer(status, headers, response.content) or (
+        reason = self._route.explain_answer(status, headers, response.content) or (
             f"an ingress or a web server answers {format_status(status)}, and not S3: check the "
             "endpoint's URL, and the ingress's rules"
         )
         kind = Unreachable if status >= 500 or status in _TRANSIENT_STATUS else RefusedOnTheWay
-        raise kind(why=f"{self._route.origin}: {why}")
+        raise kind(why=f"{self._route.origin}: {reason}")
 
     def _is_foreign(self, method: str, status: int, headers: Mapping[str, str]) -> bool:
         """Return whether an error response comes from a proxy or an ingress, and not from S3."""

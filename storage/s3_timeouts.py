@@ -58,16 +58,18 @@ class _TimedConnection(awsrequest.AWSConnection):  # type: ignore[misc]
 
     attempts: StoreAttempts
 
-    def request(self, method: str, url: str, *, headers: Mapping[str, object], **more: Any) -> Any:
+    def request(
+        self, method: str, url: str, *, headers: Mapping[str, object], **options: Any
+    ) -> Any:
         attempt = re.search(r"attempt=(\d+)", str(headers.get("amz-sdk-request")))
         size = re.search(r"\d+", str(headers.get("Content-Length")))
         self._attempt = int(attempt[1]) if attempt else 1
         self._body_bytes = int(size[0]) if size else 0
         self._is_long = is_long_request(method, url)
-        return super().request(method, url, headers=headers, **more)
+        return super().request(method, url, headers=headers, **options)
 
-    def _send_output(self, *arguments: Any, **more: Any) -> None:
-        super()._send_output(*arguments, **more)
+    def _send_output(self, *arguments: Any, **options: Any) -> None:
+        super()._send_output(*arguments, **options)
         self.sock.settimeout(TRANSFER_SECONDS)  # urllib3 leaves the time-out for connecting
 
     def _answer_seconds(self) -> float:

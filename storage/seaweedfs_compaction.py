@@ -72,12 +72,12 @@ def _read_volumes(master: str, bucket: str) -> dict[tuple[str, int], _Volume]:
     status = _ask(master, "/vol/status", _STATUS_SECONDS)
     try:
         return {
-            (server, each["Id"]): _Volume(each["DeletedByteCount"], each["CompactRevision"])
+            (server, volume["Id"]): _Volume(volume["DeletedByteCount"], volume["CompactRevision"])
             for centre in status["Volumes"]["DataCenters"].values()
             for rack in centre.values()
             for server, volumes in rack.items()
-            for each in volumes
-            if each["Collection"] == bucket
+            for volume in volumes
+            if volume["Collection"] == bucket
         }
     except (KeyError, TypeError, AttributeError):
         raise StoreError(f"{MASTER_VARIABLE} does not name the master of a SeaweedFS") from None
