@@ -176,9 +176,9 @@ class Consumer(Reconnector):
             self._backlog += len(delivery.body)
         self._inbox.put(delivery)
 
-    def _settle(self, token: AckToken, verb: str, **how: bool) -> None:
+    def _settle(self, token: AckToken, verb: str, **options: bool) -> None:
         if token.epoch == self.epoch and self._channel is not None and self._channel.is_open:
-            getattr(self._channel, verb)(token.tag, **how)
+            getattr(self._channel, verb)(token.tag, **options)
 
     def _channel_setup_steps(self) -> Sequence[SetupStep]:
         steps: list[SetupStep] = [self._check_companion_connection, self._reconnect_on_cancel]
@@ -222,27 +222,29 @@ class Consumer(Reconnector):
         self._begin()
         go_on()
 
-    def _subscribe(self, wanted: Subscription) -> list[SetupStep]:
+    def _subscribe(self, subscription: Subscription) -> list[SetupStep]:
         # RabbitMQ names a private queue, so `declare` replaces this name before `consume` reads it.
-        names = {"queue": wanted.queue}
+        names = {"queue": subscription.queue}
 
         def limit(channel: Any, go_on: Callable[..., None]) -> None:
-            channel.basic_qos(prefetch_count=wanted.prefetch, callback=go_on)
+            channel.basic_qos(prefetch_count=subscription.prefetch, callback=go_on)
 
         def declare(channel: Any, go_on: Callable[..., None]) -> None:
             def declared(frame: Any) -> None:
                 names["queue"] = frame.method.queue
                 if channel.is_open:
-                    channel.queue_bind(names["queue"], wanted.exchange, wanted.key, callback=go_on)
+                    channel.queue_bind(
+                        names["queue"], subscription.exchange, subscription.key, callback=go_on
+                    )
 
             channel.queue_declare("", exclusive=True, auto_delete=True, callback=declared)
 
         def consume(channel: Any, go_on: Callable[..., None]) -> None:
             channel.basic_consume(
-                names["queue"], partial(self._on_message, wanted.queue), callback=go_on
+                names["queue"], partial(self._on_message, subscription.queue), callback=go_on
             )
 
-        return [limit, consume] if wanted.exchange is None else [limit, declare, consume]
+        return [limit, consume] if subscription.exchange is None else [limit, declare, consume]
 
     def _on_message(
         self, source: str, channel: Any, method: Any, properties: Any, body: bytes
@@ -250,7 +252,9 @@ class Consumer(Reconnector):
         headers = properties.headers or {}
         # On a first delivery the client has set this header, so it may hold anything.
         delivery_count = headers.get("x-delivery-count", 0)
-        subscription = next(each for each in self._subscriptions if each.queue == source)
+        subscription = next(
+            candidate for candidate in self._subscriptions if candidate.queue == source
+        )
         # Only a quorum queue's delivery shows that the node has its cluster's majority.
         if subscription.exchange is None:
             self._on_work_done()

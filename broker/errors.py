@@ -41,7 +41,7 @@ class NotAllowed(BrokerError):
 
 
 @contextlib.contextmanager
-def wrap_errors(what: str) -> Iterator[None]:
+def wrap_errors(action: str) -> Iterator[None]:
     """Raise errors of this module in place of pika's.
 
     Raises:
@@ -55,20 +55,20 @@ def wrap_errors(what: str) -> Iterator[None]:
     try:
         yield
     except exceptions.UnroutableError as error:
-        raise NotRouted(f"cannot {what}: no queue is bound for it in RabbitMQ") from error
+        raise NotRouted(f"cannot {action}: no queue is bound for it in RabbitMQ") from error
     except exceptions.NackError as error:
-        raise QueueRefused(f"cannot {what}: RabbitMQ refused it (is the queue full?)") from error
+        raise QueueRefused(f"cannot {action}: RabbitMQ refused it (is the queue full?)") from error
     except exceptions.ConnectionBlockedTimeout as error:
         raise BrokerBlocked(
-            f"cannot {what}: RabbitMQ takes no messages during a memory or disk alarm"
+            f"cannot {action}: RabbitMQ takes no messages during a memory or disk alarm"
         ) from error
     except exceptions.ChannelClosedByBroker as error:
         if error.reply_code == ACCESS_REFUSED:
-            raise NotAllowed(f"cannot {what}: {error.reply_text}") from error
+            raise NotAllowed(f"cannot {action}: {error.reply_text}") from error
         remedy = ""
         if error.reply_code == _PRECONDITION_FAILED:  # another version has declared it
             remedy = "; delete it when it is empty, and it will be declared again"
-        raise BrokerError(f"cannot {what}: {error.reply_text}{remedy}") from error
+        raise BrokerError(f"cannot {action}: {error.reply_text}{remedy}") from error
     except (exceptions.AMQPError, OSError) as error:
         reason = str(error) or type(error).__name__
-        raise BrokerUnavailable(f"cannot {what}: cannot reach RabbitMQ ({reason})") from error
+        raise BrokerUnavailable(f"cannot {action}: cannot reach RabbitMQ ({reason})") from error

@@ -40,10 +40,10 @@ class QueueInspector:
         """
         for exchange in (self._names.requests, self._names.results):
             try:
-                found = self._declare_passively("exchange", exchange)
+                reply = self._declare_passively("exchange", exchange)
             except NotAllowed:  # see `broker.declaration.check_topology_exists`
                 continue
-            if found is None:
+            if reply is None:
                 raise BrokerError(
                     f"RabbitMQ has no exchange {exchange}: start the farm, or declare its queues "
                     "with 'tinymlaas farm declare'"
@@ -51,8 +51,10 @@ class QueueInspector:
 
     def queue_depths(self, queues: Iterable[str]) -> dict[str, int]:
         """Return, for each of `queues` that exists, how many messages no consumer has yet."""
-        found = {name: self._declare_passively("queue", name) for name in queues}
-        return {name: got.method.message_count for name, got in found.items() if got is not None}
+        replies = {name: self._declare_passively("queue", name) for name in queues}
+        return {
+            name: reply.method.message_count for name, reply in replies.items() if reply is not None
+        }
 
     @contextlib.contextmanager
     def dead_letters(self) -> Iterator[DeadLetters]:

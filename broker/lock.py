@@ -48,9 +48,9 @@ class LockAttempt:
         self._holder_check_channel: Any = None
         self._is_waiting = True
 
-    def acquire(self, held: Callable[[], None]) -> None:
-        """Call `held` once this connection has the lock, however long that takes."""
-        self._held = held
+    def acquire(self, on_acquired: Callable[[], None]) -> None:
+        """Call `on_acquired` once this connection has the lock, however long that takes."""
+        self._held = on_acquired
         self._connection.channel(on_open_callback=self._consume)
 
     def _consume(self, channel: Any) -> None:

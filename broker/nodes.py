@@ -92,7 +92,10 @@ class Nodes:
         """
         failures: dict[int, NodeFailure] = {}
         nodes = sorted(
-            enumerate(self._nodes), key=lambda each: _last_failure(each[1].parameters.host, each[1])
+            enumerate(self._nodes),
+            key=lambda numbered_node: _last_failure(
+                numbered_node[1].parameters.host, numbered_node[1]
+            ),
         )
         self.is_first_round = True
         try:
@@ -111,7 +114,9 @@ class Nodes:
                         self.lacks_majority = False
                         return connection
                 self.failure = error = self._combine(failures)
-                self.lacks_majority = any(each.lacks_majority for each in failures.values())
+                self.lacks_majority = any(
+                    node_failure.lacks_majority for node_failure in failures.values()
+                )
                 self.is_first_round = False
                 nodes = [(number, node) for number, node in nodes if failures[number].timed_out]
         finally:
@@ -131,9 +136,9 @@ class Nodes:
         return Connection()
 
     def _combine(self, failures: dict[int, NodeFailure]) -> BrokerError:
-        each = (failures[number].describe(node.label) for number, node in enumerate(self._nodes))
+        reasons = (failures[number].describe(node.label) for number, node in enumerate(self._nodes))
         kind = BrokerError if all(f.is_lasting for f in failures.values()) else BrokerUnavailable
-        return kind(f"cannot connect: {'; '.join(each)}")
+        return kind(f"cannot connect: {'; '.join(reasons)}")
 
     def _open_node(
         self, node: Node, seconds: float, outlast_alarms: bool, cancelled: Callable[[], bool]
@@ -157,7 +162,7 @@ class Nodes:
                     return result
                 _note_failure(address, node)
                 failures[address] = explain_node_failure(result, node)
-            addresses = [each for each in addresses if failures[each].lacks_majority]
+            addresses = [candidate for candidate in addresses if failures[candidate].lacks_majority]
             if cancelled():
                 break
         # Report the most informative failure: a name often also has an unused address.
@@ -218,14 +223,19 @@ def _resolve(host: str, port: int, seconds: float) -> list[str]:
 
     threading.Thread(target=look_up, name="broker-lookup", daemon=True).start()
     try:
-        found = answer.get(timeout=seconds)
+        lookup_outcome = answer.get(timeout=seconds)
     except queue.Empty:
         raise TimeoutError("no name server answers") from None
-    if isinstance(found, Exception):
-        raise found
-    # `at` is (address, port), and for IPv6 also flow info and scope id. A link-local address needs
-    # its scope, written as "address%scope". The dictionary drops duplicates and keeps the order.
-    return [*dict.fromkeys(f"{at[0]}%{at[3]}" if at[3:] > (0,) else at[0] for *_, at in found)]
+    if isinstance(lookup_outcome, Exception):
+        raise lookup_outcome
+    # `sockaddr` is (address, port), and for IPv6 also flow info and scope id. A link-local address
+    # needs its scope, written as "address%scope". The dictionary drops duplicates in order.
+    return [
+        *dict.fromkeys(
+            f"{sockaddr[0]}%{sockaddr[3]}" if sockaddr[3:] > (0,) else sockaddr[0]
+            for *_, sockaddr in lookup_outcome
+        )
+    ]
 
 
 def _on_close(node: Node, address: str, connection: Any, reason: Exception) -> None:

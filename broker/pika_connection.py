@@ -90,16 +90,16 @@ def connection_class() -> Any:
             super()._output_marshaled_frames([b"".join(frames)] if small else frames)
 
         def _read_frame(self) -> Any:
-            end, found = self._decode_frame()
-            if getattr(found, "channel_number", 0) > 0:
+            end, decoded_frame = self._decode_frame()
+            if getattr(decoded_frame, "channel_number", 0) > 0:
                 self.channel_frames += 1
-            is_header = isinstance(found, frame.Header)
+            is_header = isinstance(decoded_frame, frame.Header)
             if is_header and (count := self._frame_buffer.count(_DEATH_FIELD, 0, end)):
-                headers = found.properties.headers or {}
+                headers = decoded_frame.properties.headers or {}
                 # Of two fields with one name pika takes the last, which the sender has written.
                 record = headers.get(DEATH_HEADER) if count == 1 else None
-                found.properties.headers = headers | {DEATH_HEADER: record}
-            return end, found
+                decoded_frame.properties.headers = headers | {DEATH_HEADER: record}
+            return end, decoded_frame
 
         def _decode_frame(self) -> Any:
             try:

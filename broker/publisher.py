@@ -117,16 +117,16 @@ class Publisher(Reconnector):
             problem.append(error)
             done.set()
 
-        begun = time.monotonic()
+        start_time = time.monotonic()
         self.publish(message, confirmed)
-        while not done.wait(min(_POLL_SECONDS, max(0.0, begun + seconds - time.monotonic()))):
+        while not done.wait(min(_POLL_SECONDS, max(0.0, start_time + seconds - time.monotonic()))):
             refusal = self._refused.get(message.id)
             if refusal:
                 self._settle(message.id, None)
                 raise NotAllowed(
                     f"{refusal}; check TINYMLAAS_TENANT, --tenant and TINYMLAAS_AMQP_URL"
                 )
-            if time.monotonic() >= begun + seconds:
+            if time.monotonic() >= start_time + seconds:
                 self._settle(message.id, None)
                 self.check_alarm(0.0)
                 raise BrokerUnavailable(f"RabbitMQ did not confirm a message within {seconds:g} s")
@@ -267,11 +267,11 @@ class Publisher(Reconnector):
     def _settle(self, message_id: str, error: Exception | None) -> None:
         """Stop waiting for a message, and call its `confirmed` callback with `error`."""
         with self._state:
-            found = self._waiting.pop(message_id, None)
+            pending_message = self._waiting.pop(message_id, None)
             self._refused.pop(message_id, None)
-            self._bytes -= len(found[0].body) if found is not None else 0
-        if found is not None:
-            found[1](error)
+            self._bytes -= len(pending_message[0].body) if pending_message is not None else 0
+        if pending_message is not None:
+            pending_message[1](error)
 
 
 def _is_refusal_about_message(refusal: str, message: Message) -> bool:

@@ -63,8 +63,8 @@ def scheduler_rights(names: Names) -> Rights:
     also read its own reply queues, where a standby gets answers from the active scheduler and the
     HTTP API gets the events of jobs.
     """
-    own = f"{_REPLIES}|{_farm_names_pattern(names)}"
-    return Rights(f"^({own})$", rf"^(amq\.default|{own})$", f"^({own})$")
+    name_pattern = f"{_REPLIES}|{_farm_names_pattern(names)}"
+    return Rights(f"^({name_pattern})$", rf"^(amq\.default|{name_pattern})$", f"^({name_pattern})$")
 
 
 def _farm_names_pattern(names: Names) -> str:
@@ -92,7 +92,7 @@ def tenant_rights(name: str, names: Names) -> Rights:
     if names.prefix.startswith(TENANT_QUEUES):  # the farm's own queues are named alike
         private = f"(?!{_farm_names_pattern(names)}){private}"
     queues = f"{_REPLIES}|{private}"
-    own = rf"^{re.escape(name)}\."
+    tenant_keys = rf"^{re.escape(name)}\."
     only = f"^{re.escape(name)}$"
     of_fleet = f"{re.escape(names.rollout_events)}|{re.escape(names.wakes)}"
     verbs = "|".join((COMPILE_KEY, CANCEL_KEY, STATUS_KEY))
@@ -102,8 +102,8 @@ def tenant_rights(name: str, names: Names) -> Rights:
         rf"^({queues}|{re.escape(names.results)}|{of_fleet})$",
         (
             TopicRights(names.requests, write=rf"^({verbs})\.{re.escape(name)}$"),
-            TopicRights(names.results, read=own),
-            TopicRights(names.rollout_events, write=own, read=own),
+            TopicRights(names.results, read=tenant_keys),
+            TopicRights(names.rollout_events, write=tenant_keys, read=tenant_keys),
             TopicRights(names.wakes, write=only, read=only),
         ),
     )
@@ -141,7 +141,7 @@ def make_definitions(users: Mapping[str, tuple[str, Rights]], vhost: str = "/") 
 
     ``rabbitmqctl import_definitions`` and ``load_definitions`` read them.
     """
-    found = {
+    definitions = {
         "vhosts": [{"name": vhost}],
         "users": [
             {
@@ -153,7 +153,7 @@ def make_definitions(users: Mapping[str, tuple[str, Rights]], vhost: str = "/") 
             for name, (secret, rights) in users.items()
         ],
     }
-    return found | permissions({name: rights for name, (_, rights) in users.items()}, vhost)
+    return definitions | permissions({name: rights for name, (_, rights) in users.items()}, vhost)
 
 
 def _hash_password(secret: str) -> str:

@@ -101,8 +101,8 @@ class SchedulerPeers:
 
     def list_without_store(self, seconds: float) -> tuple[str, ...]:
         """Return the schedulers that have lacked the store within the last `seconds`."""
-        for name, at in list(self._lacked_at.items()):
-            if time.monotonic() - at > seconds:
+        for name, lack_time in list(self._lacked_at.items()):
+            if time.monotonic() - lack_time > seconds:
                 del self._lacked_at[name]
         return tuple(sorted(self._lacked_at))
 

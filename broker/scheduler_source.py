@@ -78,12 +78,16 @@ class SchedulerSource:
         )
         # On a connection of their own: while the store is slow, requests wait, and heartbeats,
         # results and cancellations must not wait behind them.
-        wanted = Subscription(self._names.compile_queue, requests_at_once, sources=of_clients)
+        compile_requests = Subscription(
+            self._names.compile_queue, requests_at_once, sources=of_clients
+        )
         dead = Subscription(
             self._names.expired_queue, _EXPIRED_PREFETCH, sources=of_clients, dead_letters=True
         )
         # Requests come last: RabbitMQ's answers to a later subscription would wait behind them.
-        self._requests = Consumer(url, "scheduler requests", [dead, wanted], beside=self._control)
+        self._requests = Consumer(
+            url, "scheduler requests", [dead, compile_requests], beside=self._control
+        )
 
     @property
     def links(self) -> dict[str, Reconnector]:

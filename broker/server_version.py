@@ -25,10 +25,10 @@ def read_version(url: str) -> Version | None:
     """
     with wrap_errors("read its version"), connect(url, "doctor", quick=True) as connection:
         properties = connection._impl.server_properties  # a BlockingConnection does not offer them
-    found = re.search(r"(\d+)\.(\d+)\.(\d+)", str(properties.get("version")))
-    if found is None or "RabbitMQ" not in str(properties.get("product")):
+    version_match = re.search(r"(\d+)\.(\d+)\.(\d+)", str(properties.get("version")))
+    if version_match is None or "RabbitMQ" not in str(properties.get("product")):
         return None
-    return int(found[1]), int(found[2]), int(found[3])
+    return int(version_match[1]), int(version_match[2]), int(version_match[3])
 
 
 def is_safe_for_tenants(version: Version) -> bool:

@@ -38,13 +38,13 @@ OUTCOME_KEY = "outcome"
 SEEN_KEY = "seen"  # workers' heartbeats and progress
 
 
-def sender_routing_key(who: str, what: str) -> str:
-    """Return the routing key for messages of the kind `what` from `who`, a tenant or pool.
+def sender_routing_key(sender: str, kind: str) -> str:
+    """Return the routing key for messages of one `kind` from `sender`, a tenant or pool.
 
     The broker lets users publish only under their own keys (`broker.rights`), so the scheduler can
     tell by the routing key who has sent a message.
     """
-    return f"{what}.{who}"
+    return f"{kind}.{sender}"
 
 
 @dataclass(frozen=True)
@@ -284,10 +284,12 @@ def finisher_queue(names: Names) -> Queue:
 
 def worker_topology(pool: str, names: Names | None = None) -> Topology:
     """Return the part of the topology that a worker of `pool` needs."""
-    names, whole = names or Names(), topology([pool], names)
+    names, full_topology = names or Names(), topology([pool], names)
     needed = (names.workers_exchange, names.kill_exchange)
     return Topology(
-        tuple(each for each in whole.exchanges if each.name in needed), pool_queues(pool, names), ()
+        tuple(exchange for exchange in full_topology.exchanges if exchange.name in needed),
+        pool_queues(pool, names),
+        (),
     )
 
 
