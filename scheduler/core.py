@@ -253,9 +253,9 @@ class Core:
     def on_stored_pools_read(self, descriptions: Sequence[PoolDescription]) -> None:
         """Process the stored descriptions of pools, which may have no workers now."""
         self.known.has_read_store = True
-        for each in descriptions:
-            self.known.load_stored_description(each)
-            self._board_pools.load_stored_description(each)
+        for description in descriptions:
+            self.known.load_stored_description(description)
+            self._board_pools.load_stored_description(description)
 
     # Requests
 
@@ -333,23 +333,23 @@ class Core:
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
         return is_same_order
 
-    def on_record_refused(self, key: JobKey, record: JobEnded, why: str) -> JobEnded:
+    def on_record_refused(self, key: JobKey, record: JobEnded, reason: str) -> JobEnded:
         """Return the failure to publish, as the store will not replace an earlier try's record."""
-        return self._term.ending.fail_without_record(key, record, why)
+        return self._term.ending.fail_without_record(key, record, reason)
 
     def set_job_aside(self, key: JobKey) -> None:
         """Let other jobs take the place of one whose request the store keeps failing."""
         if (job := self._term.jobs.get(key)) is not None:
             self._term.turns.mark_stuck(job)
 
-    def on_module_lost(self, key: JobKey, why: str) -> None:
+    def on_module_lost(self, key: JobKey, reason: str) -> None:
         """Have a job's module made again, since it could not be copied to the tenant."""
         self._term.turns.on_record_write_finished(key)
         job = self._term.jobs.get(key)
         if job is None or job.end is None:
             return
         job.saved = False
-        reasons = (Code.UNUSABLE_OBJECT(why=why),)
+        reasons = (Code.UNUSABLE_OBJECT(why=reason),)
         with self._current.mark_in_progress(key):
             if not job.order:  # it was not admitted: it only repeats a record, which is gone now
                 failed = {"state": JobState.FAILED, "reasons": reasons, "result": None}
@@ -430,11 +430,13 @@ class Core:
         trace.
         """
         end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
-        wanted = self.actions.get(end.action)
+        awaited_action = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
         if end.action == WAKE_ACTION:
             return
-        self._meter.task_ended(end, wanted.item.label if wanted else infer_label(end))
+        self._meter.task_ended(
+            end, awaited_action.item.label if awaited_action else infer_label(end)
+        )
         if action is None:
             return
         # The jobs that waited for the task share its time equally, as their usage.
@@ -483,8 +485,8 @@ class Core:
     def _count_waiting_time(self, now: float) -> None:
         """Add the time since the last tick to each job that needs a worker, and has none."""
         for job in self._term.turns.planned_jobs():
-            wanted = self.actions.wanted_by(job)
-            idle = bool(wanted) and not any(map(self.actions.is_running, wanted))
+            awaited_actions = self.actions.wanted_by(job)
+            idle = bool(awaited_actions) and not any(map(self.actions.is_running, awaited_actions))
             if idle or job.phase is Phase.WAITING_FOR_POOL:
                 job.waited_seconds += now - max(self._last_tick, job.since)
         self._last_tick = now
@@ -532,10 +534,10 @@ class Core:
     def job_log_fields(self, key: JobKey) -> dict[str, str]:
         """Return the log fields of a job: tenant, id and trace."""
         job = self._term.jobs.get(key)
-        found = {"tenant": key[0], "job_id": key[1]}
+        log_fields = {"tenant": key[0], "job_id": key[1]}
         if job is not None and job.traceparent is not None:
-            _, found["trace_id"], found["span_id"], _ = job.traceparent.split("-")
-        return found
+            _, log_fields["trace_id"], log_fields["span_id"], _ = job.traceparent.split("-")
+        return log_fields
 
     # Answers and information
 

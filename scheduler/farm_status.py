@@ -29,7 +29,7 @@ def farm_overview(
     of: str | None = None,
     most: int = 0,
     name: str = "",
-    wanted: JobFilter | None = None,
+    job_filter: JobFilter | None = None,
 ) -> FarmView:
     """Return the farm's status. `of` limits it to one tenant, and `name` is this scheduler's name.
 
@@ -41,11 +41,15 @@ def farm_overview(
         if of in {None, tenant}:
             jobs.setdefault(tenant, {})[state] = load.number
     return FarmView(
-        tenants=tuple(TenantQueue(tenant=each, jobs=jobs[each]) for each in sorted(jobs)),
+        tenants=tuple(
+            TenantQueue(tenant=tenant_name, jobs=jobs[tenant_name]) for tenant_name in sorted(jobs)
+        ),
         pools=tuple(_pool_queue_statuses(core)),
         scheduler=name,
-        jobs=tuple(_job_summary_line(core, job) for job in _select_jobs(core, of, most, wanted)),
-        ended=tuple(core.finished_jobs.latest_summaries(most, of, wanted)),
+        jobs=tuple(
+            _job_summary_line(core, job) for job in _select_jobs(core, of, most, job_filter)
+        ),
+        ended=tuple(core.finished_jobs.latest_summaries(most, of, job_filter)),
         without_store=() if of else tuple(islice(_list_processes_without_store(core), most)),
         silent=() if of else tuple(islice(_list_silent_processes(core), most)),
     )
@@ -87,36 +91,40 @@ def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
         )
 
 
-def _select_jobs(core: Core, of: str | None, most: int, wanted: JobFilter | None) -> list[FarmJob]:
-    """Return up to `most` jobs: first those being built, then planned jobs, then those that
+def _select_jobs(
+    core: Core, of: str | None, max_jobs: int, job_filter: JobFilter | None
+) -> list[FarmJob]:
+    """Return up to `max_jobs` jobs: first those being built, then planned jobs, then those that
     wait.
     """
     planned = (job for job in core.unfinished.planned_jobs() if of in {None, job.tenant})
-    found = heapq.nsmallest(most, _matching_jobs(planned, wanted), key=_job_sort_key)
+    first_jobs = heapq.nsmallest(max_jobs, _matching_jobs(planned, job_filter), key=_job_sort_key)
     return [
-        *found,
-        *islice(_matching_jobs(core.unfinished.unplanned(of), wanted), most - len(found)),
+        *first_jobs,
+        *islice(
+            _matching_jobs(core.unfinished.unplanned(of), job_filter), max_jobs - len(first_jobs)
+        ),
     ]
 
 
-def _matching_jobs(jobs: Iterator[FarmJob], wanted: JobFilter | None) -> Iterator[FarmJob]:
-    """Return the jobs that match the filter `wanted`, parsing as few of their orders
-    as possible.
-    """
-    if wanted is None:
+def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Iterator[FarmJob]:
+    """Return the jobs that match `job_filter`, parsing as few of their orders as possible."""
+    if job_filter is None:
         return jobs
-    if not wanted.can_match_unfinished:
+    if not job_filter.can_match_unfinished:
         return iter(())
-    texts = [*wanted.labels.values(), *([wanted.board.lower()] if wanted.board else ())]
+    texts = [*job_filter.labels.values(), *([job_filter.board.lower()] if job_filter.board else ())]
     # An order can match only if its JSON contains each of these texts.
     encoded_texts = [
         json.dumps(text, ensure_ascii=False).encode(errors="replace") for text in texts
     ]
-    states = wanted.states or tuple(JobState)
+    states = job_filter.states or tuple(JobState)
     likely = (
         j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
     )
-    return (job for job in likely if wanted.matches(job.state, *_name_board_and_labels(job)[1:]))
+    return (
+        job for job in likely if job_filter.matches(job.state, *_name_board_and_labels(job)[1:])
+    )
 
 
 def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
@@ -137,7 +145,11 @@ def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
         is_training=_is_training(job),
         seconds=max(0.0, core.unfinished.clock_seconds() - job.received),
         waits_for=short_wait_reason(job, core.actions),
-        **{each: progress[each] for each in progress_fields if each in progress},
+        **{
+            field_name: progress[field_name]
+            for field_name in progress_fields
+            if field_name in progress
+        },
     )
 
 
@@ -153,14 +165,18 @@ def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str
         order = job.plan.order
         board = order.board or (order.device.name if order.device else None)
         return order.name, board, order.labels or {}
-    asked = json.loads(job.order or b"{}")  # written by us, without default values
-    board = asked.get("board") or asked.get("device", {}).get("name")
-    return asked.get("name", "model"), board, asked.get("labels") or {}
+    order_fields = json.loads(job.order or b"{}")  # written by us, without default values
+    board = order_fields.get("board") or order_fields.get("device", {}).get("name")
+    return order_fields.get("name", "model"), board, order_fields.get("labels") or {}
 
 
-def answer_query(core: Core, asked: QueueAsked, tenant: str | None = None, name: str = "") -> bytes:
-    """Return the answer to `asked`. A tenant sees only its own jobs."""
-    wanted = parse(asked.jobfilter.encode(), JobFilter, known=False) if asked.jobfilter else None
-    found = farm_overview(core, tenant or asked.data.tenant, asked.data.jobs, name, wanted)
-    event = QueueStatusReply(id=asked.id, source=SOURCE, traceparent=asked.traceparent, data=found)
+def answer_query(core: Core, query: QueueAsked, tenant: str | None = None, name: str = "") -> bytes:
+    """Return the answer to `query`. A tenant sees only its own jobs."""
+    job_filter = (
+        parse(query.jobfilter.encode(), JobFilter, known=False) if query.jobfilter else None
+    )
+    overview = farm_overview(core, tenant or query.data.tenant, query.data.jobs, name, job_filter)
+    event = QueueStatusReply(
+        id=query.id, source=SOURCE, traceparent=query.traceparent, data=overview
+    )
     return event.to_json()

@@ -131,8 +131,8 @@ class RequestIntake:
         *,
         has_read_record: bool = False,
     ) -> None:
-        known = self._shared.jobs.get(job.key)
-        if known is not None and known.mark != job.mark:
+        existing_job = self._shared.jobs.get(job.key)
+        if existing_job is not None and existing_job.mark != job.mark:
             self._refuse_request(
                 delivery,
                 (
@@ -140,22 +140,30 @@ class RequestIntake:
                     "another id",
                 ),
             )
-        elif known is None:
+        elif existing_job is None:
             self._admit(delivery, job, files, has_read_record=has_read_record)
-        elif known.saved and known.end is not None and retries_failure(job, known.end):
-            self.release(known.key, known.end.data.state)  # its client has heard of the failure
+        elif (
+            existing_job.saved
+            and existing_job.end is not None
+            and retries_failure(job, existing_job.end)
+        ):
+            self.release(
+                existing_job.key, existing_job.end.data.state
+            )  # its client has heard of the failure
             self._add_or_merge_job(delivery, job, files, has_read_record=has_read_record)
         elif (
-            _may_retry(job, known) and _is_failing(known) and job.key not in self._deferred_retries
+            _may_retry(job, existing_job)
+            and _is_failing(existing_job)
+            and job.key not in self._deferred_retries
         ):
             self._deferred_retries[job.key] = delivery, job, files
         else:
-            if _may_retry(job, known):
-                self._extend_deadline(known, job.deadline)
-            is_cancelled = self._cancellations.pop_if_meant_for(job, known)
-            known.merge_redelivery(job)
+            if _may_retry(job, existing_job):
+                self._extend_deadline(existing_job, job.deadline)
+            is_cancelled = self._cancellations.pop_if_meant_for(job, existing_job)
+            existing_job.merge_redelivery(job)
             if is_cancelled:
-                self._end_as_cancelled(known)
+                self._end_as_cancelled(existing_job)
 
     def _extend_deadline(self, job: FarmJob, deadline: float | None) -> None:
         """Keep a retry that joins `job` from failing by the deadline of the try before it."""
@@ -170,11 +178,11 @@ class RequestIntake:
 
     def _refuse_request(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
         self._shared.meter.count_invalid_request()
-        found = make_refusal(delivery, reasons)
-        if found is None:
+        refusal = make_refusal(delivery, reasons)
+        if refusal is None:
             self._emit(DeadLetter(delivery.token, "; ".join(reasons)))
         else:
-            reply, event = found
+            reply, event = refusal
             self._emit(Refuse(delivery.token, reply, event))
 
     def refuse_reused_id(self, job: FarmJob) -> None:
@@ -368,9 +376,9 @@ def _is_failing(job: FarmJob) -> bool:
     return not job.saved and job.end is not None and job.end.data.state.repeatable
 
 
-def _may_retry(job: FarmJob, known: FarmJob) -> bool:
-    """Return whether `job` may be a retry, as an earlier scheduler may have failed `known`."""
-    return known.redelivered and job.sendings[0] not in known.sendings
+def _may_retry(job: FarmJob, existing_job: FarmJob) -> bool:
+    """Return whether `job` may retry `existing_job`, which an earlier scheduler may have failed."""
+    return existing_job.redelivered and job.sendings[0] not in existing_job.sendings
 
 
 def _may_mean_another_try(job: FarmJob, sent: float) -> bool:

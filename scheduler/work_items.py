@@ -100,12 +100,12 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
     )
 
 
-def make_compress_task(order: CompileOrder, asked: Compressing | None = None) -> CompressTask:
-    """Return the task that compresses the model, or without `asked` only runs the original."""
+def make_compress_task(order: CompileOrder, compressing: Compressing | None = None) -> CompressTask:
+    """Return the task that compresses the model; without `compressing`, it runs the original."""
     data = order.data and generic_file(order.data, "data")
     inputs = dict(make_quantise_task(order))
-    inputs["compressing"] = (asked or Compressing()).model_copy(update={"data": data})
-    return RunOriginalTask(**inputs) if asked is None else CompressTask(**inputs)
+    inputs["compressing"] = (compressing or Compressing()).model_copy(update={"data": data})
+    return RunOriginalTask(**inputs) if compressing is None else CompressTask(**inputs)
 
 
 def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
@@ -122,9 +122,9 @@ def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
 
 def make_inspect_task(order: CompileOrder, quantised: str | None = None) -> InspectTask:
     """Return the task that inspects the order's model, or the one with the digest `quantised`."""
-    own = ModelFile(digest=quantised, filename="quantised") if quantised else None
+    quantised_file = ModelFile(digest=quantised, filename="quantised") if quantised else None
     return InspectTask(
-        model=own or generic_file(order.model),
+        model=quantised_file or generic_file(order.model),
         shapes=order.shapes,
         signature=None if quantised else order.signature,  # the quantised form has only one
         stream=order.streaming,
@@ -148,17 +148,19 @@ def make_compare_task(order: CompileOrder) -> CompareTask | None:
 
 def _sample_files(order: CompileOrder) -> list[ModelFile]:
     calibration = order.calibration.samples if order.calibration else None
-    given = {"data": order.data, "calibration": calibration}
-    return [generic_file(each, name) for name, each in given.items() if each is not None]
+    payloads = {"data": order.data, "calibration": calibration}
+    return [
+        generic_file(payload, name) for name, payload in payloads.items() if payload is not None
+    ]
 
 
-def generic_file(payload: Payload, what: str = "model") -> ModelFile:
+def generic_file(payload: Payload, role: str = "model") -> ModelFile:
     """Return a reference to an uploaded file under a generic name, such as ``model``.
 
     Messages may quote the name, and other tenants who send the same file would see them.
     """
     ending = ".tflite" if payload.filename.lower().endswith(".tflite") else ""
-    return ModelFile(digest=payload.digest, filename=what + ending)
+    return ModelFile(digest=payload.digest, filename=role + ending)
 
 
 def make_judge_task(
@@ -175,7 +177,7 @@ def make_judge_task(
         return None
     comparing = None
     if report.coverage is not None:
-        distinct = tuple({each.digest: each for each in files}.values())
+        distinct = tuple({file.digest: file for file in files}.values())
         comparing = Comparing(job=job, files=distinct, only=order.data is None)
     elif order.data is None:
         return None

@@ -342,11 +342,11 @@ class Actions:
         for action in self._actions.values():
             if action.idle_since is None and not self.is_running(action):
                 action.idle_since = now  # its worker has died, or it is to be tried again
-        judged = []
+        suspect_ends = []
         for action in self._suspects.ready_for_decision(self.pools.values()):
             with self._current.mark_in_progress(*action.waiters):
-                judged.append(self._resolve_suspect_task(action, now))
-        return [end for end in (*lost, *judged) if end is not None]
+                suspect_ends.append(self._resolve_suspect_task(action, now))
+        return [end for end in (*lost, *suspect_ends) if end is not None]
 
     def _has_orphaned_task(self, pool: Pool, now: float) -> bool:
         """Return whether a pool's last worker has gone during a task.
@@ -355,8 +355,10 @@ class Actions:
         """
         if pool.workers.count():
             return False
-        begun = (each for each in self.sent_to(pool) if each.was_begun and each.waiters)
-        return any(now - each.seen_at > self._policy.unseen_seconds for each in begun)
+        started_actions = (
+            action for action in self.sent_to(pool) if action.was_begun and action.waiters
+        )
+        return any(now - action.seen_at > self._policy.unseen_seconds for action in started_actions)
 
     def _withdraw_if_unneeded(self, pool: Pool, now: float, *, cut_off: bool) -> None:
         """Empty the queue of a pool without workers, once no job has needed it for a while.
@@ -445,8 +447,8 @@ class Actions:
             max_sent = max(pool.workers.count(), 1) * self._policy.per_worker
             while len(pool.out) < max_sent:
                 lanes = self._open_lanes(pool, now)
-                found = (self._pop_next_action(pool, lane, now) for lane in lanes)
-                if (action := next(filter(None, found), None)) is None:
+                next_actions = (self._pop_next_action(pool, lane, now) for lane in lanes)
+                if (action := next(filter(None, next_actions), None)) is None:
                     break
                 with self._current.mark_in_progress(*action.waiters):
                     self._send(pool, action, now)
@@ -492,8 +494,10 @@ class Actions:
         if pool.workers.count() < 2:
             return True
         workers = pool.workers.confirmed_workers()
-        tasks = [each.action for each in workers if each.action is not None]
-        long_tasks = [each for each in tasks if each not in self._actions or self.is_long(each)]
+        tasks = [worker.action for worker in workers if worker.action is not None]
+        long_tasks = [
+            digest for digest in tasks if digest not in self._actions or self.is_long(digest)
+        ]
         long_tasks += filter(self.is_long, pool.out.difference(long_tasks))
         return len(workers) - len(long_tasks) >= 2
 
@@ -577,13 +581,13 @@ class Actions:
 
     def oldest_requests(self) -> dict[str, float]:
         """Return for each pool when the oldest job came that waits for a worker. O(actions)."""
-        found: dict[str, float] = {}
+        oldest_by_pool: dict[str, float] = {}
         for action in self._actions.values():
             if action.waiters and not self.is_running(action):
                 first = next(iter(action.waiters.values())).received
                 pool = action.item.pool
-                found[pool] = min(first, found.get(pool, first))
-        return found
+                oldest_by_pool[pool] = min(first, oldest_by_pool.get(pool, first))
+        return oldest_by_pool
 
     def current_pool_loads(self, now: float) -> dict[str, PoolLoad]:
         """Return the load of each pool. Takes O(actions)."""

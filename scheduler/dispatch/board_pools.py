@@ -37,8 +37,12 @@ class BoardPools:
         if offer.clock_hz is None and before and before[0].board == offer.board:
             # A worker that starts without its board must not hide the stored measurements.
             offer = offer.model_copy(update={"clock_hz": before[0].clock_hz})
-        others = self._offers.get(pool, {}).items()
-        recent = {name: each for name, each in others if now - each[1] <= self._worker_seconds}
+        earlier_offers = self._offers.get(pool, {}).items()
+        recent = {
+            name: dated_offer
+            for name, dated_offer in earlier_offers
+            if now - dated_offer[1] <= self._worker_seconds
+        }
         self._offers[pool] = recent | {heartbeat.worker: (offer, now)}
         if _without_problem(offer) in map(_without_problem, before):
             return None
@@ -51,12 +55,14 @@ class BoardPools:
 
     def offers(self, pool: str) -> list[BoardOffer]:
         """Return the boards that the workers of `pool` last announced, the working ones first."""
-        found = (offer for offer, _ in self._offers.get(pool, {}).values())
-        return sorted(found, key=lambda offer: offer.problem is not None)
+        announced_offers = (offer for offer, _ in self._offers.get(pool, {}).values())
+        return sorted(announced_offers, key=lambda offer: offer.problem is not None)
 
     def boards_for_tenant(self, pool: str, tenant: str) -> list[BoardOffer]:
         """Return the boards announced by the workers of `pool` that `tenant` may use."""
-        return [each for each in self.offers(pool) if each.is_usable_by(self.boards[pool], tenant)]
+        return [
+            offer for offer in self.offers(pool) if offer.is_usable_by(self.boards[pool], tenant)
+        ]
 
     def choose_pool(self, board: str, tenant: str, works: Callable[[str], bool]) -> str | None:
         """Return a pool that offers `board` to `tenant`, or None if there is none.
@@ -75,14 +81,14 @@ class BoardPools:
         if not pools:
             return f"no worker owns a {board}"
         for pool in pools:
-            if any(each.board == board for each in self.offers(pool)):
+            if any(offer.board == board for offer in self.offers(pool)):
                 return f"the owner of pool {pool} has not given access to the tenant {tenant}"
         return f"pool {pools[0]} has a {self.offers(pools[0])[0].board}, not a {board}"
 
     def why_unusable(self, pool: str, now: float) -> str:
         """Return why no board of `pool` takes tasks."""
-        for offer, seen in self._offers.get(pool, {}).values():
-            if offer.problem is not None and now - seen <= self._worker_seconds:
+        for offer, offer_time in self._offers.get(pool, {}).values():
+            if offer.problem is not None and now - offer_time <= self._worker_seconds:
                 return offer.problem
         return "it has no worker"
 

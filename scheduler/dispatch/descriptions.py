@@ -42,18 +42,20 @@ class Descriptions:
         pool = heartbeat.pool
         if digest is None:  # the worker has no compiler, or is of an earlier version
             return heartbeat
-        known = self._known[pool]
+        pool_cache = self._known[pool]
         was_short = heartbeat.description is None
         # Inserting it anew keeps the least recently used description first, to be dropped.
-        description = known.pop(digest, None) if was_short else heartbeat.description
+        description = pool_cache.pop(digest, None) if was_short else heartbeat.description
         if description is not None:
-            known[digest] = description
-            if len(known) > _MAX_DESCRIPTIONS:
-                del known[next(iter(known))]
+            pool_cache[digest] = description
+            if len(pool_cache) > _MAX_DESCRIPTIONS:
+                del pool_cache[next(iter(pool_cache))]
         pause = _RENEW_SECONDS if was_short and description is not None else _MIN_PAUSE_SECONDS
         if not heartbeat.leaving and now - self._roll_call_times.get(pool, -math.inf) >= pause:
             self._roll_call_times[pool] = now
-            self._effects.append(PollWorkers(pool, heartbeat_request_message(pool, now, (*known,))))
+            self._effects.append(
+                PollWorkers(pool, heartbeat_request_message(pool, now, (*pool_cache,)))
+            )
         if description is None:
             return None
         return heartbeat.model_copy(update={"description": description}) if was_short else heartbeat

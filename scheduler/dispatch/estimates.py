@@ -26,7 +26,10 @@ def estimate_seconds(job: FarmJob, actions: Actions, now: float) -> float | None
         pool = actions.pool(action.item.pool)
         by_lane.setdefault((pool, pool.lane_of(action.item)), []).append(action)
     try:
-        ends = [_end_in_lane(job, own, *where, actions, now) for where, own in by_lane.items()]
+        ends = [
+            _end_in_lane(job, job_actions, *pool_and_lane, actions, now)
+            for pool_and_lane, job_actions in by_lane.items()
+        ]
     except _Unknown:
         return None
     return round(max(ends), 1) if ends else None
@@ -37,17 +40,24 @@ class _Unknown(Exception):
 
 
 def _end_in_lane(
-    job: FarmJob, own: Sequence[Action], pool: Pool, lane: Lane, actions: Actions, now: float
+    job: FarmJob,
+    job_actions: Sequence[Action],
+    pool: Pool,
+    lane: Lane,
+    actions: Actions,
+    now: float,
 ) -> float:
-    """Return the seconds until `own`, the job's actions in one lane, have ended.
+    """Return the seconds until the `job_actions`, which are in one lane, have ended.
 
     The tasks that are ahead of them are spread evenly over the workers. Each waiting action then
     goes to the worker that is free first.
     """
     if not pool.workers.count():
         raise _Unknown
-    ends = [_seconds_left(each, pool, now) for each in own if each.has_task]
-    waiting = [each for each in own if not each.has_task]
+    ends = [
+        _seconds_left(job_action, pool, now) for job_action in job_actions if job_action.has_task
+    ]
+    waiting = [job_action for job_action in job_actions if not job_action.has_task]
     if not waiting:
         return max(ends)
     free_at = _when_workers_are_free(pool, lane, actions, now)
@@ -58,7 +68,8 @@ def _end_in_lane(
             average_seconds = _known(lane.average)
             rounds, rest = divmod(tasks_ahead, len(free_at))
             free_at = [
-                at + average_seconds * (rounds + (n < rest)) for n, at in enumerate(sorted(free_at))
+                free_time + average_seconds * (rounds + (n < rest))
+                for n, free_time in enumerate(sorted(free_at))
             ]
     for action in waiting:
         first = free_at.index(min(free_at))
@@ -72,10 +83,10 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
     workers = pool.workers.count()
     out = actions.sent_to(pool)
     if workers > 1:
-        long = [each for each in out if each.item.is_long]
-        short = [each for each in out if not each.item.is_long]
+        long = [action for action in out if action.item.is_long]
+        short = [action for action in out if not action.item.is_long]
         out, workers = (long, workers - 1) if lane is pool.long else (short, workers - len(long))
-    left = [_seconds_left(each, pool, now) for each in out]
+    left = [_seconds_left(action, pool, now) for action in out]
     if not left and workers < 1:  # the pool has lost the worker that was kept for short tasks
         raise _Unknown
     return left + [0.0] * (workers - len(left))

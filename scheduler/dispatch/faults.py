@@ -100,33 +100,43 @@ class Faults:
             return None
         return self._keys.distrust(end.pool, end.signer)
 
-    def tick(self, now: float, wanted: Container[str]) -> None:
+    def tick(self, now: float, needed_actions: Container[str]) -> None:
         """Forget expired fault reports, and the faults of work that no job needs any more."""
-        self._actions = {key: each for key, each in self._actions.items() if key in wanted}
+        self._actions = {
+            key: pool_fault for key, pool_fault in self._actions.items() if key in needed_actions
+        }
         self._starts = {
-            pool: each for pool, each in self._starts.items() if now - each[1] <= _START_SECONDS
+            pool: dated_fault
+            for pool, dated_fault in self._starts.items()
+            if now - dated_fault[1] <= _START_SECONDS
         }
         self._paused = {
-            key: each for key, each in self._paused.items() if now - each[1] <= self._worker_seconds
+            key: dated_fault
+            for key, dated_fault in self._paused.items()
+            if now - dated_fault[1] <= self._worker_seconds
         }
         self._signers = {
-            key: seen for key, seen in self._signers.items() if now - seen <= self._worker_seconds
+            key: last_seen
+            for key, last_seen in self._signers.items()
+            if now - last_seen <= self._worker_seconds
         }
 
     def wait_text(self, digest: str) -> str | None:
         """Return the "waiting for ..." text for a task whose last attempt hit an
         operator's fault.
         """
-        found = self._actions.get(digest)
-        return None if found is None else found[1].waiting_status_text(found[0])
+        pool_fault = self._actions.get(digest)
+        return None if pool_fault is None else pool_fault[1].waiting_status_text(pool_fault[0])
 
     def worker_start_fault_text(self, pool: str) -> str | None:
         """Return the "waiting for ..." text for a pool whose workers are paused or cannot start."""
-        found = self._starts.get(pool)
+        start_fault = self._starts.get(pool)
         fault = (
-            found[0]
-            if found
-            else min(self._pause_faults(pool), key=lambda each: each.summary, default=None)
+            start_fault[0]
+            if start_fault
+            else min(
+                self._pause_faults(pool), key=lambda pause_fault: pause_fault.summary, default=None
+            )
         )
         return None if fault is None else fault.waiting_status_text(pool)
 
@@ -139,10 +149,12 @@ class Faults:
 
     def current_faults(self) -> set[tuple[str | None, Fault]]:
         """Return all faults, each with its pool, or with None if it is the scheduler's."""
-        found: set[tuple[str | None, Fault]] = {(None, each) for each in self.requests.values()}
-        found.update(self._actions.values())
-        found.update((pool, fault) for pool, (fault, _) in self._starts.items())
+        pool_faults: set[tuple[str | None, Fault]] = {
+            (None, request_fault) for request_fault in self.requests.values()
+        }
+        pool_faults.update(self._actions.values())
+        pool_faults.update((pool, fault) for pool, (fault, _) in self._starts.items())
         for pool, key in self._signers:
             if (fault := self._keys.distrust(pool, key)) is not None:
-                found.add((pool, fault))
-        return found
+                pool_faults.add((pool, fault))
+        return pool_faults

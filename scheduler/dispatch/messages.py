@@ -81,8 +81,8 @@ def kill_message(task_id: str, action: str) -> bytes:
 
 
 def heartbeat_request_message(
-    pool: str, now: float, known: tuple[str, ...] = (), peer_has_store: bool | None = None
+    pool: str, now: float, cached_digests: tuple[str, ...] = (), peer_has_store: bool | None = None
 ) -> bytes:
     """Return the message that asks every worker of `pool` for a heartbeat; see `RollCall`."""
-    called = RollCall(pool=pool, known=known, peer_has_store=peer_has_store)
+    called = RollCall(pool=pool, known=cached_digests, peer_has_store=peer_has_store)
     return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=called).to_json()

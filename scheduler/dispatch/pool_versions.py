@@ -26,14 +26,20 @@ class PoolVersions:
     def on_heartbeat(self, heard: PoolDescription, now: float) -> PoolDescription | None:
         """Process a worker's description; return `chosen` if that has changed."""
         identity = _identify(heard)
-        known = next((each for each in self._live if _identify(each.description) == identity), None)
-        if known is None:
+        live_version = next(
+            (version for version in self._live if _identify(version.description) == identity), None
+        )
+        if live_version is None:
             self._live.insert(0, _Version(heard, now))
         else:
-            known.heard_at = now
-        self._live = [each for each in self._live if now - each.heard_at <= self._worker_seconds]
+            live_version.heard_at = now
+        self._live = [
+            version for version in self._live if now - version.heard_at <= self._worker_seconds
+        ]
         # Of equals, `max` takes the first, which is the newest.
-        best = max(self._live, key=lambda each: each.description.service == self._own).description
+        best = max(
+            self._live, key=lambda version: version.description.service == self._own
+        ).description
         if best is self.chosen:
             return None
         self.chosen = best

@@ -85,11 +85,11 @@ class LiveWorkers:
         if heartbeat.leaving:
             self._remove(heartbeat.worker)
             return
-        known = self._workers.get(heartbeat.worker)
+        live_worker = self._workers.get(heartbeat.worker)
         task = heartbeat.task_id or ""
-        if known is None:
+        if live_worker is None:
             self._last_join = now
-        before = known if known is not None and known.task == task else None
+        before = live_worker if live_worker is not None and live_worker.task == task else None
         about = heartbeat.description
         compiler = None if about is None else (about.version, about.build)
         self._workers[heartbeat.worker] = LiveWorker(
@@ -103,7 +103,9 @@ class LiveWorkers:
             board=heartbeat.board,
             is_doubling=before is not None and before.is_doubling,
         )
-        self._reindex(heartbeat.worker, known.action if known else None, heartbeat.action)
+        self._reindex(
+            heartbeat.worker, live_worker.action if live_worker else None, heartbeat.action
+        )
         if heartbeat.waits_for:
             self._blocked[heartbeat.worker] = heartbeat.waits_for
         else:
@@ -144,8 +146,8 @@ class LiveWorkers:
 
     def last_heartbeat_time(self, worker: str) -> float | None:
         """Return the time of the last heartbeat of `worker`, or None if it is not known."""
-        known = self._workers.get(worker)
-        return known.seen if known is not None else None
+        live_worker = self._workers.get(worker)
+        return live_worker.seen if live_worker is not None else None
 
     def count(self) -> int:
         """Return the number of workers."""
@@ -166,7 +168,7 @@ class LiveWorkers:
         """Return the id of the task under which a worker is running the work item `action`, or
         None.
         """
-        return next((each.task for each in self._by_action.get(action, {}).values()), None)
+        return next((worker.task for worker in self._by_action.get(action, {}).values()), None)
 
     def find_by_action(self, action: str) -> Mapping[str, LiveWorker]:
         """Return the workers that report `action`, by name."""
@@ -198,9 +200,9 @@ class LiveWorkers:
 
     def mark_task_finished(self, worker: str, action: str) -> None:
         """Record that `worker` has finished a task, before its next heartbeat says so."""
-        known = self._workers.get(worker)
-        if known is not None and known.action == action:
-            known.action = None
+        live_worker = self._workers.get(worker)
+        if live_worker is not None and live_worker.action == action:
+            live_worker.action = None
             self._reindex(worker, action, None)
 
 
@@ -264,8 +266,8 @@ class KnownPools:
 
     def missing_pools(self) -> list[str]:
         """Return the expected pools that are not known yet."""
-        known = {*self._descriptions, *served_under_former_names(self.all_compilers())}
-        return [name for name in self._expected if name not in known]
+        known_pools = {*self._descriptions, *served_under_former_names(self.all_compilers())}
+        return [name for name in self._expected if name not in known_pools]
 
     def missing_pools_for(self, compiler: str) -> list[str]:
         """Return the missing pools that an order for `compiler` has to wait for."""
@@ -298,7 +300,9 @@ class KnownPools:
     def mark_overdue(self, now: float) -> list[PoolDescription]:
         """Stop waiting for pools that have not woken in time; return the descriptions to store."""
         late = {
-            name for name, at in self._woken_at.items() if now - at >= self._policy.wake_seconds
+            name
+            for name, wake_time in self._woken_at.items()
+            if now - wake_time >= self._policy.wake_seconds
         }
         new = (late & self._unconfirmed) - self._overdue
         self._overdue |= new
@@ -399,8 +403,8 @@ class KnownPools:
     def all_compilers(self) -> tuple[CompilerDescription, ...]:
         """Return the descriptions of all known compilers: the same tuple until any pool changes."""
         if self._described is None:
-            found = [pool.description for pool in self._descriptions.values()]
-            self._described = tuple(each for each in found if each is not None)
+            compilers = [pool.description for pool in self._descriptions.values()]
+            self._described = tuple(compiler for compiler in compilers if compiler is not None)
         return self._described
 
 
@@ -434,7 +438,7 @@ class Pool:
     def is_running(self, action: Action) -> bool:
         """Return whether a live worker has begun the present task of `action`."""
         heard = map(self.workers.last_heartbeat_time, action.begun)
-        return action.has_task and any(each is not None for each in heard)
+        return action.has_task and any(heartbeat_time is not None for heartbeat_time in heard)
 
     def record_task_duration(self, item: WorkItem, seconds: float) -> None:
         """Add a task's duration to the moving averages."""

@@ -94,9 +94,11 @@ class Retries:
 
     def _other_capable_workers(self, action: Action, *excluded: str) -> list[LiveWorker]:
         """Return the workers besides `excluded` that can do `action`, and may soon be free."""
-        others = self._pools[action.item.pool].workers.other_capable_workers(action.item, *excluded)
-        tasks = ((each, self._actions.get(each.action or "")) for each in others)
-        return [each for each, running in tasks if running is None or not running.item.is_long]
+        capable_workers = self._pools[action.item.pool].workers.other_capable_workers(
+            action.item, *excluded
+        )
+        tasks = ((worker, self._actions.get(worker.action or "")) for worker in capable_workers)
+        return [worker for worker, running in tasks if running is None or not running.item.is_long]
 
     def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
         """Resend a task that `worker` cannot do, as its pool runs two versions during an update.
@@ -105,15 +107,20 @@ class Retries:
         `worker` would therefore reach the other version next, time after time.
         """
         workers = self._pools[action.item.pool].workers
-        others = self._other_capable_workers(action, worker)
+        other_workers = self._other_capable_workers(action, worker)
         action.begun.pop(worker, None)
         action.tries -= 1
         action.misdelivered += 1
-        digests = [each.action for each in others if each.action is not None]
+        digests = [
+            other_worker.action for other_worker in other_workers if other_worker.action is not None
+        ]
         running = [self._actions[digest] for digest in digests if digest in self._actions]
-        if any(not each.waiters.keys().isdisjoint(action.waiters) for each in running):
+        if any(
+            not running_action.waiters.keys().isdisjoint(action.waiters)
+            for running_action in running
+        ):
             action.misdelivered = 0  # its job makes progress, which planning it again would discard
-        idle = any(each.action is None for each in others)
+        idle = any(other_worker.action is None for other_worker in other_workers)
         if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
             self._requeue(action)
         else:
@@ -157,8 +164,8 @@ class Retries:
         action.tries -= 1
         action.outages += 1
 
-    def _pause(self, action: Action, until: float, waits_for: str | None = None) -> None:
-        action.pause(until, waits_for)
+    def _pause(self, action: Action, retry_time: float, waits_for: str | None = None) -> None:
+        action.pause(retry_time, waits_for)
         self._paused[action.item.digest] = action
 
 

@@ -53,7 +53,7 @@ class SiblingBuilds:
 
     def release(self) -> Iterator[str]:
         """Yield the digests of the held builds whose sibling has ended, successfully or not."""
-        for first in [each for each in self._held if each not in self._out]:
+        for first in [digest for digest in self._held if digest not in self._out]:
             yield from self._held.pop(first)
 
     def forget(self, action: str) -> None:

@@ -95,7 +95,7 @@ class SuspectTasks:
         now = self._last_heartbeat
         no_heartbeat_overdue = not any(pool.workers.has_overdue_heartbeat(now) for pool in pools)
         pools_by_name = {pool.name: pool for pool in pools}
-        found = []
+        due_actions = []
         for action in self._held.values():
             seconds_past_hold = now - action.suspected_at - self._hold_seconds(action)
             if seconds_past_hold <= 0.0:
@@ -107,8 +107,8 @@ class SuspectTasks:
             if harmless or (
                 watched and (no_heartbeat_overdue or seconds_past_hold > _WATCH * self._seconds)
             ):
-                found.append(action)
-        return found
+                due_actions.append(action)
+        return due_actions
 
     def _hold_seconds(self, action: Action) -> float:
         """Return how long to hold a task. The time grows with the number of workers that died."""
@@ -133,12 +133,12 @@ class SuspectTasks:
         resend it.
         """
         action.died = self._dead_workers_reports(action, pool)
-        for each in self._held.values():
-            self._deaths.attribute_to_action(each.item.digest, {*each.begun, *each.died})
-        others = self._deaths.count_other_causes(action.item.digest, self._held, now)
+        for suspect in self._held.values():
+            self._deaths.attribute_to_action(suspect.item.digest, {*suspect.begun, *suspect.died})
+        other_causes = self._deaths.count_other_causes(action.item.digest, self._held, now)
         action.begun = {}
         self.forget(action.item.digest)
-        if not is_guilty(len(action.died), action.suspicions, others):
+        if not is_guilty(len(action.died), action.suspicions, other_causes):
             if action.died:
                 self._sent_again[action.item.digest] = action
             return None
@@ -149,5 +149,5 @@ class SuspectTasks:
             pool=action.item.pool,
             worker=[*action.died][-1] if action.died else "unknown",
             status=TaskStatus.QUARANTINED,
-            reasons=(explain(action.died.values(), action.deliveries, others),),
+            reasons=(explain(action.died.values(), action.deliveries, other_causes),),
         )

@@ -58,12 +58,16 @@ class TaskCopies:
         able = (name for name in action.begun if name in workers and not workers[name].waits_for)
         if next(able, None) != heard:
             return
-        kept = workers[heard].task
-        if action.state is TaskState.SENT and action.task_id != kept:
-            action.adopt(kept, now)
+        first_task_id = workers[heard].task
+        if action.state is TaskState.SENT and action.task_id != first_task_id:
+            action.adopt(first_task_id, now)
         for name, worker in workers.items():
             if name != heard:
                 self.count_second_copy(pool, worker)
                 action.begun.pop(name, None)
-                task_id = make_copy_id(kept, name) if worker.task == kept else worker.task
+                task_id = (
+                    make_copy_id(first_task_id, name)
+                    if worker.task == first_task_id
+                    else worker.task
+                )
                 self._effects.append(KillTask(pool.name, kill_message(task_id, action.item.digest)))

@@ -104,10 +104,10 @@ class Action:
         self.seen_at = now
         self.is_overtaken = False
 
-    def pause(self, until: float, waits_for: str | None = None) -> None:
+    def pause(self, retry_time: float, waits_for: str | None = None) -> None:
         """Go from sent to paused, after a try that has failed."""
         self.state = TaskState.PAUSED
-        self.retry_at = until
+        self.retry_at = retry_time
         self.waits_for = waits_for
         self.killed = False
 

@@ -73,22 +73,24 @@ class RecentDeaths:
     def attribute_to_action(self, action: str, workers: Collection[str]) -> None:
         """Record that the dead `workers` were running `action`; their heartbeats may predate it."""
         for name in workers:
-            if (known := self._dead.get(name)) is not None:
-                self._dead[name] = replace(known, action=action)
+            if (death := self._dead.get(name)) is not None:
+                self._dead[name] = replace(death, action=action)
 
     def forget_caused_by(self, action: str) -> None:
         """Forget the worker deaths that a quarantined task was found to have caused."""
-        self._dead = {name: each for name, each in self._dead.items() if each.action != action}
+        self._dead = {name: death for name, death in self._dead.items() if death.action != action}
 
     def count_other_causes(self, action: str, suspects: Collection[str], now: float) -> int:
         """Count the other causes of worker deaths around the time of `action`,
         except `suspects`.
         """
-        own = (each.at for each in self._dead.values() if each.action == action)
-        since = min(own, default=now) - _BEFORE_SECONDS
+        death_times = (death.at for death in self._dead.values() if death.action == action)
+        since = min(death_times, default=now) - _BEFORE_SECONDS
         # All deaths at one action are one cause, and each death of an idle worker is its own.
-        others = {each.action or each.worker for each in self._dead.values() if each.at >= since}
-        return len(others - {action, *suspects})
+        causes = {
+            death.action or death.worker for death in self._dead.values() if death.at >= since
+        }
+        return len(causes - {action, *suspects})
 
 
 def heartbeat_to_progress(heartbeat: WorkerStanding) -> TaskStanding:
@@ -113,24 +115,27 @@ def can_blame(died: Sized) -> bool:
     return len(died) >= DEATHS
 
 
-def is_guilty(deaths: int, suspicions: int, others: int) -> bool:
+def is_guilty(deaths: int, suspicions: int, other_causes: int) -> bool:
     """Return whether a task must be quarantined for crashing its workers.
 
     `deaths` counts the workers that died on it, `suspicions` how often it was returned unstarted,
-    and `others` the other causes of worker deaths at the time.
+    and `other_causes` what else killed workers at the time.
     """
-    return deaths >= DEATHS + others or suspicions >= _SUSPICIONS
+    return deaths >= DEATHS + other_causes or suspicions >= _SUSPICIONS
 
 
-def explain(died: Collection[TaskStanding], deliveries: int, others: int) -> str:
+def explain(died: Collection[TaskStanding], deliveries: int, other_causes: int) -> str:
     """Return the one-line message that explains why a task that crashes workers is quarantined."""
     if not died:
         return f"it was delivered {deliveries} times and never finished"
-    descriptions = (f"{each.worker} while {each.stage}{_last_line_suffix(each)}" for each in died)
-    beside = f"{others} other reasons" if others else "no other reason"
+    descriptions = (
+        f"{standing.worker} while {standing.stage}{_last_line_suffix(standing)}"
+        for standing in died
+    )
+    other_reasons = f"{other_causes} other reasons" if other_causes else "no other reason"
     return (
         f"it killed its worker {len(died)} times: {'; '.join(descriptions)}; "
-        f"at that time workers died for {beside}"
+        f"at that time workers died for {other_reasons}"
     )
 
 
@@ -141,9 +146,10 @@ def _last_line_suffix(progress: TaskStanding) -> str:
 def last_log_lines(died: Collection[TaskStanding]) -> bytes | None:
     """Return the last log lines received from the workers that died on a task, or None."""
     parts = [
-        f"== {each.worker}, attempt {each.attempt}, {each.stage}: the last log lines received\n"
-        f"{each.tail or each.line}\n"
-        for each in died
-        if each.tail or each.line
+        f"== {standing.worker}, attempt {standing.attempt}, {standing.stage}: "
+        "the last log lines received\n"
+        f"{standing.tail or standing.line}\n"
+        for standing in died
+        if standing.tail or standing.line
     ]
     return "\n".join(parts).encode() if parts else None

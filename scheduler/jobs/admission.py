@@ -111,7 +111,7 @@ class Quota:
         """Raise FarmBusy if the tenant has reached a monthly limit, counting its
         `unfinished` jobs.
         """
-        limits = {name: most for name, most in self.limits(tenant) if most is not None}
+        limits = {name: maximum for name, maximum in self.limits(tenant) if maximum is not None}
         if not limits:
             return
         if not self.known(tenant):
@@ -119,11 +119,11 @@ class Quota:
         now = self.now()
         used = self.used(tenant, month_of(now))
         renewed = next_month(now)
-        for name, most in limits.items():
-            if getattr(used, name) >= most:
+        for name, limit in limits.items():
+            if getattr(used, name) >= limit:
                 raise FarmBusy(
                     f"tenant {tenant} has used this month's limit of {name.replace('_', ' ')}, "
-                    f"{most:,.10g}: try again on {renewed:%Y-%m-%d} (UTC), or ask the farm's "
+                    f"{limit:,.10g}: try again on {renewed:%Y-%m-%d} (UTC), or ask the farm's "
                     "operator for more",
                     retry_after=ceil((renewed - now).total_seconds()),
                 )
@@ -172,12 +172,12 @@ class Admission:
 
     def _check_capacity(self, tenant: str, order: bytes) -> None:
         policy = self._policy
-        own = self._jobs[tenant]
+        tenant_jobs = self._jobs[tenant]
         if self._quota is not None:
-            self._quota.check(tenant, own)
+            self._quota.check(tenant, tenant_jobs)
         later = "try again later, with the same id if you like"
-        if own >= policy.waiting:
-            jobs = f"{own:,} unfinished {'jobs' if own > 1 else 'job'}"
+        if tenant_jobs >= policy.waiting:
+            jobs = f"{tenant_jobs:,} unfinished {'jobs' if tenant_jobs > 1 else 'job'}"
             raise FarmBusy(f"tenant {tenant} has {jobs}, which is the limit: {later}")
         if self._total >= policy.total or self._bytes + len(order) > policy.total_bytes:
             raise FarmBusy(f"the farm has reached its limit of unfinished jobs: {later}")

@@ -81,16 +81,16 @@ class PendingCancellations:
         """Forget a job's cancellation, and return whether there was one."""
         return self._pending.pop(key, None) is not None
 
-    def pop_if_meant_for(self, job: FarmJob, known: FarmJob) -> bool:
-        """Return whether a cancellation has overtaken `job`, a retry that joins the `known` job.
+    def pop_if_meant_for(self, job: FarmJob, existing_job: FarmJob) -> bool:
+        """Return whether a cancellation has overtaken `job`, a retry that joins `existing_job`.
 
         It is forgotten if so, and also if the retry is known to be later.
         """
-        found = self._pending.get(job.key)
-        if found is None:
+        cancellation = self._pending.get(job.key)
+        if cancellation is None:
             return False
-        is_meant = found.is_meant_for(job, " ".join(known.sendings))
-        if is_meant or job.was_sent_after(found.sent):
+        is_meant = cancellation.is_meant_for(job, " ".join(existing_job.sendings))
+        if is_meant or job.was_sent_after(cancellation.sent):
             del self._pending[job.key]
         return is_meant
 
@@ -98,22 +98,28 @@ class PendingCancellations:
         """Forget a cancellation that came after a refusal, unless it is known to be meant for the
         new try `job`.
         """
-        found = self._pending.get(job.key)
-        if found is not None and found.refused and not found.is_meant_for(job, found.refused):
+        cancellation = self._pending.get(job.key)
+        if (
+            cancellation is not None
+            and cancellation.refused
+            and not cancellation.is_meant_for(job, cancellation.refused)
+        ):
             del self._pending[job.key]
 
     def drop_if_late(self, job: FarmJob, record: JobEnded) -> None:
         """Forget the cancellation of a job that has ended with `record`, unless it is known to be
         meant for the new try `job`.
         """
-        found = self._pending.get(job.key)
-        if found is not None and job.was_sent_after(found.sent):
+        cancellation = self._pending.get(job.key)
+        if cancellation is not None and job.was_sent_after(cancellation.sent):
             del self._pending[job.key]
             return
-        if found is None:
+        if cancellation is None:
             return
         # If the request is delivered again, an earlier scheduler had it before this cancellation.
-        if found.received is not None and (found.received > job.received or job.redelivered):
+        if cancellation.received is not None and (
+            cancellation.received > job.received or job.redelivered
+        ):
             return
-        if not found.is_meant_for(job, record.sendings or ""):
+        if not cancellation.is_meant_for(job, record.sendings or ""):
             del self._pending[job.key]

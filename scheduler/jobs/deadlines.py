@@ -26,9 +26,9 @@ class Deadlines:
     def __len__(self) -> int:
         return len(self._heap)
 
-    def add(self, at: float, key: JobKey) -> None:
+    def add(self, deadline: float, key: JobKey) -> None:
         """Add a deadline."""
-        heapq.heappush(self._heap, (at, key))
+        heapq.heappush(self._heap, (deadline, key))
         if len(self._heap) > 2 * len(self._jobs) + _MIN_STALE_ENTRIES:
             # A sorted list is a heap.
             self._heap = sorted(entry for entry in self._heap if entry[1] in self._jobs)

@@ -150,7 +150,7 @@ class FairQueue(Generic[K]):
 
     def has_other_tenants(self, tenant: str) -> bool:
         """Return whether any tenant besides this one has waiting keys."""
-        return any(each != tenant for each in self._lanes)
+        return any(waiting_tenant != tenant for waiting_tenant in self._lanes)
 
     def tenant_count(self) -> int:
         """Return the number of tenants that have waiting keys."""
@@ -288,13 +288,13 @@ class PlanningQueue:
             # A smaller surplus is normal while the number of workers falls.
             if count > 2 * limit and self.queue.has_other_tenants(tenant):
                 surplus[tenant, priority] = count - limit
-        found = []
+        surplus_jobs = []
         jobs = self._planned.values() if surplus else ()
         for job in sorted(jobs, key=lambda job: job.received, reverse=True):
             if surplus[job.tenant, job.priority]:
                 surplus[job.tenant, job.priority] -= 1
-                found.append(job)
-        return found
+                surplus_jobs.append(job)
+        return surplus_jobs
 
     def mark_planned(self, job: FarmJob) -> None:
         """Count `job` as planned."""
@@ -315,9 +315,12 @@ class PlanningQueue:
         such jobs, and a quarter of that for one tenant. A stuck job is always parked.
         """
         away = away or job.key in self._stuck
-        most = self._policy.planned
+        max_parked = self._policy.planned
         if away and job.key in self._planned:
-            if len(self._parked) < most and self._parked_by_tenant[job.tenant] < most // 4:
+            if (
+                len(self._parked) < max_parked
+                and self._parked_by_tenant[job.tenant] < max_parked // 4
+            ):
                 self._adjust_planned_counts(self._planned.pop(job.key), -1)
                 self._parked[job.key] = job
                 _adjust_counter(self._parked_by_tenant, job.tenant, 1)

@@ -98,8 +98,8 @@ class FarmJob:
         self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_MAX_REPLIES:]
         self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_MAX_REPLIES:]
         same = (t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch))
-        others = (t for t in self.tokens if t.source != token.source)
-        self.tokens = (*others, *same, token)
+        other_tokens = (t for t in self.tokens if t.source != token.source)
+        self.tokens = (*other_tokens, *same, token)
 
 
 @functools.lru_cache(maxsize=_MAX_CACHED_ORDERS)

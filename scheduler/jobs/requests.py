@@ -91,8 +91,8 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     encoded = order.asked("reply")
     # An order's mark may omit these. Without them it is the digest of `encoded`, which is quicker.
     omitted = (order.deadline, order.device, order.labels, order.prepared)
-    whole = all(each is None for each in omitted)
-    mark = sha256(encoded)[:32] if whole else order.mark()
+    is_fully_encoded = all(order_field is None for order_field in omitted)
+    mark = sha256(encoded)[:32] if is_fully_encoded else order.mark()
     now = clock.seconds()
     deadline = None
     reply = find_reply_queue(delivery, order.reply)
@@ -118,7 +118,9 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
         redelivered=delivery.earlier > 0,
         promised=message.promised,
     )
-    inline = (each.content() for each in message.data.payloads() if each.inline is not None)
+    inline = (
+        payload.content() for payload in message.data.payloads() if payload.inline is not None
+    )
     return job, tuple(inline)
 
 
@@ -133,12 +135,12 @@ def _with_resolved_board(order: CompileOrder) -> CompileOrder:
     if order.board is None or re.fullmatch(BOARD, order.board):
         return order
     try:
-        found = catalog.find_by_name(order.board)
+        board = catalog.find_by_name(order.board)
     except (UnknownBoard, InvalidBoard, UsageError) as error:
         raise MalformedMessage(*error.reasons) from None
-    if found.made:
-        return order.model_copy(update={"board": None, "device": found.profile})
-    return order.model_copy(update={"board": found.profile.name})
+    if board.made:
+        return order.model_copy(update={"board": None, "device": board.profile})
+    return order.model_copy(update={"board": board.profile.name})
 
 
 def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, JobEnded] | None:
@@ -151,8 +153,8 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
         value = loads(delivery.body)
     except MalformedMessage:
         value = None
-    whole: dict[str, Any] = value if isinstance(value, dict) else {}
-    inner = whole.get("data")
+    envelope: dict[str, Any] = value if isinstance(value, dict) else {}
+    inner = envelope.get("data")
     data: dict[str, Any] = inner if isinstance(inner, dict) else {}
     reply = _allowed_reply_queue(delivery, delivery.reply_to) or _allowed_reply_queue(
         delivery, data.get("reply")
@@ -161,11 +163,11 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
         return None
     end = JobEnd(
         tenant=_if_valid(_TENANT, data.get("tenant")) or _UNKNOWN,
-        job_id=_if_valid(_JOB, whole.get("id")) or _UNKNOWN,
+        job_id=_if_valid(_JOB, envelope.get("id")) or _UNKNOWN,
         state=JobState.FAILED if delivery.expired else JobState.REJECTED,
         reasons=reasons,
     )
-    sent = whole.get("id")
+    sent = envelope.get("id")
     subject = str(sent).encode(errors="replace").decode() if isinstance(sent, str | int) else ""
     # Receivers drop events whose id they know, and the next try may expire too.
     suffix = f"-{uuid.uuid4().hex[:12]}" if delivery.expired else ""
@@ -178,17 +180,19 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
     )
 
 
-def find_reply_queue(delivery: Delivery, named: str | None) -> Reply | None:
-    """Return where a message's answer goes: to the queue `named` in its body, or else `reply_to`.
+def find_reply_queue(delivery: Delivery, queue_name: str | None) -> Reply | None:
+    """Return where a message's answer goes: to the `queue_name` in its body, or else `reply_to`.
 
     A `reply_to` that its sender may not use is ignored.
 
     Raises:
-        MalformedMessage: `named` belongs to another tenant.
+        MalformedMessage: `queue_name` belongs to another tenant.
     """
-    if named is not None and not _may_use_reply_queue(delivery, named):
-        raise MalformedMessage(f"the reply queue {named} belongs to another tenant than the sender")
-    return _allowed_reply_queue(delivery, named or delivery.reply_to)
+    if queue_name is not None and not _may_use_reply_queue(delivery, queue_name):
+        raise MalformedMessage(
+            f"the reply queue {queue_name} belongs to another tenant than the sender"
+        )
+    return _allowed_reply_queue(delivery, queue_name or delivery.reply_to)
 
 
 def _allowed_reply_queue(delivery: Delivery, name: object) -> Reply | None:

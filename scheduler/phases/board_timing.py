@@ -89,7 +89,7 @@ class TimeOnBoard(JobPhase):
         self.pool = pool
         self.attempt = _Attempt(task, WorkItem(action, pool, task, PROTOCOL))
         offers = pools.boards_for_tenant(pool, task.tenant)
-        conditions = tuple(dict.fromkeys(filter(None, (each.conditions for each in offers))))
+        conditions = tuple(dict.fromkeys(filter(None, (offer.conditions for offer in offers))))
         # Only the worker that has stored a time can authenticate it.
         if conditions and not may_record_time(self.plan):
             self.update_public_state()
@@ -130,8 +130,8 @@ class TimeOnBoard(JobPhase):
 
     def _on_timed(self, attempt: _Attempt, _: WorkItem, end: TaskEnd) -> None:
         if end.board_times is None:
-            why = "; ".join(end.reasons) or "its worker returned no measurements"
-            self._continue_without_board(attempt, TimingOutcome.FAILED, why)
+            reason = "; ".join(end.reasons) or "its worker returned no measurements"
+            self._continue_without_board(attempt, TimingOutcome.FAILED, reason)
         else:
             self._apply_timings(attempt.task, end.board_times)
 
@@ -146,31 +146,33 @@ class TimeOnBoard(JobPhase):
         self.seconds_without_board += now - since
         if self.seconds_without_board >= (limit := self.shared.policy.board_seconds):
             pools = self.shared.board_pools
-            why = f"it waits for {awaited}" if awaited else pools.why_unusable(self.pool, now)
-            why = f"pool {self.pool} had no working board for {limit:g} s: {why}"
-            self._continue_without_board(self.attempt, TimingOutcome.NO_BOARD, why)
+            reason = f"it waits for {awaited}" if awaited else pools.why_unusable(self.pool, now)
+            reason = f"pool {self.pool} had no working board for {limit:g} s: {reason}"
+            self._continue_without_board(self.attempt, TimingOutcome.NO_BOARD, reason)
             self.abandon_tasks()
 
-    def _continue_without_board(self, attempt: _Attempt, outcome: TimingOutcome, why: str) -> None:
-        """Go on when no real board can time the modules, for the reason `why`.
+    def _continue_without_board(
+        self, attempt: _Attempt, outcome: TimingOutcome, reason: str
+    ) -> None:
+        """Go on when no real board can time the modules, for this `reason`.
 
         Times stored by earlier jobs are used if they include the best module's. Otherwise the job
         gives up on timing.
         """
         if attempt.task.modules[0] not in attempt.stored:
-            self._give_up(outcome, why)
+            self._give_up(outcome, reason)
             return
-        skipped = dict.fromkeys(attempt.task.modules, why[:MAX_REASON_CHARS])
+        skipped = dict.fromkeys(attempt.task.modules, reason[:MAX_REASON_CHARS])
         stored = dict(attempt.stored)
         times = BoardTimes(timed=stored, skipped=skipped, stored=tuple(stored))
         self._apply_timings(attempt.task, times)
 
-    def _give_up(self, outcome: TimingOutcome, why: str) -> None:
+    def _give_up(self, outcome: TimingOutcome, reason: str) -> None:
         if self.given_up is None:
             self.given_up = outcome
-            self.plan.notes += (Code.NOT_TIMED_ON_BOARD(why=why),)
+            self.plan.notes += (Code.NOT_TIMED_ON_BOARD(why=reason),)
 
-    def _apply_timings(self, task: MeasureTask, found: BoardTimes) -> None:
+    def _apply_timings(self, task: MeasureTask, board_times: BoardTimes) -> None:
         """Update the candidates' reports with the board's results, and add notes for the user.
 
         If the leading candidate cannot run on the board, its rivals' cycles are ignored: they could
@@ -178,37 +180,41 @@ class TimeOnBoard(JobPhase):
         worked, as otherwise the fault may be the board's.
         """
         plan = self.plan
-        if not found.timed:
-            found = BoardTimes(skipped=found.skipped | found.broken)
+        if not board_times.timed:
+            board_times = BoardTimes(skipped=board_times.skipped | board_times.broken)
         winner = task.modules[0]  # `_shortlist_modules` puts the best first
-        comparable = winner in found.timed or winner in found.broken
+        comparable = winner in board_times.timed or winner in board_times.broken
         stored = []
         for row in plan.table:
             report = row.report
             if report is None or (module := report.module_digest) not in task.modules:
                 continue
-            why = found.skipped.get(module, "the board's worker returned no result for it")
-            if module in found.broken:
-                reasons = (f"on the {task.board}, {found.broken[module]}",)
+            skip_reason = board_times.skipped.get(
+                module, "the board's worker returned no result for it"
+            )
+            if module in board_times.broken:
+                reasons = (f"on the {task.board}, {board_times.broken[module]}",)
                 failed = {"status": CandidateStatus.FAILED, "reasons": reasons}
                 row.report = report.model_copy(update=failed)
-            elif module in found.timed:
-                time = found.timed[module]
-                if _is_doubtful_gain(time, found.timed.get(winner), plan):
+            elif module in board_times.timed:
+                time = board_times.timed[module]
+                if _is_doubtful_gain(time, board_times.timed.get(winner), plan):
                     ignored = Code.GAIN_IN_RAM_IGNORED(
                         candidate=name_of(report), cycles=time.cycles
                     )
                     plan.notes += (ignored,)
                 elif comparable:
                     row.report = with_measured_cycles(report, _board_of_plan(plan), time)
-                    if module in found.stored:
+                    if module in board_times.stored:
                         stored.append(name_of(report))
             elif module == winner:
                 self._give_up(
-                    TimingOutcome.CANNOT_RUN, f"{name_of(report)} cannot run there: {why}"
+                    TimingOutcome.CANNOT_RUN, f"{name_of(report)} cannot run there: {skip_reason}"
                 )
             elif comparable:
-                plan.notes += (Code.CANDIDATE_NOT_TIMED(candidate=name_of(report), why=why),)
+                plan.notes += (
+                    Code.CANDIDATE_NOT_TIMED(candidate=name_of(report), why=skip_reason),
+                )
         if stored:
             plan.notes += (
                 f"the cycles of {', '.join(stored)} are stored ones, from an earlier job; if the "
@@ -219,28 +225,28 @@ class TimeOnBoard(JobPhase):
     def _record_outcome(self, board: DeviceProfile) -> None:
         """Record the outcome in the metrics, and add notes on the limits of the measurement."""
         plan = self.plan
-        if (chosen := rank(plan.reports(), *_ranking_rules(plan)).chosen) is None:
+        if (winner_index := rank(plan.reports(), *_ranking_rules(plan)).chosen) is None:
             return
-        found = plan.reports()[chosen].on_board
+        board_time = plan.reports()[winner_index].on_board
         missed = self.given_up or TimingOutcome.CANNOT_RUN
-        self.shared.meter.board_timing(self.pool, TimingOutcome.MEASURED if found else missed)
-        if found is None:
+        self.shared.meter.board_timing(self.pool, TimingOutcome.MEASURED if board_time else missed)
+        if board_time is None:
             return
-        if _was_fetched_slowly(found, board):
+        if _was_fetched_slowly(board_time, board):
             plan.notes += (Code.SLOW_FETCH_FROM_RAM(core=board.core.value),)
-        elif found.place == "RAM" and board.timing and board.timing.wait_states:
+        elif board_time.place == "RAM" and board.timing and board.timing.wait_states:
             plan.notes += (
                 "the cycles were measured from RAM, so they lack the wait states of flash; "
                 "--flash measures from flash",
             )
-        if board.clock_hz and found.clock_hz != board.clock_hz:
-            actual = found.clock_hz / 1e6
-            usual = board.clock_hz / 1e6
-            plan.notes += (Code.OTHER_CLOCK(actual_mhz=actual, profile_mhz=usual),)
+        if board.clock_hz and board_time.clock_hz != board.clock_hz:
+            actual = board_time.clock_hz / 1e6
+            profile_mhz = board.clock_hz / 1e6
+            plan.notes += (Code.OTHER_CLOCK(actual_mhz=actual, profile_mhz=profile_mhz),)
 
 
-def _was_fetched_slowly(found: BoardTime, board: DeviceProfile | None) -> bool:
-    return found.place == "RAM" and board is not None and record_of(board.core).system_bus
+def _was_fetched_slowly(board_time: BoardTime, board: DeviceProfile | None) -> bool:
+    return board_time.place == "RAM" and board is not None and record_of(board.core).system_bus
 
 
 def _is_doubtful_gain(rival: BoardTime, leader: BoardTime | None, plan: Plan) -> bool:
@@ -271,7 +277,7 @@ def _shortlist_modules(plan: Plan) -> list[str]:
     best = [reports[index] for index in contenders]
     if not best or best[0].on_board is not None or best[0].module_digest is None:
         return []
-    modules = list(dict.fromkeys(each.module_digest for each in best if each.module_digest))
+    modules = list(dict.fromkeys(report.module_digest for report in best if report.module_digest))
     speed_matters = Objective.LATENCY in plan.order.race.of(plan.order.objective)
     return modules[: MAX_TIMED_MODULES if speed_matters else 1]
 
@@ -283,8 +289,8 @@ def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
     """
     reports = plan.reports()
     race = plan.order.race
-    if any(each.on_board for each in reports):
+    if any(report.on_board for report in reports):
         return ()
-    without_real_time = [each.model_copy(update={"real_time": None}) for each in reports]
+    without_real_time = [report.model_copy(update={"real_time": None}) for report in reports]
     limits = race.limits.model_copy(update={"seconds": None})
     return rank(without_real_time, Objective.LATENCY, Race(limits=limits)).contenders

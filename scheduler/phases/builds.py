@@ -90,8 +90,10 @@ class BudgetedPhase(JobPhase):
             if (item := row.item) is None:
                 continue
             action = self.shared.actions.get(item.digest)
-            begun = row.built is not None or (action is not None and bool(action.begun))
-            row.record(self.plan.early_end_rules.skipped_report(candidate_of(item), begun, done))
+            has_begun = row.built is not None or (action is not None and bool(action.begun))
+            row.record(
+                self.plan.early_end_rules.skipped_report(candidate_of(item), has_begun, done)
+            )
         self.abandon_tasks()
 
 
@@ -135,7 +137,7 @@ class BuildCandidates(BudgetedPhase):
     ) -> None:
         """Use the cached builds, and request the others, ordered by past rankings (`races`)."""
         plan = self.plan
-        timed = any(each.report.machine in NATIVE_MACHINES for each in outcomes.values())
+        timed = any(outcome.report.machine in NATIVE_MACHINES for outcome in outcomes.values())
         if timed and not self._has_looked_up(_all_builds(plan)):
             self._read_stored_builds(held_back=True)  # times are stored for a whole set of modules
             return
@@ -205,8 +207,8 @@ class BuildCandidates(BudgetedPhase):
             self.plan.core = sys.intern(core_kind_digest(candidate_of(items[0]).task.target))
         self.wait_for_all([*sample_tasks, *((item, self._on_built) for item in items)])
         for item in items:  # the description is large, so jobs share it
-            if (wanted := self.shared.actions.get(item.digest)) is not None:
-                self.plan.rows_by_build[item.digest].item = wanted.item
+            if (action := self.shared.actions.get(item.digest)) is not None:
+                self.plan.rows_by_build[item.digest].item = action.item
         self.detect_begun_task()
 
     def _on_built(self, item: WorkItem, end: TaskEnd) -> None:
@@ -275,7 +277,9 @@ class TimeOnWorker(JobPhase):
 
 def _may_end_early(phase: JobPhase) -> bool:
     plan = phase.plan
-    return phase.is_budget_spent or any(can_end_race_early(each, plan) for each in plan.reports())
+    return phase.is_budget_spent or any(
+        can_end_race_early(report, plan) for report in plan.reports()
+    )
 
 
 def _make_sample_task(plan: Plan, row: CandidateRow, report: CandidateReport) -> JudgeTask | None:
@@ -285,7 +289,7 @@ def _make_sample_task(plan: Plan, row: CandidateRow, report: CandidateReport) ->
 
 
 def _all_builds(plan: Plan) -> list[WorkItem]:
-    rows = (row for each in plan.table for row in (each, each.spare, each.limited))
+    rows = (row for main_row in plan.table for row in (main_row, main_row.spare, main_row.limited))
     return [row.item for row in rows if row and row.item]
 
 

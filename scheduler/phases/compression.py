@@ -93,27 +93,29 @@ class Compress(BudgetedPhase):
         """
         plan = self.plan
         order = plan.order
-        # `rows` and `reports` are in the same order, so `chosen` is an index into both.
+        # `rows` and `reports` are in the same order, so `winner_index` applies to both.
         rows = [row for row in plan.table if row.report is not None]
         reports = plan.reports()
-        chosen = rank(reports, order.objective, order.race).chosen
-        if chosen is not None and not reports[chosen].loss:
-            return self._measure_loss(rows[chosen])
-        won = chosen is not None and (reports[chosen].compression or not order.always_compresses)
+        winner_index = rank(reports, order.objective, order.race).chosen
+        if winner_index is not None and not reports[winner_index].loss:
+            return self._measure_loss(rows[winner_index])
+        won = winner_index is not None and (
+            reports[winner_index].compression or not order.always_compresses
+        )
         if won or not self._may_try_more_forms():
             return None
         is_out_of_time = self.is_budget_spent
         if is_out_of_time and (self.forms or not self.round_ended):
             self.round_ended = True
             self.forms = []
-            why = f"not finished within the budget of {order.budget or 0.0:g} s"
-            plan.table.append(_compression_failure_row(CandidateStatus.SKIPPED, (why,)))
+            reason = f"not finished within the budget of {order.budget or 0.0:g} s"
+            plan.table.append(_compression_failure_row(CandidateStatus.SKIPPED, (reason,)))
             return None
         if self.forms:
             self.last = self.forms.pop(0)
             self._record_variants(self.last.form)  # it may come from an earlier round
             return self._build_form(self.last)
-        ends = is_out_of_time or (chosen is not None and self.rounds > 0)
+        ends = is_out_of_time or (winner_index is not None and self.rounds > 0)
         return None if ends else self._continue_without_forms()
 
     def _continue_without_forms(self) -> list[AwaitedTask] | None:
@@ -127,14 +129,14 @@ class Compress(BudgetedPhase):
         if (goal := next_goal(self.plan, self.board, pools, self.rounds, self.last)) is not None:
             self.rounds += 1
             self.round_ended = False
-            asked = Compressing(
+            compressing = Compressing(
                 target=self.board.capability_class(),
                 goal=goal,
                 student=order.student and generic_file(order.student, "student"),
                 # A count of instructions includes no waits for memory.
                 timing=self.board.timing if order.race.limits.instructions is None else None,
             )
-            item = pools.work_item(make_compress_task(order, asked))
+            item = pools.work_item(make_compress_task(order, compressing))
             return [self._await(item, self._on_compressed)]
         if self.outclassed:  # no student has met the limits
             self.forms = self.outclassed
@@ -152,8 +154,8 @@ class Compress(BudgetedPhase):
         assert original and row.build and row.report  # noqa: S101, PT018 - for the type checker
         task = make_judge_task(order, candidate_of(row.build), row.report)
         if task is None or task.comparing is None:
-            why = (*row.report.reasons, "it cannot be run here, so its loss cannot be measured")
-            rejected = {"status": CandidateStatus.REJECTED, "reasons": why}
+            reasons = (*row.report.reasons, "it cannot be run here, so its loss cannot be measured")
+            rejected = {"status": CandidateStatus.REJECTED, "reasons": reasons}
             row.report = row.report.model_copy(update=rejected)
             return []
         measuring = Measuring(checking=original.checking, most=order.race.limits.loss or 0.0)
@@ -203,7 +205,9 @@ class Compress(BudgetedPhase):
         row = self.plan.rows_by_build[end.action]
         row.record(candidate_report_of(item, end))
         rows = activate_fallbacks(self.plan, row)
-        self.wait_for_all([self._await(each.item, self._on_built) for each in rows if each.item])
+        self.wait_for_all(
+            [self._await(fallback.item, self._on_built) for fallback in rows if fallback.item]
+        )
 
     def _on_compressed(self, item: WorkItem, end: TaskEnd) -> None:
         plan = self.plan
@@ -215,17 +219,19 @@ class Compress(BudgetedPhase):
             plan.table.append(_compression_failure_row(status, failure_reasons(end)))
             return
         self.forms = [*end.compression.forms]
-        self.made_by |= {each.inspection.source_digest: item.work for each in self.forms}
-        made = (end.compression.plain, *(each.form for each in self.forms))
+        self.made_by |= {
+            compressed.inspection.source_digest: item.work for compressed in self.forms
+        }
+        new_forms = (end.compression.plain, *(compressed.form for compressed in self.forms))
         self._postpone_outclassed_forms(plan.order.race.limits.loss or 0.0)
         self.variants = ()
-        self._record_variants(*(each for each in made if each is not None))
+        self._record_variants(*(form for form in new_forms if form is not None))
         plan.notes = tuple(dict.fromkeys((*plan.notes, *end.compression.notes)))
 
     def _make_candidate_row(
         self, form: CompressedForm, step: WorkItem | CandidateReport
     ) -> CandidateRow:
-        made = Compression(
+        compression = Compression(
             name=form.form.name,
             model_digest=form.inspection.source_digest,
             layers=form.form.layers,
@@ -233,8 +239,8 @@ class Compress(BudgetedPhase):
             variants=self.variants,
             feature_share=form.form.feature_share,
         )
-        row = CandidateRow(form.inspection.summary, board=self.board, compression=made)
-        row.compressed_by = self.made_by[made.model_digest]
+        row = CandidateRow(form.inspection.summary, board=self.board, compression=compression)
+        row.compressed_by = self.made_by[compression.model_digest]
         if isinstance(step, CandidateReport):
             row.record(step)
         else:
@@ -250,7 +256,7 @@ class Compress(BudgetedPhase):
     def _record_variants(self, *forms: Form) -> None:
         """Add `forms` to the variants that reports show; each replaces one of the same name."""
         figures = (*self.variants, *map(VariantFigures.of, forms))
-        self.variants = tuple({each.name: each for each in figures}.values())
+        self.variants = tuple({variant.name: variant for variant in figures}.values())
 
     def _postpone_outclassed_forms(self, max_loss: float) -> None:
         """Postpone pruned variants that are expected to lose far too much accuracy.
@@ -265,13 +271,15 @@ class Compress(BudgetedPhase):
         max_expected_loss = _OUTCLASSED_FACTOR * max(
             max_loss, min(student_losses, default=float("inf"))
         )
-        kept = [
-            each
-            for each in self.forms
-            if each.form.student or each.form.expected_loss <= max_expected_loss
+        promising_forms = [
+            compressed
+            for compressed in self.forms
+            if compressed.form.student or compressed.form.expected_loss <= max_expected_loss
         ]
-        self.outclassed += [each for each in self.forms if each not in kept]
-        self.forms = kept
+        self.outclassed += [
+            compressed for compressed in self.forms if compressed not in promising_forms
+        ]
+        self.forms = promising_forms
 
     def _may_try_more_forms(self) -> bool:
         """Filter the compressed models left in `forms`, and return whether to go on building.
@@ -286,8 +294,8 @@ class Compress(BudgetedPhase):
         if not measured:
             return True
         # A measured variant that met the limits would have won, and ended this phase.
-        failed = [each for each in self.variants if each.name in measured]
-        slowest = max((each.cycles for each in failed), default=0)
+        failed = [variant for variant in self.variants if variant.name in measured]
+        slowest = max((variant.cycles for variant in failed), default=0)
         # Expected losses are too rough to show that a larger student is no better.
         larger = [
             e for e in self.forms if _is_generated(e.form.student) and e.form.cycles > slowest
@@ -296,15 +304,17 @@ class Compress(BudgetedPhase):
             _is_generated(e.student) for e in measured.values()
         ):
             # Pruning gets the chance that it would have had without students.
-            pruned = [each for each in self.forms if not each.form.student]
+            pruned = [compressed for compressed in self.forms if not compressed.form.student]
             self.forms = larger + pruned + self.outclassed
             self.outclassed = []
             return True
-        lowest_failed_loss = min((each.expected_loss for each in failed), default=0.0)
+        lowest_failed_loss = min((variant.expected_loss for variant in failed), default=0.0)
         has_tries = len(measured) < _MAX_JUDGED_FOR_FASTEST
         better = [e for e in self.forms if has_tries and e.form.expected_loss < lowest_failed_loss]
-        kept = [each for each in self.forms if each in larger or each in better]
-        self.forms = sorted(kept, key=lambda each: each.form.cycles)
+        promising_forms = [
+            compressed for compressed in self.forms if compressed in larger or compressed in better
+        ]
+        self.forms = sorted(promising_forms, key=lambda compressed: compressed.form.cycles)
         return plan.order.wants_fastest and bool(self.forms)
 
 
@@ -319,7 +329,9 @@ def _is_generated(student: Student | None) -> bool:
 
 def _was_understood(order: CompileOrder, outcome: CompressionOutcome) -> bool:
     """Return whether the worker supported all of the order's options; old workers ignore some."""
-    used_student = order.student is None or all(each.form.student for each in outcome.forms)
+    used_student = order.student is None or all(
+        compressed.form.student for compressed in outcome.forms
+    )
     return used_student and (outcome.played or not _has_front_end_or_state(order))
 
 
@@ -330,8 +342,8 @@ def _compression_failure_row(status: CandidateStatus, reasons: tuple[str, ...]) 
 
 def _evaluates_on_calibration_data(order: CompileOrder) -> bool:
     """Return whether the loss is measured on the same samples that calibrated the model."""
-    own = order.calibration.samples.digest if order.calibration else None
-    return order.data is None or order.data.digest == own
+    calibration_digest = order.calibration.samples.digest if order.calibration else None
+    return order.data is None or order.data.digest == calibration_digest
 
 
 def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:

@@ -34,8 +34,12 @@ def reject_oversized(plan: Plan) -> None:
     its weights in an accelerator tries all variants.
     """
     limit = plan.order.race.limits.flash_bytes
-    given = [row.summary for row in plan.table if row.summary and row.quantisation is None]
-    if given and given[0].dtype is not DType.FLOAT32:  # so a skipped quantisation needs no row
+    original_summaries = [
+        row.summary for row in plan.table if row.summary and row.quantisation is None
+    ]
+    if (
+        original_summaries and original_summaries[0].dtype is not DType.FLOAT32
+    ):  # so a skipped quantisation needs no row
         plan.table = [row for row in plan.table if row.report is None or row.summary is not None]
     sizes = [row.summary.weight_bytes for row in plan.table if row.summary]
     for row in plan.table if limit is not None else ():
@@ -75,7 +79,7 @@ def next_goal(
     limits = plan.order.race.limits
     reports = plan.reports()
     if not rounds_done:
-        needed = any(fails_only_on_limits(each, limits) for each in reports)
+        needed = any(fails_only_on_limits(report, limits) for report in reports)
         return _goal(plan, pools) if needed or plan.order.always_compresses else None
     goal = _goal(plan, pools)
     rounds = _ROUNDS if goal.own_memory is None else _ROUNDS_FOR_OWN_MEMORY
@@ -97,7 +101,7 @@ def _usage_to_limit_ratios(
 ) -> dict[str, float]:
     """Return, for flash, RAM and instructions, the best built module's use divided by its limit."""
     limits = plan.order.race.limits
-    found: dict[str, float] = {}
+    ratios: dict[str, float] = {}
     for name, room in (
         ("flash_bytes", target.capacity(MemoryKind.FLASH)),
         ("ram_bytes", target.capacity(MemoryKind.RAM)),
@@ -106,13 +110,13 @@ def _usage_to_limit_ratios(
         limit = min((n for n in (getattr(limits, name), room) if n is not None), default=None)
         least = min((n for r in built if (n := getattr(r, name)) is not None), default=None)
         if limit is not None and least is not None:
-            found[name] = least / max(limit, 1)
+            ratios[name] = least / max(limit, 1)
     if memories := [r.own_memory for r in built if r.own_memory]:
         # As in `_goal`, "flash_bytes" then stands for the accelerator's memory.
-        found["flash_bytes"] = min(m.needed_bytes / max(m.available_bytes, 1) for m in memories)
+        ratios["flash_bytes"] = min(m.needed_bytes / max(m.available_bytes, 1) for m in memories)
     if (load := _min_real_time_load(built, limits.seconds)) is not None:
-        found["instructions"] = max(load, found.get("instructions", 0.0))
-    return found
+        ratios["instructions"] = max(load, ratios.get("instructions", 0.0))
+    return ratios
 
 
 def _min_real_time_load(reports: list[CandidateReport], seconds: float | None) -> float | None:
@@ -156,8 +160,10 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
     instructions = limits.instructions
     measured = None
     if instructions is not None and sizing_compiler is not None:
-        counted = (r.instructions for r in uncompressed if r.compiler == sizing_compiler.name)
-        measured = next(filter(None, counted), None)
+        instruction_counts = (
+            r.instructions for r in uncompressed if r.compiler == sizing_compiler.name
+        )
+        measured = next(filter(None, instruction_counts), None)
     if (load := _min_real_time_load(uncompressed, limits.seconds)) is not None and (
         measured or instructions is None
     ):
@@ -180,7 +186,9 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
 
 def _sizing_compiler(pools: KnownPools) -> CompilerDescription | None:
     """Return the compiler for which the sizes of compressed models are predicted."""
-    return next((each for each in pools.all_compilers() if each.can.sizes_compression), None)
+    return next(
+        (compiler for compiler in pools.all_compilers() if compiler.can.sizes_compression), None
+    )
 
 
 def _is_named_compiler(order: CompileOrder, compiler: CompilerDescription | None) -> bool:
@@ -196,15 +204,21 @@ def orders_for_variant(
     another compiler, that compiler's candidates compete as usual.
     """
     order = order.model_copy(update={"shapes": {}, "signature": None})
-    ours = _sizing_compiler(pools)
-    wanted = _is_named_compiler(order, ours) or (order.compiler in RACES and not device.accelerator)
-    if ours is None or not wanted or not ours.can.packed_weights:
+    sizing_compiler = _sizing_compiler(pools)
+    is_sizing_compiler_wanted = _is_named_compiler(order, sizing_compiler) or (
+        order.compiler in RACES and not device.accelerator
+    )
+    if (
+        sizing_compiler is None
+        or not is_sizing_compiler_wanted
+        or not sizing_compiler.can.packed_weights
+    ):
         return [order]
     flash_limits = (
         order.race.limits.flash_bytes,
         device.capability_class().capacity(MemoryKind.FLASH),
     )
-    max_flash = min((each for each in flash_limits if each is not None), default=None)
+    max_flash = min((limit for limit in flash_limits if limit is not None), default=None)
     predicted_options = form.form.options
     variants = [predicted_options]
     if not PACKED.items() <= predicted_options.items():
@@ -212,10 +226,19 @@ def orders_for_variant(
             variants.append(predicted_options | PACKED)
     elif max_flash is None or form.inspection.summary.weight_bytes < max_flash:
         variants.append(predicted_options | dict.fromkeys(PACKED, "none"))
-    user_options = {name: value for name, value in order.options.items() if name in ours.options}
-    kernels = next((each for each in ours.kernels if each not in ours.can.spare_kernels), None)
-    compiler = ours.name if kernels is None else f"{ours.name}/{kernels}"
+    user_options = {
+        name: value for name, value in order.options.items() if name in sizing_compiler.options
+    }
+    kernels = next(
+        (
+            kernel_set
+            for kernel_set in sizing_compiler.kernels
+            if kernel_set not in sizing_compiler.can.spare_kernels
+        ),
+        None,
+    )
+    compiler = sizing_compiler.name if kernels is None else f"{sizing_compiler.name}/{kernels}"
     return [
-        order.model_copy(update={"compiler": compiler, "options": each | user_options})
-        for each in variants
+        order.model_copy(update={"compiler": compiler, "options": variant_options | user_options})
+        for variant_options in variants
     ]

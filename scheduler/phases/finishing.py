@@ -55,7 +55,9 @@ class FinishWinner(JobPhase):
         self._record_race()
         state, self.result = self.shared.ending.choose_result(self.job)
         has_winner = self.result.chosen is not None
-        used = (each.compiler for each in self.result.candidates if each.cached or not has_winner)
+        used = (
+            report.compiler for report in self.result.candidates if report.cached or not has_winner
+        )
         check_sleeping_pools(used, self.plan, self.shared)
         always = self.shared.policy.signs_winners_only
         if (item := finishing_work_item(self.plan, self.result, always=always)) is None:
@@ -80,9 +82,9 @@ class FinishWinner(JobPhase):
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
     ) -> None:
         """End the job if the store has its finished module, or else ask the pool for it."""
-        found = outcomes.get(self.item.digest)
-        if found is not None and found.archive_digest is not None:
-            self._end_with_module(found.archive_digest, found.report.reasons)
+        outcome = outcomes.get(self.item.digest)
+        if outcome is not None and outcome.archive_digest is not None:
+            self._end_with_module(outcome.archive_digest, outcome.report.reasons)
         else:
             self.wait_for(self.item, self._on_finished)
 
@@ -93,15 +95,15 @@ class FinishWinner(JobPhase):
             return
         self.plan.failures.log = end.log or self.plan.failures.log
         state = JobState.QUARANTINED if end.status is TaskStatus.QUARANTINED else JobState.FAILED
-        why = end.reasons or ("its worker returned no module",)
-        self.end_job(state, ("the winner could not be packed", *why))
+        reasons = end.reasons or ("its worker returned no module",)
+        self.end_job(state, ("the winner could not be packed", *reasons))
 
     def _end_with_module(self, digest: str, notes: tuple[str, ...]) -> None:
         self.plan.notes += notes
-        named = {"module_digest": digest, "finish_digest": self.item.digest}
+        digest_fields = {"module_digest": digest, "finish_digest": self.item.digest}
         candidates = tuple(
-            report.model_copy(update=named) if at == self.result.chosen else report
-            for at, report in enumerate(self.result.candidates)
+            report.model_copy(update=digest_fields) if index == self.result.chosen else report
+            for index, report in enumerate(self.result.candidates)
         )
         changes = {"module": module_key(self.job.tenant, digest), "candidates": candidates}
         self.end_job(JobState.DONE, self.result.reasons, self.result.model_copy(update=changes))
@@ -119,7 +121,7 @@ def finishing_work_item(plan: Plan, result: CompileResult, *, always: bool) -> W
     if result.chosen is None:
         return None
     report = result.candidates[result.chosen]
-    row = [each for each in plan.table if each.report is not None][result.chosen]
+    row = [table_row for table_row in plan.table if table_row.report is not None][result.chosen]
     if report.built_digest is None or row.build is None:
         return None
     facts = _collect_facts(plan, row, report)
@@ -132,7 +134,9 @@ def signing_work_items(plan: Plan, modules: Collection[str]) -> list[WorkItem]:
     """Return the tasks that give `modules` an image and a signature, as a real board needs them."""
     built = {row.report.built_digest: row.build for row in plan.table if row.report}
     return [
-        _make_work_item(build, each, JobFacts()) for each in modules if (build := built.get(each))
+        _make_work_item(build, module, JobFacts())
+        for module in modules
+        if (build := built.get(module))
     ]
 
 
@@ -176,7 +180,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         task=find_task(winner, meanings, outputs[0].name) if outputs else None,
         meanings=meanings,
         board=order.device,
-        precisions=tuple(each.dtype for each in mixed_layers or ()),
+        precisions=tuple(layer.dtype for layer in mixed_layers or ()),
         origin=None if origin == Origin(model=order.model.digest) else origin,
         training=plan.model.trained.report.without_user_data() if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
@@ -217,16 +221,18 @@ def _find_time_limit(plan: Plan, row: CandidateRow, winner: CandidateReport) -> 
     seconds = plan.order.race.limits.seconds
     if not (seconds and (took := winner.worst_milliseconds)):
         return pace
-    stated = TimeLimit(milliseconds=took, most_milliseconds=1e3 * seconds, board=row.board)
-    return stated.tighter(pace)
+    job_limit = TimeLimit(milliseconds=took, most_milliseconds=1e3 * seconds, board=row.board)
+    return job_limit.tighter(pace)
 
 
 def _find_pace(row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
     """Return the time between a stream's hops as a limit; None without a stream or a time."""
     if not (winner.real_time and winner.milliseconds):
         return None
-    most = 1e3 / winner.real_time.hops_per_second
-    return TimeLimit(milliseconds=winner.milliseconds, most_milliseconds=most, board=row.board)
+    hop_milliseconds = 1e3 / winner.real_time.hops_per_second
+    return TimeLimit(
+        milliseconds=winner.milliseconds, most_milliseconds=hop_milliseconds, board=row.board
+    )
 
 
 def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
@@ -235,7 +241,7 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
     There is one if it was quantised, compressed or distilled, and otherwise none.
     """
     assert row.build is not None  # noqa: S101 - for the type checker: the caller has asked
-    made = candidate_of(row.build).source_digest
+    model_digest = candidate_of(row.build).source_digest
     if row.compression is not None and row.compressed_by is not None:
         kind = DISTILLED if row.compression.student else COMPRESSED
         task = row.compressed_by.model_dump(mode="json")
@@ -250,4 +256,4 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
         task = make_quantise_task(plan.order).model_copy(update=form).model_dump(mode="json")
     else:
         return ()
-    return (OriginStep(kind=kind, result=made, parameters=task),)
+    return (OriginStep(kind=kind, result=model_digest, parameters=task),)

@@ -95,12 +95,12 @@ def module_key(tenant: str, digest: str) -> str:
 
 
 def _with_evaluation(
-    plan: Plan, reports: tuple[CandidateReport, ...], chosen: int
+    plan: Plan, reports: tuple[CandidateReport, ...], winner_index: int
 ) -> tuple[CandidateReport, ...]:
     """Attach the evaluation to the winning candidate's report only, to keep the result small."""
-    evaluation = [row for row in plan.table if row.report is not None][chosen].evaluation
-    winner = reports[chosen].model_copy(update={"evaluation": evaluation})
-    return (*reports[:chosen], winner, *reports[chosen + 1 :])
+    evaluation = [row for row in plan.table if row.report is not None][winner_index].evaluation
+    winner = reports[winner_index].model_copy(update={"evaluation": evaluation})
+    return (*reports[:winner_index], winner, *reports[winner_index + 1 :])
 
 
 def end_event(
@@ -122,17 +122,17 @@ def end_event(
     device = order.device.name if order.device else None
     notes = job.plan.notes if job.plan else ()
     if job.plan and job.plan.model.compared_samples:  # the conversion had only generated inputs
-        notes = tuple(each for each in notes if not Code.WEAK_CHECK.matches(each))
-    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
-    notes += chosen.coverage.notes if chosen and chosen.coverage else ()
-    notes += chosen.doubts if chosen and chosen.doubts else ()
-    if result and chosen:
+        notes = tuple(note for note in notes if not Code.WEAK_CHECK.matches(note))
+    winner = result.candidates[result.chosen] if result and result.chosen is not None else None
+    notes += winner.coverage.notes if winner and winner.coverage else ()
+    notes += winner.doubts if winner and winner.doubts else ()
+    if result and winner:
         quantised = result.quantisation.evaluation if result.quantisation else None
         notes += tuple(
-            warn_of_chance(quantised if quantised and quantised.labelled else chosen.evaluation)
+            warn_of_chance(quantised if quantised and quantised.labelled else winner.evaluation)
         )
         board = order.board or device or "the board"
-        notes += tuple(time_limit_notes(chosen, order.race.limits.seconds, board))
+        notes += tuple(time_limit_notes(winner, order.race.limits.seconds, board))
     notes += tuple(missed_candidate_notes(job.plan, result)) if job.plan and result else ()
     if job.plan and result:
         notes = (*unrun_wrapper_notes(job.plan, result), *notes)
@@ -248,7 +248,9 @@ class JobFinisher:
         if cached is not None and cached[0] == facts:
             return JobState.DONE, cached[1]
         state, result = final_state_and_result(plan)
-        if state is JobState.DONE and all(each.cached for each in facts[0] if each.module_digest):
+        if state is JobState.DONE and all(
+            report.cached for report in facts[0] if report.module_digest
+        ):
             self._results.put(
                 order_digest, (facts, result), _MEMORY_PER_JSON_BYTE * len(result.model_dump_json())
             )
@@ -290,9 +292,9 @@ class JobFinisher:
         job.phase = Phase.ENDING
         job.end = event
         self._observer.on_job_ending(job, event)
-        for each in event.data.result.candidates if event.data.result else ():
-            if each.status is CandidateStatus.FAILED:
-                self._meter.candidate_failed(each.compiler)
+        for report in event.data.result.candidates if event.data.result else ():
+            if report.status is CandidateStatus.FAILED:
+                self._meter.candidate_failed(report.compiler)
         self._finished_jobs.add_unpublished(job.key, event, self._clock.utc())
 
         def outdated(stored: JobEnded) -> bool:
@@ -305,7 +307,7 @@ class JobFinisher:
             )
         )
 
-    def fail_without_record(self, key: JobKey, record: JobEnded, why: str) -> JobEnded:
+    def fail_without_record(self, key: JobKey, record: JobEnded, reason: str) -> JobEnded:
         """Return a failure in place of `record`, which cannot be stored and so not be promised.
 
         The store keeps the failure of the job's earlier try, so the job may be sent again.
@@ -316,7 +318,7 @@ class JobFinisher:
             tenant=record.data.tenant,
             job_id=record.data.job_id,
             state=JobState.FAILED,
-            reasons=with_default_code((f"its result cannot be stored: {why}",), Failure.code),
+            reasons=with_default_code((f"its result cannot be stored: {reason}",), Failure.code),
             board=record.data.board,
             order=record.data.order,
         )
@@ -408,10 +410,12 @@ class FinishedJobs:
         return key in self._ended and not self._ended[key].state.repeatable
 
     def latest_summaries(
-        self, most: int, of: str | None = None, wanted: JobFilter | None = None
+        self, max_jobs: int, of: str | None = None, job_filter: JobFilter | None = None
     ) -> Iterator[EndLine]:
-        """Yield up to `most` finished jobs, the latest first. `of` selects one tenant."""
-        own = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
-        if wanted is not None:
-            own = (line for line in own if wanted.matches(line.state, line.board, line.labels))
-        return islice(own, most)
+        """Yield up to `max_jobs` finished jobs, the latest first. `of` selects one tenant."""
+        lines = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
+        if job_filter is not None:
+            lines = (
+                line for line in lines if job_filter.matches(line.state, line.board, line.labels)
+            )
+        return islice(lines, max_jobs)

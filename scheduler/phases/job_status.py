@@ -36,7 +36,7 @@ _PROGRESS_FIELDS = {"stage", "percent", "line", "tail"}
 
 
 def current_job_status(
-    job: FarmJob, queue: FairQueue[JobKey], actions: Actions, known: KnownPools, now: float
+    job: FarmJob, queue: FairQueue[JobKey], actions: Actions, known_pools: KnownPools, now: float
 ) -> JobStanding:
     """Return the status of `job`. Takes O(waiting jobs of the tenant)."""
     plan = job.plan
@@ -53,14 +53,14 @@ def current_job_status(
         position = next((i for i, key in enumerate(queue.keys_of(job.tenant)) if key == job.key), 0)
         waits.append(f"its turn; {_describe_jobs_ahead(position)}")
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
-        waits += _describe_missing_pools(plan, known)
+        waits += _describe_missing_pools(plan, known_pools)
     elif plan is not None and plan.wants:
-        wanted = actions.wanted_by(job)
-        lanes = {actions.pool(each.item.pool).lane_of(each.item) for each in wanted}
+        awaited_actions = actions.wanted_by(job)
+        lanes = {actions.pool(action.item.pool).lane_of(action.item) for action in awaited_actions}
         position = max((lane.count_jobs_ahead(job) for lane in lanes), default=None)
-        for name in sorted({each.item.pool for each in wanted}):
-            own = [each for each in wanted if each.item.pool == name]
-            waits.append(_describe_pool_wait(job, own, actions.pool(name), actions))
+        for name in sorted({action.item.pool for action in awaited_actions}):
+            pool_actions = [action for action in awaited_actions if action.item.pool == name]
+            waits.append(_describe_pool_wait(job, pool_actions, actions.pool(name), actions))
         estimate = estimate_seconds(job, actions, now)
     progress = progress_of(job)
     return JobStanding(
@@ -84,28 +84,28 @@ def _labels(job: FarmJob) -> dict[str, str] | None:
     return read_order(job.order).labels
 
 
-def _describe_missing_pools(plan: Plan, known: KnownPools) -> list[str]:
-    needed = known.missing_pools_for(plan.order.compiler)
-    waking = known.waking_pools_for(plan.order.compiler)
+def _describe_missing_pools(plan: Plan, known_pools: KnownPools) -> list[str]:
+    needed = known_pools.missing_pools_for(plan.order.compiler)
+    waking = known_pools.waking_pools_for(plan.order.compiler)
     return [
         *(f"pool {name}, which has never had a worker" for name in needed),
         *(f"pool {name}, which must start a worker to confirm its version" for name in waking),
     ]
 
 
-def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -> str:
+def missed_deadline_message(job: FarmJob, actions: Actions, known_pools: KnownPools) -> str:
     """Return the message for a job that missed its deadline, with what it was waiting for."""
     plan = job.plan
     waits = list[str]()
-    wanted = actions.wanted_by(job)
+    awaited_actions = actions.wanted_by(job)
     if job.held_up is not None:
         waits = [job.held_up]
     elif job.phase is Phase.QUEUED:
         waits = ["its turn"]
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
-        waits = _describe_missing_pools(plan, known)
-    elif not any(action.has_task and action.begun for action in wanted):
-        for name in sorted({action.item.pool for action in wanted}):
+        waits = _describe_missing_pools(plan, known_pools)
+    elif not any(action.has_task and action.begun for action in awaited_actions):
+        for name in sorted({action.item.pool for action in awaited_actions}):
             alive = actions.pool(name).workers.count()
             waits.append(f"a worker of pool {name}" + ("" if alive else ", which has none"))
     doing = f"waited for {' and for '.join(waits)}" if waits else f"was {job.state}"
@@ -136,17 +136,24 @@ def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStand
         elif candidate.item is not None:
             digest = judging.get(id(candidate), candidate.item.digest)
             action = actions.get(digest)
-            begun = action is not None and bool(action.begun)
-            progress = plan.progress.get(digest) if begun else None
+            has_begun = action is not None and bool(action.begun)
+            progress = plan.progress.get(digest) if has_begun else None
             facts = progress.model_dump(include=_PROGRESS_FIELDS) if progress else {}
             name = _candidate_name_for_row(candidate)
-            yield CandidateStanding(name=name, running=begun or id(candidate) in judging, **facts)
+            yield CandidateStanding(
+                name=name, running=has_begun or id(candidate) in judging, **facts
+            )
 
 
 def _latest_progress(plan: Plan) -> TaskStanding | None:
     """Return the most recent report of the job's tasks that have not ended."""
     return next(
-        (each for each in reversed(plan.progress.values()) if each.action in plan.wants), None
+        (
+            standing
+            for standing in reversed(plan.progress.values())
+            if standing.action in plan.wants
+        ),
+        None,
     )
 
 
@@ -170,13 +177,13 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
     plan = job.plan
     if plan is None:
         return {}
-    found: dict[str, Any] = {}
+    status_fields: dict[str, Any] = {}
     if job.state is JobState.COMPILING:
-        found["candidates_done"] = sum(
-            each.report is not None for each in plan.rows_by_build.values()
+        status_fields["candidates_done"] = sum(
+            row.report is not None for row in plan.rows_by_build.values()
         )
-        found["candidates_total"] = len(plan.rows_by_build)
-        found["reasons"] = tuple(
+        status_fields["candidates_total"] = len(plan.rows_by_build)
+        status_fields["reasons"] = tuple(
             Code.CANDIDATE_FAILED(candidate=name_of(report), why=report.reasons[0])
             for report in plan.reports()
             if report.status is CandidateStatus.FAILED and report.reasons
@@ -184,18 +191,21 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
     # Clients show it in place of `waits_for`.
     progress = None if job.held_up else _latest_progress(plan)
     if progress is not None:
-        found |= {"pool": progress.pool, "candidate": _candidate_name(plan, progress.action)}
-        found |= {"stage": progress.stage, "percent": progress.percent}
-        found["line"] = code_log_line(progress.line, progress.stage)
-    return found
+        status_fields |= {
+            "pool": progress.pool,
+            "candidate": _candidate_name(plan, progress.action),
+        }
+        status_fields |= {"stage": progress.stage, "percent": progress.percent}
+        status_fields["line"] = code_log_line(progress.line, progress.stage)
+    return status_fields
 
 
 def _candidate_name(plan: Plan, action: str) -> str | None:
     """Return the name of the candidate that `action` builds or measures, as the result will show
     it.
     """
-    judged = plan.rows_by_judge.get(action, [])
-    row = judged[0] if judged else plan.rows_by_build.get(action)
+    evaluated_rows = plan.rows_by_judge.get(action, [])
+    row = evaluated_rows[0] if evaluated_rows else plan.rows_by_build.get(action)
     return None if row is None or row.item is None else _candidate_name_for_row(row)
 
 
@@ -221,18 +231,20 @@ def _describe_jobs_ahead(count: int) -> str:
     return f"{count:,} {'jobs' if count > 1 else 'job'} of the tenant ahead of it"
 
 
-def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Actions) -> str:
-    """Say why `job` waits for `pool`, in which it needs the actions `own`."""
+def _describe_pool_wait(
+    job: FarmJob, pool_actions: list[Action], pool: Pool, actions: Actions
+) -> str:
+    """Say why `job` waits for `pool`, in which it needs the `pool_actions`."""
     workers = pool.workers.count()
-    if any(each.state is TaskState.SUSPECTED for each in own):
+    if any(action.state is TaskState.SUSPECTED for action in pool_actions):
         return f"pool {pool.name}, which is checking whether this job kills its workers"
     if not workers and job.phase is Phase.TIMING_ON_BOARD:
         return f"pool {pool.name}, which has no working board now"
     if not workers:
         return f"pool {pool.name}, which has no workers now"
-    if any(each.has_task for each in own):
+    if any(action.has_task for action in pool_actions):
         return f"pool {pool.name}, which is working on it"
-    lane = pool.lane_of(own[0].item)
+    lane = pool.lane_of(pool_actions[0].item)
     busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
     if workers > 1 and lane is pool.long:
         busy = f"which compresses and trains on {workers - 1} of its {workers} workers"
@@ -271,10 +283,10 @@ class StatusMessages:
         job: FarmJob,
         queue: FairQueue[JobKey],
         actions: Actions,
-        known: KnownPools,
+        known_pools: KnownPools,
     ) -> None:
         """Send a job's status to the client that asked for it."""
-        status = current_job_status(job, queue, actions, known, self._clock.seconds())
+        status = current_job_status(job, queue, actions, known_pools, self._clock.seconds())
         if name.details and job.order:
             details = job_details(job, actions, self._clock.seconds())
             status = status.model_copy(update={"details": details})

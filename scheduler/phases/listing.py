@@ -82,8 +82,8 @@ class ListCandidates(JobPhase):
         except Rejection as error:
             # With a pool absent, the order itself may be sound, and a failed job can be sent again.
             state = JobState.FAILED if missing or overdue else JobState.REJECTED
-            named = required_pools(plan.order.compiler, pools.all_compilers())
-            check_sleeping_pools(named, plan, self.shared)
+            needed_pools = required_pools(plan.order.compiler, pools.all_compilers())
+            check_sleeping_pools(needed_pools, plan, self.shared)
             self.end_job(state, (*error.reasons, *doubts))
             return
         drop_skipped_compilers(plan, pools)
@@ -96,7 +96,7 @@ class ListCandidates(JobPhase):
             row.item.digest: row for row in plan.table if row.item and not row.is_held_back
         }
         if not plan.rows_by_build and not plan.has_loss_limit:
-            check_sleeping_pools((each.compiler for each in plan.reports()), plan, self.shared)
+            check_sleeping_pools((report.compiler for report in plan.reports()), plan, self.shared)
             self.shared.ending.end_with_best_candidate(self.job)
 
     def _make_table(self, missing_pools: list[str]) -> list[CandidateRow]:
@@ -109,18 +109,20 @@ class ListCandidates(JobPhase):
         """
         plan = self.plan
         order = plan.order
-        described = self.shared.pools.all_compilers()
-        if missing_pools and not described:
+        compilers = self.shared.pools.all_compilers()
+        if missing_pools and not compilers:
             raise Rejection(*(unknown_pool_report(name).reasons[0] for name in missing_pools))
         board = self.board
         forms = self._take_model_forms(board)
-        plan.notes += tuple(dict.fromkeys(note for found, _ in forms for note in found.notes))
+        plan.notes += tuple(
+            dict.fromkeys(note for form_inspection, _ in forms for note in form_inspection.notes)
+        )
         for result in (plan.model.trained, plan.model.original_outputs):
             plan.notes += result.notes if result else ()
-        if means_native(order.compiler, described):
-            plan.notes += (former_name_note(order.compiler, described),)
+        if means_native(order.compiler, compilers):
+            plan.notes += (former_name_note(order.compiler, compilers),)
             if is_integer_only_choice(order.compiler):
-                forms = [each for each in forms if each[1] is not None][:1] or forms
+                forms = [form for form in forms if form[1] is not None][:1] or forms
         for inspection, _ in forms[:1]:
             plan.notes += rate_notes(order, inspection.summary)
         table = []
@@ -135,12 +137,14 @@ class ListCandidates(JobPhase):
             # That is the variant with int8 weights, which `PrepareModel` adds by itself.
             is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
             list_form = self._list_builds if is_unasked else self._list_candidates
-            for each in list_form(inspection, board):
-                if isinstance(each, WorkItem):
-                    table.append(make_row(each, board=board, hops_per_second=pace, quality=quality))
+            for candidate in list_form(inspection, board):
+                if isinstance(candidate, WorkItem):
+                    table.append(
+                        make_row(candidate, board=board, hops_per_second=pace, quality=quality)
+                    )
                 else:
                     table.append(make_row())
-                    table[-1].record(each)
+                    table[-1].record(candidate)
         if plan.model.not_quantised is not None:
             table.append(CandidateRow(report=plan.model.not_quantised))
         return table + [CandidateRow(report=unknown_pool_report(name)) for name in missing_pools]
@@ -157,7 +161,7 @@ class ListCandidates(JobPhase):
         """
         model = self.plan.model
         both = ((model.given, None), (model.quantised, model.quantisation))
-        forms = [(found, report) for found, report in both if found is not None]
+        forms = [(inspection, report) for inspection, report in both if inspection is not None]
         if model.int8_weights is not None:
             forms.append(model.int8_weights)
         model.may_be_pruned = bool(model.quantised and model.quantised.packable)
@@ -165,7 +169,9 @@ class ListCandidates(JobPhase):
         if (features := self.plan.order.features) is None:
             return forms
         target = board.capability_class()
-        return [(found.with_features(features, target), report) for found, report in forms]
+        return [
+            (inspection.with_features(features, target), report) for inspection, report in forms
+        ]
 
     def _list_builds(
         self, inspection: Inspection, board: DeviceProfile
@@ -175,10 +181,10 @@ class ListCandidates(JobPhase):
         Compilers that reject it are left out silently, as the user did not ask for this variant.
         """
         try:
-            listed = self._list_candidates(inspection, board)
+            candidates = self._list_candidates(inspection, board)
         except Rejection:  # the job's options are for a compiler that does not take this form
             return []
-        return [each for each in listed if isinstance(each, WorkItem)]
+        return [candidate for candidate in candidates if isinstance(candidate, WorkItem)]
 
     def _list_candidates(
         self, inspection: Inspection, board: DeviceProfile
@@ -199,9 +205,13 @@ class ListCandidates(JobPhase):
         ):
             return cached.candidates
         order = self.plan.order
-        found = make_build_work_items(order, inspection, compilers, board, pools.service_version)
+        candidates = make_build_work_items(
+            order, inspection, compilers, board, pools.service_version
+        )
         uses = inspection.summary.operators
         # The cache needs only a rough size, with 50 bytes for each of the model's operators.
-        size = _ENTRY_BYTES * (len(found) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
-        self.shared.listed.put(key, ListedCandidates(inspection, board, compilers, found), size)
-        return found
+        size = _ENTRY_BYTES * (len(candidates) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
+        self.shared.listed.put(
+            key, ListedCandidates(inspection, board, compilers, candidates), size
+        )
+        return candidates

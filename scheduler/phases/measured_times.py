@@ -25,14 +25,16 @@ def _rival_modules(reports: Iterable[CandidateReport], *, limited: bool = False)
 
     A module without rivals is timed only if the order has a time limit, which `limited` says.
     """
-    found = {
+    compiler_by_module = {
         report.module_digest: report.compiler
         for report in reports
         if report.status is CandidateStatus.VERIFIED
         and report.machine in NATIVE_MACHINES
         and report.module_digest
     }
-    return dict(sorted(found.items())) if len(found) > 1 or limited else {}
+    return (
+        dict(sorted(compiler_by_module.items())) if len(compiler_by_module) > 1 or limited else {}
+    )
 
 
 def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
@@ -41,7 +43,9 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
     # Workers too old to describe `added_cores` do not know the task of timing either.
-    able = {each.name for each in pools.all_compilers() if each.added_cores} & {*modules.values()}
+    able = {compiler.name for compiler in pools.all_compilers() if compiler.added_cores} & {
+        *modules.values()
+    }
     if not able:
         return None
     return pools.work_item(TimeTask(modules=tuple(modules)), min(able))
@@ -61,15 +65,17 @@ def with_stored_times(
     outcomes: Mapping[str, Outcome | None], stored: Callable[[str, Sequence[str]], Times | None]
 ) -> dict[str, Outcome]:
     """Return the build outcomes that exist, with stored timings of exactly this set of modules."""
-    found = {action: outcome for action, outcome in outcomes.items() if outcome is not None}
-    modules = _rival_modules(each.report for each in found.values())
+    existing_outcomes = {
+        action: outcome for action, outcome in outcomes.items() if outcome is not None
+    }
+    modules = _rival_modules(outcome.report for outcome in existing_outcomes.values())
     for pool in sorted(set(modules.values())):
         if (times := stored(pool, list(modules))) is not None:
             return {
                 action: outcome.model_copy(update={"report": _with_timing(outcome.report, times)})
-                for action, outcome in found.items()
+                for action, outcome in existing_outcomes.items()
             }
-    return found
+    return existing_outcomes
 
 
 def _with_timing(report: CandidateReport, times: Times) -> CandidateReport:

@@ -75,5 +75,5 @@ class Outages:
             pools += self._shared.pools.waking_pools_for(plan.order.compiler)
         else:
             idle = filter(actions.has_no_workers, sorted(plan.wants))
-            pools = [each.item.pool for each in map(actions.get, idle) if each is not None]
+            pools = [action.item.pool for action in map(actions.get, idle) if action is not None]
         return next(filter(None, map(self._faults.worker_start_fault_text, pools)), None)

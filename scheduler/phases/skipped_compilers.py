@@ -25,9 +25,9 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
     The rules read only the order, the model's summary and the descriptions, so the same request
     always has the same racers.
     """
-    described = pools.all_compilers()
-    compilers = {each.name: each for each in described}
-    if plan.order.compiler in RACES or means_native(plan.order.compiler, described):
+    descriptions = pools.all_compilers()
+    compilers = {description.name: description for description in descriptions}
+    if plan.order.compiler in RACES or means_native(plan.order.compiler, descriptions):
         _hold_back_source_only(plan, compilers)
     if plan.order.compiler not in RACES:
         return
@@ -75,11 +75,15 @@ def _hold_back_outpaced(plan: Plan) -> None:
     if order.compiler != AUTO or [*order.race.of(order.objective)] != [Objective.LATENCY]:
         return
     jobs = [(row, candidate_of(row.item)) for row in plan.table if row.item]
-    own = plan.left_out.own_compiler
-    if plan.has_loss_limit or own is None or all(job.compiler != own.name for _, job in jobs):
+    own_compiler = plan.left_out.own_compiler
+    if (
+        plan.has_loss_limit
+        or own_compiler is None
+        or all(job.compiler != own_compiler.name for _, job in jobs)
+    ):
         return
     for row, job in jobs:
-        if job.compiler in own.can.spare_kernels and is_outpaced(job.task):
+        if job.compiler in own_compiler.can.spare_kernels and is_outpaced(job.task):
             plan.table.remove(row)
             plan.left_out.reserve.append(row)
             plan.left_out.outpaced.append(row)
@@ -100,14 +104,20 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
         for option, (default, *_) in options.items()
         if plan.order.options.get(option, default) != default
     }
-    taken = {name: changed & options.keys() for name, options in offered.items()}
-    held = {name for name, own in taken.items() if any(own < other for other in taken.values())}
-    for name in held:
-        plan.left_out.cannot_win[name] = f"it has no option {min(changed - taken[name])}"
+    supported_options = {name: changed & options.keys() for name, options in offered.items()}
+    reserve_names = {
+        name
+        for name, option_names in supported_options.items()
+        if any(option_names < other for other in supported_options.values())
+    }
+    for name in reserve_names:
+        plan.left_out.cannot_win[name] = (
+            f"it has no option {min(changed - supported_options[name])}"
+        )
     table = plan.table
     plan.table = []
     for row in table:
-        is_held = row.item is not None and candidate_of(row.item).compiler in held
+        is_held = row.item is not None and candidate_of(row.item).compiler in reserve_names
         (plan.left_out.reserve if is_held else plan.table).append(row)
 
 
@@ -141,8 +151,8 @@ def _not_installed_reason(
     compiler = compilers.get(report.compiler) if report else None
     if report is None or compiler is None:
         return None
-    why = compiler.unavailable.get(report.kernels)
-    return None if why is None else (_compiler_display_name(compiler, report.kernels), why)
+    reason = compiler.unavailable.get(report.kernels)
+    return None if reason is None else (_compiler_display_name(compiler, report.kernels), reason)
 
 
 def _cannot_win_reason(
@@ -158,8 +168,8 @@ def _cannot_win_reason(
     if compiler is None or row.summary is None or order.compiler != AUTO:
         return None
     objectives = [*order.race.of(order.objective)]
-    why = compiler.cannot_win(row.summary, objectives)
-    return None if why is None else (compiler.name, why)
+    reason = compiler.cannot_win(row.summary, objectives)
+    return None if reason is None else (compiler.name, reason)
 
 
 def _compiler_display_name(compiler: CompilerDescription, kernels: str) -> str:
@@ -177,17 +187,19 @@ def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
         else plan.left_out.cannot_win | plan.left_out.not_installed
     )
     raced = {report.compiler for report in plan.reports() if report.action_digest}
-    absent = [f"{name} ({why})" for name, why in sorted(left_out.items()) if name not in raced]
-    absent += (f"{name} ({why})" for name, why in sorted(plan.left_out.needless.items()))
+    absent = [
+        f"{name} ({reason})" for name, reason in sorted(left_out.items()) if name not in raced
+    ]
+    absent += (f"{name} ({reason})" for name, reason in sorted(plan.left_out.needless.items()))
     if not absent:
         return ()
-    held = (
+    reserve_builds = (
         row.item for row in plan.left_out.reserve if row.item and not _emits_only_source(row.item)
     )
-    waiting = {candidate_of(item).compiler for item in held} - raced
-    more = (
+    waiting = {candidate_of(item).compiler for item in reserve_builds} - raced
+    advice = (
         f"; to try every installed compiler, use --compiler {ALL}"
         if waiting or plan.left_out.needless
         else ""
     )
-    return (Code.DID_NOT_RACE(compilers=", ".join(absent), advice=more),)
+    return (Code.DID_NOT_RACE(compilers=", ".join(absent), advice=advice),)

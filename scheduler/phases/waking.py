@@ -28,9 +28,9 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
         for name in shared.pools.missing_pools_for(choice):
             shared.actions.wake(name)
     if plan.wants and not plan.table and not shared.actions.pool(PREPARE_POOL).workers.count():
-        described = shared.pools.all_compilers()
-        likely = required_pools(predict_compiler(choice), described)
-        for name in sorted(likely & {each.name for each in described}):
+        compilers = shared.pools.all_compilers()
+        likely = required_pools(predict_compiler(choice), compilers)
+        for name in sorted(likely & {compiler.name for compiler in compilers}):
             shared.actions.wake(name)
 
 
@@ -40,9 +40,9 @@ def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) 
     Only a worker can tell whether its compiler has changed. So a pool that has slept for long is
     also woken, for later jobs: this one does not wait.
     """
-    described = {each.name for each in shared.pools.all_compilers()}
+    compiler_names = {compiler.name for compiler in shared.pools.all_compilers()}
     noted = shared.pools.overdue_pools_for(plan.order.compiler)
-    for name in sorted(described.intersection(names).difference(noted)):
+    for name in sorted(compiler_names.intersection(names).difference(noted)):
         heard_at = shared.pools.last_heard_at(name)
         if heard_at is None or shared.actions.pool(name).workers.count():
             continue

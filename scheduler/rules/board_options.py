@@ -33,15 +33,17 @@ def board_options(device: DeviceProfile, asked: Mapping[str, str]) -> dict[str, 
     Raises:
         UsageError: the order asks for a fast RAM that the board does not have.
     """
-    found = _fast_ram_flags(device, fast_ram_options(asked)) if asked.get(MEMORIES) == "two" else {}
+    implied_options = (
+        _fast_ram_flags(device, fast_ram_options(asked)) if asked.get(MEMORIES) == "two" else {}
+    )
     if MEMORIES not in asked and _has_external_ram(device):
-        found = {MEMORIES: "two", **_fast_ram_flags(device, {})}
+        implied_options = {MEMORIES: "two", **_fast_ram_flags(device, {})}
     msp430 = family_of(device.core) is CoreFamily.MSP430
-    listed = msp430 and msp430_multiplier.PERIPHERAL in device.peripherals
-    if listed and msp430_multiplier.multiplier_address(device.cpu) is not None:
-        found[MULTIPLIER] = "hardware"
-    found |= _flash_cache_option(device)
-    return {name: value for name, value in found.items() if name not in asked}
+    has_multiplier = msp430 and msp430_multiplier.PERIPHERAL in device.peripherals
+    if has_multiplier and msp430_multiplier.multiplier_address(device.cpu) is not None:
+        implied_options[MULTIPLIER] = "hardware"
+    implied_options |= _flash_cache_option(device)
+    return {name: value for name, value in implied_options.items() if name not in asked}
 
 
 def _flash_cache_option(device: DeviceProfile) -> dict[str, str]:
@@ -53,26 +55,30 @@ def _flash_cache_option(device: DeviceProfile) -> dict[str, str]:
     return {FLASH_CACHE: f"{size}k"} if size else {}
 
 
-def fast_ram_options(asked: Mapping[str, str]) -> dict[str, str]:
-    """Return the options in `asked` that choose the fast RAM, with its size converted to bytes.
+def fast_ram_options(user_options: Mapping[str, str]) -> dict[str, str]:
+    """Return those `user_options` that choose the fast RAM, with its size converted to bytes.
 
     Unlike other options they take free values, so no compiler's description lists them.
 
     Raises:
         UsageError: they are given without two memories, or the size cannot be parsed.
     """
-    found = {name: asked[name] for name in (FAST_RAM, FAST_REGION) if name in asked}
-    if found and asked.get(MEMORIES) != "two":
-        raise UsageError(f"option {min(found)} needs --option {MEMORIES}=two")
-    if FAST_RAM in found:
+    ram_options = {
+        name: user_options[name] for name in (FAST_RAM, FAST_REGION) if name in user_options
+    }
+    if ram_options and user_options.get(MEMORIES) != "two":
+        raise UsageError(f"option {min(ram_options)} needs --option {MEMORIES}=two")
+    if FAST_RAM in ram_options:
         try:
-            found[FAST_RAM] = "0" if found[FAST_RAM] == "0" else str(parse_size(found[FAST_RAM]))
+            ram_options[FAST_RAM] = (
+                "0" if ram_options[FAST_RAM] == "0" else str(parse_size(ram_options[FAST_RAM]))
+            )
         except ValueError:
             raise UsageError(f"option {FAST_RAM} is a size, such as 65536 or 64KiB") from None
-    return found
+    return ram_options
 
 
-def _fast_ram_flags(device: DeviceProfile, asked: Mapping[str, str]) -> dict[str, str]:
+def _fast_ram_flags(device: DeviceProfile, ram_options: Mapping[str, str]) -> dict[str, str]:
     """Return the region of the fast RAM and its size. The arena goes into the largest region."""
     regions = [region for region in device.memory if region.kind is MemoryKind.RAM]
     if len(regions) < 2 or record_of(device.core).small or device.core.hosted:
@@ -81,26 +87,28 @@ def _fast_ram_flags(device: DeviceProfile, asked: Mapping[str, str]) -> dict[str
             f"see 'tinymlaas boards show {device.name}'"
         )
     largest = max(regions, key=lambda region: region.length)
-    others = {region.name: region.length for region in regions if region is not largest}
-    name = asked.get(FAST_REGION, device.timing.fast_ram if device.timing else "")
-    if name not in others:
+    smaller_regions = {region.name: region.length for region in regions if region is not largest}
+    name = ram_options.get(FAST_REGION, device.timing.fast_ram if device.timing else "")
+    if name not in smaller_regions:
         wrong = f"{name!r} cannot be the fast RAM" if name else "its profile names no fast RAM"
         raise UsageError(
             f"{device.name}: {wrong}; the arena is in {largest.name}, so choose "
-            f"{' or '.join(others)} with --option {FAST_REGION}=NAME or fast_ram in [timing]"
+            f"{' or '.join(smaller_regions)} with --option {FAST_REGION}=NAME "
+            "or fast_ram in [timing]"
         )
-    if int(asked.get(FAST_RAM, 0)) > others[name]:
+    if int(ram_options.get(FAST_RAM, 0)) > smaller_regions[name]:
         raise UsageError(
-            f"option {FAST_RAM} is more than the {others[name]:,} B of {name}, the board's fast RAM"
+            f"option {FAST_RAM} is more than the {smaller_regions[name]:,} B of {name}, "
+            "the board's fast RAM"
         )
     # Beside an external RAM, the fast one is the only RAM that the firmware has for itself.
-    room = others[name] // 2 if largest.name == EXTERNAL_RAM else others[name]
+    room = smaller_regions[name] // 2 if largest.name == EXTERNAL_RAM else smaller_regions[name]
     return {FAST_REGION: name, FAST_RAM: str(room)}
 
 
 def _has_external_ram(device: DeviceProfile) -> bool:
-    named = any(region.name == EXTERNAL_RAM for region in device.memory)
-    return named and device.timing is not None and bool(device.timing.fast_ram)
+    has_region = any(region.name == EXTERNAL_RAM for region in device.memory)
+    return has_region and device.timing is not None and bool(device.timing.fast_ram)
 
 
 def board_build_options(device: DeviceProfile) -> dict[str, str]:

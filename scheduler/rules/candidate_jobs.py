@@ -127,7 +127,7 @@ def make_candidate_jobs(
         UsageError: see `list_candidates`.
     """
     is_updatable = settings.options.get(WEIGHTS_BLOCK) == "on"
-    listed = list_candidates(
+    candidates = list_candidates(
         descriptions,
         settings.objective,
         settings.options,
@@ -136,12 +136,16 @@ def make_candidate_jobs(
         packs=settings.flash_matters and bool(inspection.packable) and not is_updatable,
         saves_ram=settings.ram_matters,
     )
-    listed = [_with_supported_options(each, settings.board_options) for each in listed]
+    candidates = [
+        _with_supported_options(candidate, settings.board_options) for candidate in candidates
+    ]
     if settings.ram is not None and RAM_LIMIT not in settings.options:
         shrinkable = (
-            each for each in listed if each.options.get(OBJECTIVE_OPTION) != Objective.RAM
+            candidate
+            for candidate in candidates
+            if candidate.options.get(OBJECTIVE_OPTION) != Objective.RAM
         )
-        listed += with_ram_limit(shrinkable, str(settings.ram))
+        candidates += with_ram_limit(shrinkable, str(settings.ram))
     return [
         step
         if isinstance(step, CandidateReport)
@@ -156,7 +160,7 @@ def make_candidate_jobs(
             calibration=settings.calibration,
         )
         for step in reject_impossible(
-            listed, inspection.summary, settings.target, settings.capable_compilers
+            candidates, inspection.summary, settings.target, settings.capable_compilers
         )
     ]
 
@@ -164,7 +168,9 @@ def make_candidate_jobs(
 def _with_supported_options(candidate: Candidate, options: Mapping[str, str]) -> Candidate:
     """Return the candidate with those of the given `options` that its compiler supports."""
     offered = candidate.compiler.options
-    taken = {name: value for name, value in options.items() if value in offered.get(name, ())}
+    supported_options = {
+        name: value for name, value in options.items() if value in offered.get(name, ())
+    }
     if MEMORIES in offered:
-        taken |= fast_ram_options({**candidate.options, **options})
-    return replace(candidate, options=candidate.options | taken)
+        supported_options |= fast_ram_options({**candidate.options, **options})
+    return replace(candidate, options=candidate.options | supported_options)

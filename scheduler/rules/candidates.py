@@ -58,29 +58,33 @@ def list_candidates(
     Raises:
         UsageError: no compiler has one of the options, or a compiler does not offer the value.
     """
-    wanted = dict(options or {})
-    if (limit := wanted.pop(RAM_LIMIT, None)) is not None:  # as a candidate's report has it
+    user_options = dict(options or {})
+    if (limit := user_options.pop(RAM_LIMIT, None)) is not None:  # as a candidate's report has it
         if not re.fullmatch("[0-9]{1,13}", limit):
             raise UsageError(f"option {RAM_LIMIT} is a number of bytes: use --max-ram")
-        listed = list_candidates(
+        candidates = list_candidates(
             descriptions,
             objective,
-            wanted,
+            user_options,
             race=race,
             suits=suits,
             packs=packs,
             saves_ram=saves_ram,
         )
         # A candidate whose compiler takes no such limit stays as it is.
-        return [(with_ram_limit([each], limit) or [each])[0] for each in listed]
-    fast_ram = fast_ram_options(wanted)
-    wanted = {name: value for name, value in wanted.items() if name not in fast_ram}
-    unknown = sorted(set(wanted).difference(*(each.options for each in descriptions)))
+        return [(with_ram_limit([candidate], limit) or [candidate])[0] for candidate in candidates]
+    fast_ram = fast_ram_options(user_options)
+    user_options = {name: value for name, value in user_options.items() if name not in fast_ram}
+    unknown = sorted(set(user_options).difference(*(compiler.options for compiler in descriptions)))
     if unknown:
-        known = ", ".join(sorted({name for each in descriptions for name in each.options}))
-        raise UsageError(f"no compiler has an option {unknown[0]}; there are: {known or 'none'}")
+        option_names = ", ".join(
+            sorted({name for compiler in descriptions for name in compiler.options})
+        )
+        raise UsageError(
+            f"no compiler has an option {unknown[0]}; there are: {option_names or 'none'}"
+        )
     interface_options = {
-        name for name, value in INTERFACE_OPTIONS.items() if wanted.get(name) == value
+        name for name, value in INTERFACE_OPTIONS.items() if user_options.get(name) == value
     }
     return [
         Candidate(description, kernels, variant | fast_ram)
@@ -88,8 +92,8 @@ def list_candidates(
         if interface_options <= description.options.keys()
         for kernels in description.kernels
         for variant in _variant_option_sets(
-            _choose_options(description, objective, wanted),
-            wanted,
+            _choose_options(description, objective, user_options),
+            user_options,
             _list_variants(description, suits, packs, saves_ram) if race else (),
         )
     ]
@@ -97,25 +101,28 @@ def list_candidates(
 
 def with_ram_limit(candidates: Iterable[Candidate], limit: str) -> list[Candidate]:
     """Return the candidates whose compiler takes a limit on RAM, each with that option."""
-    able = (each for each in candidates if each.compiler.can.ram_limit)
-    return [replace(each, options=each.options | {RAM_LIMIT: limit}) for each in able]
+    able = (candidate for candidate in candidates if candidate.compiler.can.ram_limit)
+    return [
+        replace(candidate, options=candidate.options | {RAM_LIMIT: limit}) for candidate in able
+    ]
 
 
 def _choose_options(
-    compiler: CompilerDescription, objective: Objective, wanted: Mapping[str, str]
+    compiler: CompilerDescription, objective: Objective, user_options: Mapping[str, str]
 ) -> dict[str, str]:
     # An option's first value is its default.
-    chosen = {name: allowed[0] for name, allowed in sorted(compiler.options.items())}
+    options = {name: allowed[0] for name, allowed in sorted(compiler.options.items())}
     if objective in compiler.options.get(OBJECTIVE_OPTION, ()):
-        chosen[OBJECTIVE_OPTION] = objective.value
-    for name in chosen.keys() & wanted.keys():
+        options[OBJECTIVE_OPTION] = objective.value
+    for name in options.keys() & user_options.keys():
         allowed = compiler.options[name]
-        if wanted[name] not in allowed:
+        if user_options[name] not in allowed:
             raise UsageError(
-                f"{compiler.name}: option {name} is {' or '.join(allowed)}, not {wanted[name]!r}"
+                f"{compiler.name}: option {name} is {' or '.join(allowed)}, "
+                f"not {user_options[name]!r}"
             )
-        chosen[name] = wanted[name]
-    return chosen
+        options[name] = user_options[name]
+    return options
 
 
 def _list_variants(
@@ -126,24 +133,32 @@ def _list_variants(
 ) -> list[dict[str, str]]:
     """Return the options by which the compiler's variants differ; see `list_candidates`."""
     objectives = compiler.options.get(OBJECTIVE_OPTION, ())
-    found = list(compiler.variants or ({OBJECTIVE_OPTION: value} for value in objectives))
-    found += (each.options for each in compiler.conditional_variants or () if suits(each))
+    variants = list(compiler.variants or ({OBJECTIVE_OPTION: value} for value in objectives))
+    variants += (
+        variant.options for variant in compiler.conditional_variants or () if suits(variant)
+    )
     if saves_ram and compiler.can.ram_limit and Objective.RAM in objectives:
-        found.append({OBJECTIVE_OPTION: Objective.RAM.value})
+        variants.append({OBJECTIVE_OPTION: Objective.RAM.value})
     if packs and compiler.can.packed_weights and PACKED.keys() <= compiler.options.keys():
-        found.append(PACKED)
+        variants.append(PACKED)
         if Objective.FLASH in objectives:
-            found.append(PACKED | {OBJECTIVE_OPTION: Objective.FLASH.value})
-    return found
+            variants.append(PACKED | {OBJECTIVE_OPTION: Objective.FLASH.value})
+    return variants
 
 
 def _variant_option_sets(
-    chosen: dict[str, str], wanted: Mapping[str, str], variants: Iterable[dict[str, str]]
+    base_options: dict[str, str],
+    user_options: Mapping[str, str],
+    variants: Iterable[dict[str, str]],
 ) -> list[dict[str, str]]:
-    """Return the option sets to build: `chosen`, and its `variants` as far as `wanted` allows."""
-    found = [chosen]
+    """Return `base_options`, and its `variants` as far as the `user_options` allow."""
+    option_sets = [base_options]
     for variant in variants:
-        options = {**chosen, **variant, **{n: wanted[n] for n in chosen.keys() & wanted.keys()}}
-        if options not in found:
-            found.append(options)
-    return found
+        options = {
+            **base_options,
+            **variant,
+            **{n: user_options[n] for n in base_options.keys() & user_options.keys()},
+        }
+        if options not in option_sets:
+            option_sets.append(options)
+    return option_sets

@@ -16,7 +16,7 @@ from tinymlaas.scheduler.rules.former_names import resolve_compiler_choices
 
 
 def chosen_compilers(
-    choice: str, described: Sequence[CompilerDescription]
+    choice: str, compilers: Sequence[CompilerDescription]
 ) -> list[CompilerDescription]:
     """Return the compilers that an order asks for: all, or the named ones, perhaps with the named
     kernels.
@@ -24,27 +24,31 @@ def chosen_compilers(
     Raises:
         UsageError: there is no such compiler. The reason lists the known ones.
     """
-    asked = resolve_compiler_choices(choice, described)
-    return [compiler for each in asked for compiler in _find_named(each, described)]
+    resolved_choices = resolve_compiler_choices(choice, compilers)
+    return [
+        compiler
+        for resolved_choice in resolved_choices
+        for compiler in _find_named(resolved_choice, compilers)
+    ]
 
 
-def _find_named(choice: str, described: Sequence[CompilerDescription]) -> list[CompilerDescription]:
+def _find_named(choice: str, compilers: Sequence[CompilerDescription]) -> list[CompilerDescription]:
     name, slash, kernels = choice.partition("/")
-    ordered = sorted(described, key=lambda each: each.name)
-    chosen = [each for each in ordered if choice in RACES or each.name == name]
-    if not chosen and name in COMPILER_OF.values():
+    ordered = sorted(compilers, key=lambda compiler: compiler.name)
+    matches = [compiler for compiler in ordered if choice in RACES or compiler.name == name]
+    if not matches and name in COMPILER_OF.values():
         raise UsageError(f"compiler {name} is {_install_hint(name)}")
-    if not chosen:
-        known = ", ".join(each.name for each in ordered) or "none"
-        raise UsageError(f"no compiler is called '{name}'; there are: {known}")
+    if not matches:
+        valid_names = ", ".join(compiler.name for compiler in ordered) or "none"
+        raise UsageError(f"no compiler is called '{name}'; there are: {valid_names}")
     if not slash:
-        return chosen
-    if kernels not in chosen[0].all_kernels:
-        if lack := chosen[0].unavailable.get(kernels):
+        return matches
+    if kernels not in matches[0].all_kernels:
+        if lack := matches[0].unavailable.get(kernels):
             raise UsageError(f"{choice}: {lack}")
-        known = ", ".join(chosen[0].all_kernels)
-        raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {known}")
-    return [chosen[0].model_copy(update={"kernels": (kernels,)})]
+        valid_names = ", ".join(matches[0].all_kernels)
+        raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {valid_names}")
+    return [matches[0].model_copy(update={"kernels": (kernels,)})]
 
 
 def suits_accelerator(compiler: CompilerDescription, accelerator: str) -> bool:
@@ -53,7 +57,7 @@ def suits_accelerator(compiler: CompilerDescription, accelerator: str) -> bool:
 
 
 def keep_capable_compilers(
-    order: CompileOrder, described: list[CompilerDescription], summary: ModelSummary
+    order: CompileOrder, compilers: list[CompilerDescription], summary: ModelSummary
 ) -> list[CompilerDescription]:
     """Return the compilers that support the job's ``--features``, ``--stream`` and ``--state``.
 
@@ -63,44 +67,50 @@ def keep_capable_compilers(
     Raises:
         UsageError: an option is meant for a compiler that is not able.
     """
-    able = [each for each in described if not each.can.lacking(summary)]
+    able = [compiler for compiler in compilers if not compiler.can.lacking(summary)]
     if not able:
-        return described
-    known = {name for each in able for name in each.options}
-    for other in described:
-        if theirs := sorted((order.options.keys() & other.options.keys()) - known):
+        return compilers
+    supported_options = {name for compiler in able for name in compiler.options}
+    for other in compilers:
+        if foreign_options := sorted(
+            (order.options.keys() & other.options.keys()) - supported_options
+        ):
             raise UsageError(
-                f"the option {theirs[0]} is for {other.name}, which does not take "
+                f"the option {foreign_options[0]} is for {other.name}, which does not take "
                 f"{' or '.join(other.can.lacking(summary))}: leave out one or the other"
             )
     return [
-        each
-        for each in described
-        if each.accelerators or each.custom_cores or not each.can.lacking(summary)
+        compiler
+        for compiler in compilers
+        if compiler.accelerators or compiler.custom_cores or not compiler.can.lacking(summary)
     ]
 
 
 def keep_compilers_for_board(
-    described: list[CompilerDescription], summary: ModelSummary, device: DeviceProfile
+    compilers: list[CompilerDescription], summary: ModelSummary, device: DeviceProfile
 ) -> list[CompilerDescription]:
     """Return the compilers whose candidates compete for the given board.
 
     Raises:
         UsageError: no compiler supports the board's custom core.
     """
-    chosen = [each for each in described if suits_accelerator(each, device.accelerator)]
+    contenders = [
+        compiler for compiler in compilers if suits_accelerator(compiler, device.accelerator)
+    ]
     if device.accelerator and device.core is Core.HOST:
         # The host only drives the chip, as it does a GPU, unless the chip cannot serve the order.
-        own = [each for each in chosen if each.accelerators]
-        if not own or not all(each.can.lacking(summary) for each in own):
-            chosen = own
+        chip_compilers = [compiler for compiler in contenders if compiler.accelerators]
+        if not chip_compilers or not all(
+            compiler.can.lacking(summary) for compiler in chip_compilers
+        ):
+            contenders = chip_compilers
     if custom := device.capability_class().custom_core:
-        chosen = [each for each in chosen if custom in each.custom_cores]
-        if not chosen:
+        contenders = [compiler for compiler in contenders if custom in compiler.custom_cores]
+        if not contenders:
             if name := COMPILER_OF.get(device.accelerator):
                 raise UsageError(f"compiler {name} is {_install_hint(name)}")
             raise UsageError(_no_vendor_compiler_message("core", custom))
-    return chosen
+    return contenders
 
 
 def missing_compiler_report(accelerator: str) -> CandidateReport:

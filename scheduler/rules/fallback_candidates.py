@@ -27,7 +27,9 @@ def hold_back_fallbacks(table: list[CandidateRow]) -> list[CandidateRow]:
     firsts = [row for row in table if row.item is not None and row.item.abilities.spare_kernels]
     left = []
     for row in table:
-        first = next((each for each in firsts if _is_fallback_for(row, each)), None)
+        first = next(
+            (primary_row for primary_row in firsts if _is_fallback_for(row, primary_row)), None
+        )
         if first is None:
             left.append(row)
         else:
@@ -65,8 +67,8 @@ def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
     spares = first.item.abilities.spare_kernels
     if row.item is not None:
         other = candidate_of(row.item)
-        found = (other.compiler, spares.get(other.task.kernels), other.task.options)
-        return found == (job.compiler, job.task.kernels, job.task.options)
+        stands_in_for = (other.compiler, spares.get(other.task.kernels), other.task.options)
+        return stands_in_for == (job.compiler, job.task.kernels, job.task.options)
     if row.report is None:
         return False
     return (row.report.compiler, spares.get(row.report.kernels)) == (job.compiler, job.task.kernels)
@@ -114,12 +116,12 @@ def _replace_with_fallback(plan: Plan, finished: CandidateRow) -> list[Candidate
     finished.spare = None
     if spare is None or report is None or not _is_refusal(report):
         return []
-    at = plan.table.index(finished)
+    index = plan.table.index(finished)
     if spare.item is None:  # it says that these kernels are not installed
-        plan.table.insert(at + 1, spare)
+        plan.table.insert(index + 1, spare)
         return []
     spare.refusal = report.reasons
-    plan.table[at] = plan.rows_by_build[spare.item.digest] = spare
+    plan.table[index] = plan.rows_by_build[spare.item.digest] = spare
     return [spare]
 
 
@@ -133,9 +135,11 @@ def activate_reserve_compilers(plan: Plan) -> bool:
     if not left_out.reserve or plan.pending_builds():
         return False
     sized = [(row, row.report) for row in plan.table if row.report and _has_size(row.report)]
-    own = left_out.own_compiler
+    own_compiler = left_out.own_compiler
     usable = (report for row, report in sized if not plan.broken_limits_of(row))
-    if own and any(report.compiler == own.name and _fits(report) for report in usable):
+    if own_compiler and any(
+        report.compiler == own_compiler.name and _fits(report) for report in usable
+    ):
         return False
     rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
     plan.table += rows

@@ -32,7 +32,7 @@ class CandidateEstimate:
     reasons: tuple[str, ...] = ()
 
 
-def fit(profile: DeviceProfile, found: Sequence[CandidateEstimate]) -> BoardFit:
+def fit(profile: DeviceProfile, candidates: Sequence[CandidateEstimate]) -> BoardFit:
     """Return the best verdict of all candidates on a board, and the numbers of one of them.
 
     The numbers are those of the compiler that leaves most room. Of its variants, the first with the
@@ -41,17 +41,27 @@ def fit(profile: DeviceProfile, found: Sequence[CandidateEstimate]) -> BoardFit:
     model that is far too large even by the lowest estimate.
     """
     capacity = _MemoryCapacity.from_profile(profile)
-    estimated = [(each, each.estimate) for each in found if each.estimate is not None]
-    lacks_estimate = any(each.estimate is None and not each.reasons for each in found)
+    estimated = [
+        (candidate, candidate.estimate)
+        for candidate in candidates
+        if candidate.estimate is not None
+    ]
+    lacks_estimate = any(
+        candidate.estimate is None and not candidate.reasons for candidate in candidates
+    )
     if not estimated:
         reasons = tuple(
-            f"{each.candidate.compiler.name}: {reason}" for each in found for reason in each.reasons
+            f"{candidate.candidate.compiler.name}: {reason}"
+            for candidate in candidates
+            for reason in candidate.reasons
         )
         verdict = Verdict.TIGHT if lacks_estimate else Verdict.NO
         return _bare_fit(profile, verdict, tuple(dict.fromkeys(reasons)))
     verdict = min((capacity.verdict(size) for _, size in estimated), key=_ORDER.__getitem__)
     if verdict in _ABLE:
-        estimated = [(each, size) for each, size in estimated if capacity.verdict(size) is verdict]
+        estimated = [
+            (candidate, size) for candidate, size in estimated if capacity.verdict(size) is verdict
+        ]
     best, estimate = min(estimated, key=lambda pair: capacity.used_fraction(pair[1]))
     if verdict not in _ABLE:
         uncertain = lacks_estimate or verdict is Verdict.UNLIKELY
@@ -110,9 +120,9 @@ def apply_time_limit(
     return board.model_copy(update=changes)
 
 
-def _differ_only_in_options(one: CandidateEstimate, other: CandidateEstimate) -> bool:
+def _differ_only_in_options(first: CandidateEstimate, other: CandidateEstimate) -> bool:
     """Return whether two candidates differ only in their options."""
-    a = one.candidate
+    a = first.candidate
     b = other.candidate
     return (a.compiler.name, a.kernels) == (b.compiler.name, b.kernels)
 
@@ -156,8 +166,8 @@ def _with_linked_figures(
     if report.size_level is Level.ESTIMATED and not report.checked:  # no linker is installed
         return board.model_copy(update={"reasons": report.reasons})
     notes = time_limit_notes(report, max_seconds, board.board)
-    found = {"verdict": Verdict.FITS, "reasons": (*report.reasons, *notes)}
-    return board.model_copy(update={**_fit_fields_of_report(report), **found})
+    verdict_fields = {"verdict": Verdict.FITS, "reasons": (*report.reasons, *notes)}
+    return board.model_copy(update={**_fit_fields_of_report(report), **verdict_fields})
 
 
 def _fit_fields_of_report(report: CandidateReport) -> dict[str, object]:
@@ -236,8 +246,8 @@ class _MemoryCapacity:
             max(estimate.ram_bytes, estimate.ram_at_least),
         )
         return tuple(
-            f"needs {size:,} B {what} of {room:,} B (estimated)"
-            for what, size, room in zip(("flash", "RAM"), needed, self.total, strict=True)
+            f"needs {size:,} B {memory_name} of {room:,} B (estimated)"
+            for memory_name, size, room in zip(("flash", "RAM"), needed, self.total, strict=True)
             if size > room
         )
 

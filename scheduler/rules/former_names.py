@@ -29,41 +29,45 @@ def is_outdated(compiler: CompilerDescription) -> bool:
     return FORMER_POOLS.get(compiler.name) in compiler.kernels
 
 
-def served_under_former_names(described: Sequence[CompilerDescription]) -> tuple[str, ...]:
+def served_under_former_names(compilers: Sequence[CompilerDescription]) -> tuple[str, ...]:
     """Return ``("native",)`` while old workers do that pool's work under a former name,
     or ``()``.
     """
-    return (NATIVE,) if any(map(is_outdated, described)) else ()
+    return (NATIVE,) if any(map(is_outdated, compilers)) else ()
 
 
-def means_native(choice: str, described: Sequence[CompilerDescription]) -> bool:
+def means_native(choice: str, compilers: Sequence[CompilerDescription]) -> bool:
     """Return whether the compiler name `choice` stands for `native` on this farm.
 
-    It does if an earlier release used that name for `native`, no pool in `described` still serves
+    It does if an earlier release used that name for `native`, none of the `compilers` still serves
     the name as that release did, and a `native` pool exists.
     """
-    return _is_renamed(choice, described) and any(each.name == NATIVE for each in described)
+    return _is_renamed(choice, compilers) and any(compiler.name == NATIVE for compiler in compilers)
 
 
-def _is_renamed(choice: str, described: Sequence[CompilerDescription]) -> bool:
+def _is_renamed(choice: str, compilers: Sequence[CompilerDescription]) -> bool:
     """Return whether `choice` is a former compiler name that no pool serves in the old way."""
     name = choice.partition("/")[0]
     if name == TFLM:
-        as_before = not any(each.name == TFLM and TFLM_SOURCE in each.kernels for each in described)
+        as_before = not any(
+            compiler.name == TFLM and TFLM_SOURCE in compiler.kernels for compiler in compilers
+        )
     else:
-        as_before = any(each.name == name and is_outdated(each) for each in described)
+        as_before = any(compiler.name == name and is_outdated(compiler) for compiler in compilers)
     return is_former_compiler_name(choice) and not as_before
 
 
-def resolve_compiler_choices(choice: str, described: Sequence[CompilerDescription]) -> list[str]:
-    """Return each ``NAME`` or ``NAME/KERNELS`` of the `described` compilers that `choice` means."""
-    by_name = {each.name: each for each in described}
-    asked = [choice]
-    if means_native(choice, described) or not is_former_compiler_name(choice):
-        asked = [
-            each for each in expand_choice(choice) if each.partition("/")[0] in by_name
-        ] or asked
-    return [_with_current_kernels(each, by_name.get(TFLM)) for each in asked]
+def resolve_compiler_choices(choice: str, compilers: Sequence[CompilerDescription]) -> list[str]:
+    """Return each ``NAME`` or ``NAME/KERNELS`` of the `compilers` that `choice` means."""
+    by_name = {compiler.name: compiler for compiler in compilers}
+    choices = [choice]
+    if means_native(choice, compilers) or not is_former_compiler_name(choice):
+        choices = [
+            expansion
+            for expansion in expand_choice(choice)
+            if expansion.partition("/")[0] in by_name
+        ] or choices
+    return [_with_current_kernels(name, by_name.get(TFLM)) for name in choices]
 
 
 def _with_current_kernels(choice: str, tflm: CompilerDescription | None) -> str:
@@ -79,16 +83,16 @@ def _with_current_kernels(choice: str, tflm: CompilerDescription | None) -> str:
     return f"{name}/{other}"
 
 
-def required_pools(choice: str, described: Sequence[CompilerDescription]) -> set[str]:
+def required_pools(choice: str, compilers: Sequence[CompilerDescription]) -> set[str]:
     """Return the pools that an order for `choice` cannot be planned without."""
     name = choice.partition("/")[0]
-    if is_former_compiler_name(choice) and not _is_renamed(choice, described):
+    if is_former_compiler_name(choice) and not _is_renamed(choice, compilers):
         return {name}
     return set(compilers_of(choice))
 
 
 def without_slower(
-    chosen: list[CompilerDescription], summary: ModelSummary, core: str, *, first: bool
+    compilers: list[CompilerDescription], summary: ModelSummary, core: str, *, first: bool
 ) -> list[CompilerDescription]:
     """Drop vendors' compilers that could beat `native` to a job that names a former compiler.
 
@@ -96,21 +100,23 @@ def without_slower(
     and one that emulates integers cannot win anyway. Compilers that emit source code stay, since
     they run only if `native` makes no module.
     """
-    if not any(each.name == NATIVE and core in each.all_cores for each in chosen):
-        return chosen
+    if not any(compiler.name == NATIVE and core in compiler.all_cores for compiler in compilers):
+        return compilers
     return [
-        each
-        for each in chosen
-        if each.name == NATIVE
-        or each.can.source_kernels
-        or not (first or each.can.emulates(summary))
+        compiler
+        for compiler in compilers
+        if compiler.name == NATIVE
+        or compiler.can.source_kernels
+        or not (first or compiler.can.emulates(summary))
     ]
 
 
-def former_name_note(choice: str, described: Sequence[CompilerDescription]) -> str:
+def former_name_note(choice: str, compilers: Sequence[CompilerDescription]) -> str:
     """Return the note for a user who asked for a compiler by the name of an earlier release."""
     name = choice.partition("/")[0]
-    lacks_tree = any(each.unavailable for each in described if each.name == name == CMSIS_NN)
+    lacks_tree = any(
+        compiler.unavailable for compiler in compilers if compiler.name == name == CMSIS_NN
+    )
     return renamed_compiler_note(choice, lacks_tree=lacks_tree)
 
 

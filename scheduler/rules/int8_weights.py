@@ -28,23 +28,29 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
     if order.first:  # the integer model is usable, and the job wants no more
         return False
     if report.evaluation.with_state:
-        is_suspect = any(code.matches(each) for code in _SUSPICIONS for each in report.warnings)
+        is_suspect = any(
+            code.matches(warning) for code in _SUSPICIONS for warning in report.warnings
+        )
         return report.mixed or is_suspect
-    floats = (each for each in report.layers or () if each.dtype is DType.FLOAT32)
-    return any(each.operator in _WITH_MATRICES for each in floats)
+    floats = (layer for layer in report.layers or () if layer.dtype is DType.FLOAT32)
+    return any(layer.operator in _WITH_MATRICES for layer in floats)
 
 
 def explain_int8_weights(
-    own: QuantisationReport, integers: QuantisationReport
+    report: QuantisationReport, integers: QuantisationReport
 ) -> QuantisationReport:
-    """Return the report `own` of a model with only int8 weights, plus a note on why it was made.
+    """Return the `report` of a model with only int8 weights, plus a note on why it was made.
 
     `integers` is the fully int8 model's report. For a model without state, its warnings are copied,
     because they say how the calibration could be better. They are marked, so that nobody takes them
     for this module's.
     """
     has_state = integers.evaluation is not None and integers.evaluation.with_state
-    others = () if has_state else integers.warnings
-    advice = [Code.ABOUT_PLAIN_INT8(warning=each) for each in others if each not in own.warnings]
-    warnings = (*own.warnings, Code.ONLY_WEIGHTS_QUANTISED(), *advice)
-    return own.model_copy(update={"warnings": warnings})
+    int8_warnings = () if has_state else integers.warnings
+    advice = [
+        Code.ABOUT_PLAIN_INT8(warning=warning)
+        for warning in int8_warnings
+        if warning not in report.warnings
+    ]
+    warnings = (*report.warnings, Code.ONLY_WEIGHTS_QUANTISED(), *advice)
+    return report.model_copy(update={"warnings": warnings})

@@ -36,23 +36,28 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     accelerator = board.accelerator if board else ""
     accelerator_compiler = COMPILER_OF.get(accelerator)
     unusable = [
-        each
-        for each in result.candidates
-        if each.compiler == accelerator_compiler and _is_farm_fault(each)
+        report
+        for report in result.candidates
+        if report.compiler == accelerator_compiler and _is_farm_fault(report)
     ]
     if accelerator_compiler and unusable and winner.compiler != accelerator_compiler:
-        why = shorten_first_reason(unusable[-1])
-        yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=accelerator_compiler, why=why)
+        reason = shorten_first_reason(unusable[-1])
+        yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=accelerator_compiler, why=reason)
     failed: dict[str, list[str]] = {}
-    for each in result.candidates:
+    for candidate in result.candidates:
         is_for_other_chip = (
-            each.compiler != accelerator_compiler and each.compiler in COMPILER_OF.values()
+            candidate.compiler != accelerator_compiler
+            and candidate.compiler in COMPILER_OF.values()
         )
-        is_noted_above = each in unusable and winner.compiler != accelerator_compiler
-        if each.status is CandidateStatus.FAILED and not is_for_other_chip and not is_noted_above:
-            failed.setdefault(shorten_first_reason(each), []).append(name_of(each))
-    for why, names in failed.items():
-        yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=why)
+        is_noted_above = candidate in unusable and winner.compiler != accelerator_compiler
+        if (
+            candidate.status is CandidateStatus.FAILED
+            and not is_for_other_chip
+            and not is_noted_above
+        ):
+            failed.setdefault(shorten_first_reason(candidate), []).append(name_of(candidate))
+    for reason, names in failed.items():
+        yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=reason)
 
 
 def _is_farm_fault(report: CandidateReport) -> bool:

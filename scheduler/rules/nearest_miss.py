@@ -50,14 +50,14 @@ def fails_only_on_limits(report: CandidateReport, limits: Limits) -> bool:
 def _excess_ratios(report: CandidateReport, limits: Limits) -> dict[str, float]:
     """Return use divided by limit, for each limit on size or time that a candidate exceeds."""
     pairs = {name: (getattr(report, name), getattr(limits, name)) for name in _FLAG_OF_SIZE}
-    found = {
+    ratios = {
         name: number / max(limit, 1)
         for name, (number, limit) in pairs.items()
         if number is not None and limit is not None and number > limit
     }
     if limits.seconds and (report.worst_milliseconds or 0.0) > 1e3 * limits.seconds:
-        found[_TIME] = (report.worst_milliseconds or 0.0) / (1e3 * limits.seconds)
-    return found
+        ratios[_TIME] = (report.worst_milliseconds or 0.0) / (1e3 * limits.seconds)
+    return ratios
 
 
 def _is_evaluated_compression(report: CandidateReport) -> bool:
@@ -134,11 +134,11 @@ def report_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileRes
             *describe_student(nearest.compression.student, nearest.compression.feature_share),
         )
     failures = (
-        with_text(reason, f"{name_of(each)}: {reason}")
-        for each in result.candidates
-        if each.status in (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
-        or each.compiler == COMPRESS
-        for reason in each.reasons
+        with_text(reason, f"{name_of(candidate)}: {reason}")
+        for candidate in result.candidates
+        if candidate.status in (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
+        or candidate.compiler == COMPRESS
+        for reason in candidate.reasons
     )
     reasons = (
         *_describe_miss(nearest.report, plan.order.race.limits),
@@ -148,15 +148,15 @@ def report_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileRes
     return result.model_copy(update={"reasons": tuple(dict.fromkeys(reasons))})
 
 
-def _report_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> CompileResult:
+def _report_winner_loss(plan: Plan, result: CompileResult, winner_index: int) -> CompileResult:
     """Append the winner's loss to `plan.notes`; return `result` with the reason why it won."""
-    # The result's candidates are the reports of these rows, so `chosen` is an index into both.
+    # The result's candidates are the reports of these rows, so `winner_index` applies to both.
     rows = [row for row in plan.table if row.report is not None]
     reports = [*result.candidates]
-    winner = reports[chosen]
+    winner = reports[winner_index]
     # A candidate is evaluated when it is about to win. If it has not won, it has lost too much.
     evaluated = filter(_is_evaluated_compression, reports)
-    too_lossy = next((each for each in evaluated if each is not winner), None)
+    too_lossy = next((report for report in evaluated if report is not winner), None)
     if winner.compression is None and plan.order.always_compresses:
         plan.notes += (Code.NOT_COMPRESSED(why=_explain_no_gain(plan, too_lossy)),)
     if winner.compression is not None and winner.loss is not None:  # older clients show only this
@@ -167,10 +167,10 @@ def _report_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> Compi
         if too_lossy is not None and too_lossy.compression != winner.compression:
             plan.notes += (Code.CHOSEN_BY_DATA(rejected=name_of(too_lossy)),)
         won = _WON_BY_SPEED if plan.order.wants_fastest else _WON_BY_LOSS
-        reports[chosen] = winner.model_copy(update={"won": won})
+        reports[winner_index] = winner.model_copy(update={"won": won})
         # The plain int8 model's errors and warnings are not those of this module.
         result = result.model_copy(update={"candidates": tuple(reports), "quantisation": None})
-    plan.notes += rows[chosen].remarks
+    plan.notes += rows[winner_index].remarks
     return result
 
 
@@ -233,7 +233,7 @@ def suggest_int8_weights(plan: Plan, result: CompileResult) -> tuple[str, ...]:
         model = row.summary
         if model and row.board and model.stateful and model.dtype is DType.FLOAT32:
             memory = row.board.capability_class().memory
-            regions = [each.length for each in memory if each.kind is MemoryKind.FLASH]
+            regions = [region.length for region in memory if region.kind is MemoryKind.FLASH]
             flash = plan.order.race.limits.flash_bytes or max(regions, default=0)
             int8_weight_bytes = model.weight_bytes / 4
             if int8_weight_bytes < flash < model.weight_bytes:
@@ -249,6 +249,6 @@ def needs_smaller_model(result: CompileResult, limits: Limits) -> bool:
 
 def _lacks_memory(report: CandidateReport) -> bool:
     """Return whether fewer weights could make a candidate fit; they cannot for an FPGA's logic."""
-    if (own := report.own_memory) is not None:
-        return own.needed_bytes > own.available_bytes
+    if (chip_memory := report.own_memory) is not None:
+        return chip_memory.needed_bytes > chip_memory.available_bytes
     return report.cause is ReasonCode.TOO_LARGE

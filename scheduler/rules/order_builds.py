@@ -40,7 +40,7 @@ _CODE_BYTES = 64 << 10  # few modules have more
 def make_build_work_items(
     order: CompileOrder,
     inspection: Inspection,
-    described: Sequence[CompilerDescription],
+    descriptions: Sequence[CompilerDescription],
     device: DeviceProfile,
     service_of: Callable[[str], str],
 ) -> list[WorkItem | CandidateReport]:
@@ -51,20 +51,22 @@ def make_build_work_items(
     Raises:
         Rejection: the compiler, kernels or options are not valid.
     """
-    chosen = chosen_compilers(order.compiler, described)
+    contenders = chosen_compilers(order.compiler, descriptions)
     compiler_options = order.options
     is_updatable = wants_updatable(order)
     if is_updatable:
-        chosen, compiler_options = choose_for_updatable(order, chosen, device)
-    if means_native(order.compiler, described):  # the order has a former name of our own compiler
-        chosen = without_slower(chosen, inspection.summary, device.core, first=order.first)
+        contenders, compiler_options = choose_for_updatable(order, contenders, device)
+    if means_native(
+        order.compiler, descriptions
+    ):  # the order has a former name of our own compiler
+        contenders = without_slower(contenders, inspection.summary, device.core, first=order.first)
 
     candidates: list[WorkItem | CandidateReport] = []
     # A compiler that the user has named is not filtered out: its rejection says what it lacks.
     if order.compiler in RACES:
-        capable = keep_capable_compilers(order, chosen, inspection.summary)
-        chosen = keep_compilers_for_board(capable, inspection.summary, device)
-        has_accelerator_compiler = any(each.accelerators for each in chosen)
+        capable = keep_capable_compilers(order, contenders, inspection.summary)
+        contenders = keep_compilers_for_board(capable, inspection.summary, device)
+        has_accelerator_compiler = any(compiler.accelerators for compiler in contenders)
         # An updatable job has dropped that compiler above, even if it is installed.
         if device.accelerator and not has_accelerator_compiler and not is_updatable:
             candidates.append(missing_compiler_report(device.accelerator))
@@ -73,8 +75,8 @@ def make_build_work_items(
     # This filter comes last, so that such a compiler is not reported as missing.
     is_derived_model = inspection.source_digest != order.model.digest
     if is_derived_model and order.float_races:
-        chosen = [each for each in chosen if not each.can.calibration_samples]
-        if not chosen:
+        contenders = [compiler for compiler in contenders if not compiler.can.calibration_samples]
+        if not contenders:
             return candidates
 
     settings = BuildSettings(
@@ -83,18 +85,18 @@ def make_build_work_items(
         objective=order.objective,
         options=compiler_options,  # the user's, and the one that --updatable implies
         shapes=order.shapes,
-        race=order.compiler in RACES or not _picks_a_variant(order, chosen),
+        race=order.compiler in RACES or not _picks_a_variant(order, contenders),
         module=_make_module_settings(order, inspection, device),
         flash_matters=_flash_size_matters(order, inspection.summary, device),
         ram_matters=_ram_size_matters(order, inspection.summary, device),
         ram=order.race.limits.ram_bytes,
         board_options=board_options(device, asked=order.options),
         calibration=order.calibration.samples.digest if order.calibration else None,
-        capable_compilers=_name_capable_compilers(described, inspection.summary, device),
+        capable_compilers=_name_capable_compilers(descriptions, inspection.summary, device),
     )
     check_classes(settings.module.classes, inspection.summary)
-    compilers = {each.name: each for each in chosen}
-    for job in make_candidate_jobs(inspection, chosen, settings, service_of):
+    compilers = {compiler.name: compiler for compiler in contenders}
+    for job in make_candidate_jobs(inspection, contenders, settings, service_of):
         if isinstance(job, CandidateReport):  # rejected without a build
             candidates.append(job)
         else:
@@ -118,11 +120,15 @@ def _make_module_settings(
 
 
 def _name_capable_compilers(
-    described: Sequence[CompilerDescription], summary: ModelSummary, device: DeviceProfile
+    compilers: Sequence[CompilerDescription], summary: ModelSummary, device: DeviceProfile
 ) -> tuple[str, ...]:
     """Return the compilers that can build the model's features, stream and state for the board."""
-    for_board = (each for each in described if suits_accelerator(each, device.accelerator))
-    return tuple(sorted(each.name for each in for_board if not each.can.lacking(summary)))
+    for_board = (
+        compiler for compiler in compilers if suits_accelerator(compiler, device.accelerator)
+    )
+    return tuple(
+        sorted(compiler.name for compiler in for_board if not compiler.can.lacking(summary))
+    )
 
 
 def _anomaly_score(order: CompileOrder, summary: ModelSummary) -> AnomalyScore | None:
@@ -144,11 +150,11 @@ def _header_detector_settings(order: CompileOrder, summary: ModelSummary) -> Hea
     return order.detector
 
 
-def _picks_a_variant(order: CompileOrder, chosen: Sequence[CompilerDescription]) -> bool:
+def _picks_a_variant(order: CompileOrder, compilers: Sequence[CompilerDescription]) -> bool:
     """Return whether the user's options already select one variant of the compiler."""
     varied = {OBJECTIVE_OPTION, RAM_LIMIT, *PACKED}
-    for each in chosen:
-        varied.update(*each.variants, *(v.options for v in each.conditional_variants or ()))
+    for compiler in compilers:
+        varied.update(*compiler.variants, *(v.options for v in compiler.conditional_variants or ()))
     return not varied.isdisjoint(order.options)
 
 

@@ -264,7 +264,7 @@ class Plan:
 
     def reports(self) -> list[CandidateReport]:
         """Return the reports of finished candidates, in order."""
-        return [each.report for each in self.table if each.report is not None]
+        return [row.report for row in self.table if row.report is not None]
 
     def unsampled_places(self) -> set[int]:
         """Return the indices in `reports` of the candidates whose run on samples is put off."""

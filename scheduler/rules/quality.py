@@ -50,21 +50,25 @@ class QualityChecks:
         """Return the checks without ``--limit``, which waits for a module's run on the samples."""
         return replace(self, limits=self.limits.model_copy(update={"metrics": None}))
 
-    def apply_to_report(self, report: CandidateReport, own: Evaluation | None) -> CandidateReport:
-        """Add broken quality limits and warnings to `report`. `own` is its module's evaluation."""
-        if own is not None and report.own_arithmetic is not None:
+    def apply_to_report(
+        self, report: CandidateReport, evaluation: Evaluation | None
+    ) -> CandidateReport:
+        """Add broken quality limits and warnings to `report`, by its module's `evaluation`."""
+        if evaluation is not None and report.own_arithmetic is not None:
             # These are against its compiler's model, and would hide what quantising has changed.
-            own = own.with_metrics([m for m in own.all_metrics if m.name not in AGAINST_ORIGINAL])
-        found = self.check_evaluation(own, report.anomaly_threshold)
-        facts = {"shortfalls": found.broken or None, "doubts": found.doubts or None}
+            evaluation = evaluation.with_metrics(
+                [m for m in evaluation.all_metrics if m.name not in AGAINST_ORIGINAL]
+            )
+        findings = self.check_evaluation(evaluation, report.anomaly_threshold)
+        facts = {"shortfalls": findings.broken or None, "doubts": findings.doubts or None}
         return report.model_copy(update=facts)
 
     def compare_with_float_module(
-        self, report: CandidateReport, own: Evaluation, original: Evaluation
+        self, report: CandidateReport, evaluation: Evaluation, original: Evaluation
     ) -> CandidateReport:
         """Recheck a quantised module's quality against the float module's on the same samples."""
-        compared = _compare(original, own)
-        rechecked = replace(self, compared=compared).apply_to_report(report, own)
+        compared = _compare(original, evaluation)
+        rechecked = replace(self, compared=compared).apply_to_report(report, evaluation)
         if rechecked.shortfalls or self.limits.accept_loss:
             # The recheck may reject a module, but neither clears nor rewords a rejection.
             return report if report.shortfalls or not rechecked.shortfalls else rechecked
@@ -74,15 +78,17 @@ class QualityChecks:
         return report
 
     def check_evaluation(
-        self, own: Evaluation | None, threshold: AnomalyThreshold | None
+        self, evaluation: Evaluation | None, threshold: AnomalyThreshold | None
     ) -> Findings:
-        """Check a module by its `own` evaluation, and by the `threshold` in its header."""
+        """Check a module by its own `evaluation`, and by the `threshold` in its header."""
         user_limits = self.limits.metrics or ()
         compared = self.compared
         of_quantiser = compared
         if not self.quantised:
             # The model as given is the original, from which a verified module does not differ.
-            user_limits = tuple(each for each in user_limits if each.name not in AGAINST_ORIGINAL)
+            user_limits = tuple(
+                limit for limit in user_limits if limit.name not in AGAINST_ORIGINAL
+            )
             compared, of_quantiser = None, compared and _original_metrics(compared)
         is_threshold_untested = False
         if threshold is not None:
@@ -90,21 +96,28 @@ class QualityChecks:
             of_quantiser = of_quantiser and of_quantiser.with_metrics(
                 [m for m in of_quantiser.all_metrics if not _is_of_alarms(m, of_quantiser)]
             )
-            if is_threshold_untested := own is None:
-                own = _evaluation_of_threshold(threshold, of_quantiser)
-        found = check_by_default(
-            compared, _merge(own, of_quantiser), user_limits, accept_loss=self.limits.accept_loss
+            if is_threshold_untested := evaluation is None:
+                evaluation = _evaluation_of_threshold(threshold, of_quantiser)
+        findings = check_by_default(
+            compared,
+            _merge(evaluation, of_quantiser),
+            user_limits,
+            accept_loss=self.limits.accept_loss,
         )
         if is_threshold_untested and any(
-            each.name is MetricName.FALSE_ALARMS for each in user_limits
+            limit.name is MetricName.FALSE_ALARMS for limit in user_limits
         ):
-            return replace(found, doubts=(*found.doubts, Code.THRESHOLD_NOT_TESTED()))
-        return found
+            return replace(findings, doubts=(*findings.doubts, Code.THRESHOLD_NOT_TESTED()))
+        return findings
 
 
 def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
     """Return whether a metric depends on an anomaly threshold."""
-    alarming = (each.output for each in evaluation.metrics if each.threshold is not None)
+    alarming = (
+        other_metric.output
+        for other_metric in evaluation.metrics
+        if other_metric.threshold is not None
+    )
     return metric.name in (MetricName.FALSE_ALARMS, MetricName.RECALL) and metric.output in alarming
 
 
@@ -126,43 +139,52 @@ def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateRe
     loss = report.own_arithmetic.loss if report.own_arithmetic else None
     if loss is None or loss.evaluation is None or limits.loss is not None:
         return report  # --max-loss replaces the default limits, and checks the others itself
-    named = [each for each in limits.metrics or () if each.name in AGAINST_ORIGINAL]
-    found = check_user_limits(loss.evaluation, named)
-    broken = found.broken
-    doubts = found.doubts
+    relative_limits = [limit for limit in limits.metrics or () if limit.name in AGAINST_ORIGINAL]
+    findings = check_user_limits(loss.evaluation, relative_limits)
+    broken = findings.broken
+    doubts = findings.doubts
     if not limits.accept_loss:
         damage = check_default_limits(loss.evaluation)
         doubts += damage.doubts
         if damage.broken:
-            why = f"the chip's arithmetic has damaged the model: {headline(damage.broken)}"
-            broken += (f"{why}; --accept-loss allows that",)
+            reason = f"the chip's arithmetic has damaged the model: {headline(damage.broken)}"
+            broken += (f"{reason}; --accept-loss allows that",)
     shortfalls = tuple(dict.fromkeys((*(report.shortfalls or ()), *broken)))
     doubts = tuple(dict.fromkeys((*(report.doubts or ()), *doubts)))
     return report.model_copy(update={"shortfalls": shortfalls or None, "doubts": doubts or None})
 
 
-def _merge(own: Evaluation | None, other: Evaluation | None) -> Evaluation | None:
-    """Merge two evaluations: the module's `own` metrics, plus those that only `other` has."""
-    if own is None or other is None:
-        return own or other
+def _merge(evaluation: Evaluation | None, other: Evaluation | None) -> Evaluation | None:
+    """Return the metrics of the module's `evaluation`, plus those that only `other` has."""
+    if evaluation is None or other is None:
+        return evaluation or other
     # Without a threshold in its header, a module alone always has 1% of false alarms.
-    alarming = {each.output for each in other.all_metrics if each.threshold is not None}
-    of_other = {(each.name, each.output) for each in other.all_metrics if each.output in alarming}
-    kept = [each for each in own.all_metrics if (each.name, each.output) not in of_other]
-    measured = {(each.name, each.output) for each in kept}
-    more = (each for each in other.all_metrics if (each.name, each.output) not in measured)
-    return own.with_metrics((*kept, *more))
+    alarming = {metric.output for metric in other.all_metrics if metric.threshold is not None}
+    of_other = {
+        (metric.name, metric.output) for metric in other.all_metrics if metric.output in alarming
+    }
+    module_metrics = [
+        metric for metric in evaluation.all_metrics if (metric.name, metric.output) not in of_other
+    ]
+    measured = {(metric.name, metric.output) for metric in module_metrics}
+    extra_metrics = (
+        metric for metric in other.all_metrics if (metric.name, metric.output) not in measured
+    )
+    return evaluation.with_metrics((*module_metrics, *extra_metrics))
 
 
-def _compare(original: Evaluation, own: Evaluation) -> Evaluation:
+def _compare(original: Evaluation, evaluation: Evaluation) -> Evaluation:
     """Compare the original model's and a module's evaluations, which were made separately.
 
     Their predictions cannot be paired by sample, so a loss counts only as far as the confidence
     intervals are apart.
     """
-    before = {(each.name, each.output, each.part): each.module for each in original.all_metrics}
+    before = {
+        (old_metric.name, old_metric.output, old_metric.part): old_metric.module
+        for old_metric in original.all_metrics
+    }
     metrics = []
-    for metric in own.all_metrics:
+    for metric in evaluation.all_metrics:
         if (old := before.get((metric.name, metric.output, metric.part))) is not None:
             good, bad = (
                 (old, metric.module) if metric.name.higher_is_better else (metric.module, old)
@@ -171,7 +193,7 @@ def _compare(original: Evaluation, own: Evaluation) -> Evaluation:
                 value=good.value - bad.value, low=good.low - bad.high, high=good.high - bad.low
             )
             metrics.append(metric.model_copy(update={"original": old, "loss": loss}))
-    return own.with_metrics(metrics)
+    return evaluation.with_metrics(metrics)
 
 
 def _original_metrics(compared: Evaluation) -> Evaluation:
@@ -181,5 +203,7 @@ def _original_metrics(compared: Evaluation) -> Evaluation:
     def turned(metric: Metric) -> Metric:
         return metric.model_copy(update={"module": metric.original or perfect, "original": None})
 
-    kept = (each for each in compared.all_metrics if each.name not in AGAINST_ORIGINAL)
-    return compared.with_metrics([*map(turned, kept)])
+    absolute_metrics = (
+        metric for metric in compared.all_metrics if metric.name not in AGAINST_ORIGINAL
+    )
+    return compared.with_metrics([*map(turned, absolute_metrics)])

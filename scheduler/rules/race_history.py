@@ -127,8 +127,8 @@ def _score_from_history(
 
 def _is_same_candidate(entry: PastCandidateResult, job: CandidateJob) -> bool:
     task = job.task
-    ours = (job.compiler, task.kernels, task.options)
-    return (entry.compiler, entry.kernels, entry.options) == ours
+    job_identity = (job.compiler, task.kernels, task.options)
+    return (entry.compiler, entry.kernels, entry.options) == job_identity
 
 
 def _relative_costs(
@@ -181,7 +181,7 @@ def _count_operators(summary: ModelSummary) -> dict[str, int]:
     return dict(counts)
 
 
-def _cosine_similarity(one: Mapping[str, int], other: Mapping[str, int]) -> float:
-    dot = sum(log1p(one[name]) * log1p(other[name]) for name in one.keys() & other.keys())
-    lengths = [sqrt(sum(log1p(n) ** 2 for n in each.values())) for each in (one, other)]
+def _cosine_similarity(first: Mapping[str, int], other: Mapping[str, int]) -> float:
+    dot = sum(log1p(first[name]) * log1p(other[name]) for name in first.keys() & other.keys())
+    lengths = [sqrt(sum(log1p(n) ** 2 for n in counts.values())) for counts in (first, other)]
     return dot / (lengths[0] * lengths[1]) if all(lengths) else 0.0

@@ -41,7 +41,7 @@ def broken_limits(report: CandidateReport, limits: Limits, *, unsampled: bool = 
 
 
 def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator[str]:
-    for what, number, limit in (
+    for quantity, number, limit in (
         ("bytes of flash", report.flash_bytes, limits.flash_bytes),
         ("bytes of RAM", report.ram_bytes, limits.ram_bytes),
         ("instructions", report.instructions, limits.instructions),
@@ -49,9 +49,9 @@ def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator
         if limit is None:
             continue
         if number is None:
-            yield f"its {what} are not known, so the limit of {limit:,} cannot be checked"
+            yield f"its {quantity} are not known, so the limit of {limit:,} cannot be checked"
         elif number > limit:
-            yield f"{number:,} {what}, more than the {limit:,} allowed"
+            yield f"{number:,} {quantity}, more than the {limit:,} allowed"
     if limits.seconds is not None:
         max_ms = 1e3 * limits.seconds
         if (took := report.worst_milliseconds) is None:
@@ -69,9 +69,9 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
         if report.loss is None:  # it is measured if it would win, and judged again then
             return
         if report.loss.value > limits.loss + _ROUNDING:
-            found = percent(report.loss.value)
-            most = percent(limits.loss)
-            yield f"its loss is {found}, up to {most} is allowed"
+            actual_text = percent(report.loss.value)
+            limit_text = percent(limits.loss)
+            yield f"its loss is {actual_text}, up to {limit_text} is allowed"
         if report.loss.evaluation is not None:
             yield from check_part_losses(report.loss.evaluation, limits.loss).broken[:_LOST_PARTS]
             yield from check_user_limits(report.loss.evaluation, limits.metrics or ()).broken[
@@ -81,15 +81,21 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
             yield "the workers are too old to measure what --limit names: upgrade them"
     # The remaining limits also apply without --max-loss.
     error = error_against_original(report)
-    own = report.own_arithmetic
-    if own is not None and own.calibration_samples and own.loss is None:
+    chip_arithmetic = report.own_arithmetic
+    if (
+        chip_arithmetic is not None
+        and chip_arithmetic.calibration_samples
+        and chip_arithmetic.loss is None
+    ):
         error = None  # it was measured only on the samples that the compiler was given
     if limits.error is not None and (error is None or error > limits.error):
-        found = "not known" if error is None else f"{error:.6g} of the output's range"
-        yield f"its error is {found}, up to {limits.error:g} is allowed"
+        actual_text = "not known" if error is None else f"{error:.6g} of the output's range"
+        yield f"its error is {actual_text}, up to {limits.error:g} is allowed"
     if limits.accuracy is not None and (report.accuracy or 0.0) < limits.accuracy:
-        found = "not known" if report.accuracy is None else f"{100 * report.accuracy:.6g}%"
-        problem = f"its accuracy is {found}, at least {100 * limits.accuracy:.6g}% is required"
+        actual_text = "not known" if report.accuracy is None else f"{100 * report.accuracy:.6g}%"
+        problem = (
+            f"its accuracy is {actual_text}, at least {100 * limits.accuracy:.6g}% is required"
+        )
         if report.accuracy is None and report.checked:
             problem += "; only a classifier has one: see --meaning, or use --limit auc=SHARE"
         yield problem
@@ -103,7 +109,7 @@ def tag_quantised(report: CandidateReport, quantised: QuantisationReport | None)
     """
     if quantised is None:
         return report
-    errors = [each.max_error for each in quantised.errors]
+    errors = [output_error.max_error for output_error in quantised.errors]
     if quantised.evaluation is not None:  # it counts each value in its own range
         errors.append(largest_error(quantised.evaluation))
     error = max(errors, default=None)
@@ -138,24 +144,24 @@ class EarlyEndRules:
         return self.first and checked and not broken_limits(report, self.limits)
 
     def skipped_report(
-        self, job: CandidateJob, begun: bool, done: Iterable[CandidateReport]
+        self, job: CandidateJob, has_begun: bool, done: Iterable[CandidateReport]
     ) -> CandidateReport:
         """Return the report of a candidate that was not finished because the race ended early.
 
         `done` are the finished candidates: either one of them ended the race, or the time was up.
         """
-        what = "not finished" if begun else "not tried"
+        state_text = "not finished" if has_begun else "not tried"
         if done := [*filter(self.is_good_enough, done)]:
-            verified = any(each.status is CandidateStatus.VERIFIED for each in done)
-            why = f"because another was {'verified' if verified else 'checked'} first"
+            verified = any(report.status is CandidateStatus.VERIFIED for report in done)
+            reason = f"because another was {'verified' if verified else 'checked'} first"
         else:
-            why = f"within the budget of {self.budget or 0.0:g} s"
+            reason = f"within the budget of {self.budget or 0.0:g} s"
         return CandidateReport(
             compiler=job.compiler,
             kernels=job.task.kernels,
             options=job.task.options,
             status=CandidateStatus.SKIPPED,
-            reasons=(Message(f"{what} {why}", "skipped"),),
+            reasons=(Message(f"{state_text} {reason}", "skipped"),),
             action_digest=job.action_digest,
         )
 
@@ -176,10 +182,10 @@ class _RankingMetrics:
         """
         reports = list(reports)
         measured = any(report.cycle_level is Level.MEASURED for report in reports)
-        counted = [r.cycles for r in reports if (r.cycles, r.instructions) != (None, None)]
+        cycle_counts = [r.cycles for r in reports if (r.cycles, r.instructions) != (None, None)]
         clocks = any(report.chip and report.chip.clock_hz for report in reports)
         on_board = any(report.on_board for report in reports)
-        return cls(bool(counted) and None not in counted, measured, clocks, on_board)
+        return cls(bool(cycle_counts) and None not in cycle_counts, measured, clocks, on_board)
 
     def value(self, report: CandidateReport, objective: Objective) -> int | None:
         if self.on_board and objective is Objective.LATENCY:
@@ -280,7 +286,7 @@ def rank(
     if not all(candidates[index].emulated for index in remaining):
         lost |= {index: _EMULATED for index in remaining if candidates[index].emulated}
         remaining = [index for index in remaining if not candidates[index].emulated]
-    forms = [(each.quantised, each.int8_weights) for each in candidates]
+    forms = [(report.quantised, report.int8_weights) for report in candidates]
     forms_with_exact = {forms[index] for index in remaining if candidates[index].equal}
     inexact = [i for i in remaining if forms[i] in forms_with_exact and not candidates[i].equal]
     inexact = [index for index in inexact if candidates[index].own_arithmetic is None]
@@ -296,27 +302,32 @@ def rank(
     costs = _log_costs({index: candidates[index] for index in remaining}, weights, metrics)
     lowest_cost = min(costs.values())
     near = [index for index in remaining if costs[index] <= lowest_cost + log(1 + NEAR)]
-    chosen = min(
+    winner_index = min(
         near, key=lambda index: (*_sort_key(candidates[index], costs[index], metrics), index)
     )
     given_weights = race.weights or weights  # as the user gave them, not scaled
     for index in remaining:
-        log_cost_ratio = 0.0 if index in near else costs[index] - costs[chosen]
-        why = _explain_loss(
-            candidates[index], candidates[chosen], given_weights, log_cost_ratio, metrics
+        log_cost_ratio = 0.0 if index in near else costs[index] - costs[winner_index]
+        reason = _explain_loss(
+            candidates[index], candidates[winner_index], given_weights, log_cost_ratio, metrics
         )
-        lost[index] = Message(why, "outranked")
+        lost[index] = Message(reason, "outranked")
     won = Message(
-        _explain_why_won(candidates, chosen, remaining, near, given_weights, metrics), "chosen"
+        _explain_why_won(candidates, winner_index, remaining, near, given_weights, metrics),
+        "chosen",
     )
     close = (index for index in remaining if costs[index] <= lowest_cost + log(_OUT_OF_REACH))
-    contenders = sorted(close, key=lambda index: (index != chosen, costs[index]))
-    return Ranking(chosen, lost | {chosen: ""}, won, contenders)
+    contenders = sorted(close, key=lambda index: (index != winner_index, costs[index]))
+    return Ranking(winner_index, lost | {winner_index: ""}, won, contenders)
 
 
 def _describe_output_error(report: CandidateReport) -> str:
-    how = "" if report.max_rel_error is None else f" ({report.max_rel_error:.2g} of the range)"
-    return f"its outputs are only close to the reference's{how}, while another's are identical"
+    error_text = (
+        "" if report.max_rel_error is None else f" ({report.max_rel_error:.2g} of the range)"
+    )
+    return (
+        f"its outputs are only close to the reference's{error_text}, while another's are identical"
+    )
 
 
 def _log_costs(
@@ -328,12 +339,12 @@ def _log_costs(
     """
     costs = dict.fromkeys(reports, 0.0)
     for objective, weight in weights.items():
-        known = [n for r in reports.values() if (n := by.value(r, objective)) is not None]
+        known_numbers = [n for r in reports.values() if (n := by.value(r, objective)) is not None]
         for index, report in reports.items():
             number = by.value(report, objective)
             if number is not None:
-                costs[index] += weight * log(max(number, 1) / max(min(known), 1))
-            elif known:
+                costs[index] += weight * log(max(number, 1) / max(min(known_numbers), 1))
+            elif known_numbers:
                 costs[index] = inf
     return costs
 
@@ -361,54 +372,64 @@ def _sort_key(
 
 def _explain_loss(
     report: CandidateReport,
-    chosen: CandidateReport,
+    winner: CandidateReport,
     weights: Mapping[Objective, float],
     above: float,
     by: _RankingMetrics,
 ) -> str:
-    """Return why a candidate lost to the `chosen` one. `above` is the log of their cost ratio."""
-    numbers = {each: (by.value(report, each), by.value(chosen, each)) for each in Objective}
-    if all(own == other for own, other in numbers.values()):
+    """Return why a candidate lost to the `winner`. `above` is the log of their cost ratio."""
+    numbers = {
+        criterion: (by.value(report, criterion), by.value(winner, criterion))
+        for criterion in Objective
+    }
+    if all(loser_figure == other for loser_figure, other in numbers.values()):
         return "the same speed, flash and RAM as the chosen one"
-    for each in weights:
-        if numbers[each][0] is None and numbers[each][1] is not None:
-            untimed = by.on_board and each is Objective.LATENCY
-            return _NOT_TIMED if untimed else f"its {by.label(each)} are not known"
+    for objective in weights:
+        if numbers[objective][0] is None and numbers[objective][1] is not None:
+            untimed = by.on_board and objective is Objective.LATENCY
+            return _NOT_TIMED if untimed else f"its {by.label(objective)} are not known"
     if above <= 0:
-        unknown = [by.label(each) for each in weights if numbers[each] == (None, None)]
+        unknown = [
+            by.label(criterion) for criterion in weights if numbers[criterion] == (None, None)
+        ]
         alike = f"{' and '.join(unknown)} are not known for either" if unknown else _AS_GOOD
         size = _flash_plus_ram_bytes(report)
-        least = _flash_plus_ram_bytes(chosen)
+        least = _flash_plus_ram_bytes(winner)
         if size is None or least is None or size <= least:
             return alike
         return f"{alike} but larger: {size:,} bytes of flash and RAM together, not {least:,}"
-    known = {each: (own or 0, other or 0) for each, (own, other) in numbers.items()}
+    filled_numbers = {
+        criterion: (number or 0, other or 0) for criterion, (number, other) in numbers.items()
+    }
     if len(weights) > 1:
         parts = (
-            f"{own / max(other, 1):.3g} times the chosen one's {by.label(each)}"
-            for each, (own, other) in known.items()
-            if each in weights
+            f"{number / max(other, 1):.3g} times the chosen one's {by.label(criterion)}"
+            for criterion, (number, other) in filled_numbers.items()
+            if criterion in weights
         )
         return f"{', '.join(parts)}: {exp(above):.3g} times its cost ({_weights_text(weights, by)})"
     (only,) = weights
-    own, other = known[only]
-    why = f"{own:,} {by.label(only)}, {own / max(other, 1):.3g} times the chosen one's {other:,}"
-    if only is Objective.LATENCY and (report.instructions or inf) < (chosen.instructions or 0):
-        why += ": it executes fewer instructions, but on this board they take longer"
-    return why
+    loser_figure, other = filled_numbers[only]
+    reason = (
+        f"{loser_figure:,} {by.label(only)}, "
+        f"{loser_figure / max(other, 1):.3g} times the chosen one's {other:,}"
+    )
+    if only is Objective.LATENCY and (report.instructions or inf) < (winner.instructions or 0):
+        reason += ": it executes fewer instructions, but on this board they take longer"
+    return reason
 
 
 def _explain_why_won(
     candidates: Sequence[CandidateReport],
-    chosen: int,
+    winner_index: int,
     left: Sequence[int],
     near: Sequence[int],
     weights: Mapping[Objective, float],
     by: _RankingMetrics,
 ) -> str:
-    """Return why `chosen` won among those `left`. `near` are the candidates of similar cost."""
+    """Return why the winner won among those `left`. `near` are the candidates of similar cost."""
     if len(left) == 1:
-        if any(each.status is CandidateStatus.SKIPPED for each in candidates):
+        if any(report.status is CandidateStatus.SKIPPED for report in candidates):
             return "the only usable candidate of those that were tried"
         return f"the only candidate that {'can be used' if len(candidates) > 1 else 'was built'}"
     if len(weights) > 1:
@@ -423,7 +444,7 @@ def _explain_why_won(
         by_board = by.on_board and Objective.LATENCY in weights
         count = sum(1 for index in left if not by_board or candidates[index].on_board)
         return f"the {best} of {count}" if count > 1 else _ONLY_TIMED
-    size = _flash_plus_ram_bytes(candidates[chosen])
+    size = _flash_plus_ram_bytes(candidates[winner_index])
     small = "" if size is None else f" ({size:,} bytes of flash and RAM together)"
     return (
         f"{len(near)} candidates are within {NEAR:.0%} of the {best}; this is the smallest{small}"
@@ -431,7 +452,11 @@ def _explain_why_won(
 
 
 def _weights_text(weights: Mapping[Objective, float], by: _RankingMetrics) -> str:
-    parts = (f"{by.label(each)} {weights[each]:g}" for each in Objective if each in weights)
+    parts = (
+        f"{by.label(objective)} {weights[objective]:g}"
+        for objective in Objective
+        if objective in weights
+    )
     return f"by weights: {', '.join(parts)}"
 
 
@@ -441,15 +466,17 @@ def pareto_front(candidates: Sequence[CandidateReport]) -> set[int]:
     More exactly: no other is at least as good in all three and better in one. Candidates with equal
     numbers are all returned. Two candidates are compared by a board's cycles if both have them.
     """
-    on_board = {index: each for index, each in enumerate(candidates) if each.on_board}
+    on_board = {index: report for index, report in enumerate(candidates) if report.on_board}
     if not on_board:
         dominators = _dominators(dict(enumerate(candidates)))
-        return {index for index, others in dominators.items() if not others}
+        return {index for index, better_ones in dominators.items() if not better_ones}
     # Compare all by their modelled cycles, and then correct the pairs that were both measured.
-    dominators = _dominators({index: _as_modelled(each) for index, each in enumerate(candidates)})
-    for index, others in _dominators(on_board).items():
-        dominators[index] = (dominators.get(index, set()) - on_board.keys()) | others
-    return {index for index, others in dominators.items() if not others}
+    dominators = _dominators(
+        {index: _as_modelled(report) for index, report in enumerate(candidates)}
+    )
+    for index, board_dominators in _dominators(on_board).items():
+        dominators[index] = (dominators.get(index, set()) - on_board.keys()) | board_dominators
+    return {index for index, better_ones in dominators.items() if not better_ones}
 
 
 def _as_modelled(report: CandidateReport) -> CandidateReport:
@@ -463,19 +490,21 @@ def _dominators(candidates: Mapping[int, CandidateReport]) -> dict[int, set[int]
     """Return, for each verified candidate, those that beat it on flash, RAM and speed (Pareto)."""
     by = _RankingMetrics.of(r for r in candidates.values() if r.checked)
     points = {
-        index: tuple(n for each in Objective if (n := by.value(report, each)) is not None)
+        index: tuple(n for objective in Objective if (n := by.value(report, objective)) is not None)
         for index, report in candidates.items()
         if report.checked
     }
-    known = {index: point for index, point in points.items() if len(point) == len(Objective)}
+    complete_points = {
+        index: point for index, point in points.items() if len(point) == len(Objective)
+    }
     return {
-        index: {other for other in known if _dominates(known[other], point)}
-        for index, point in known.items()
+        index: {other for other in complete_points if _dominates(complete_points[other], point)}
+        for index, point in complete_points.items()
     }
 
 
-def _dominates(one: Sequence[int], other: Sequence[int]) -> bool:
-    return one != other and all(a <= b for a, b in zip(one, other, strict=True))
+def _dominates(point: Sequence[int], other: Sequence[int]) -> bool:
+    return point != other and all(a <= b for a, b in zip(point, other, strict=True))
 
 
 def make_compile_result(

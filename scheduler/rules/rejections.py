@@ -82,14 +82,16 @@ def find_rejection(
         return _reject_wrong_format(candidate, summary)
     if _needs_quantised_onnx(candidate.compiler, summary):
         return candidate.as_rejected("does not read float onnx models", code=ReasonCode.NEEDS_INT8)
-    lacking = candidate.compiler.unavailable.get(candidate.kernels)
-    if lacking is not None:
-        reasons.append(lacking)
+    missing_kernels_reason = candidate.compiler.unavailable.get(candidate.kernels)
+    if missing_kernels_reason is not None:
+        reasons.append(missing_kernels_reason)
     if not candidate.compiler.has_core(target):
         cores = (*candidate.compiler.custom_cores, *candidate.compiler.all_cores)
-        known = ", ".join(cores[:_LISTED_CORES]) + (", …" if len(cores) > _LISTED_CORES else "")
+        supported_cores = ", ".join(cores[:_LISTED_CORES]) + (
+            ", …" if len(cores) > _LISTED_CORES else ""
+        )
         core = target.custom_core or target.core.value
-        reasons.append(Code.NO_CODE_GENERATOR(core=core, known=known))
+        reasons.append(Code.NO_CODE_GENERATOR(core=core, known=supported_cores))
     # Only the worker sees the operators of a model that it converts or unrolls.
     if not converted and not candidate.compiler.needs_unrolled(summary):
         reasons += _int8_only_reasons(candidate.compiler, summary)
@@ -138,14 +140,14 @@ def _needs_quantised_onnx(compiler: CompilerDescription, summary: ModelSummary) 
 def _int8_only_reasons(compiler: CompilerDescription, summary: ModelSummary) -> list[str]:
     """Return a rejection reason if the compiler has the model's float operators only as int8."""
     has = partial(compiler.has_operator, summary.format)
-    lacking = compiler.lacking(summary)
-    if not lacking or any(
-        use.dtype is not DType.FLOAT32 or not has(DType.INT8, use.name) for use in lacking
+    unsupported_uses = compiler.lacking(summary)
+    if not unsupported_uses or any(
+        use.dtype is not DType.FLOAT32 or not has(DType.INT8, use.name) for use in unsupported_uses
     ):
         return []
-    names = list(dict.fromkeys(use.name for use in lacking))
-    more = ", …" if len(names) > _LISTED_OPERATORS else ""
-    takes = f"takes {', '.join(names[:_LISTED_OPERATORS])}{more} as int8 only"
+    names = list(dict.fromkeys(use.name for use in unsupported_uses))
+    ellipsis = ", …" if len(names) > _LISTED_OPERATORS else ""
+    takes = f"takes {', '.join(names[:_LISTED_OPERATORS])}{ellipsis} as int8 only"
     if any(use.dtype is DType.INT8 for use in summary.operators):
         return [
             f"{takes}, and this model keeps some in float32 "
@@ -158,5 +160,5 @@ def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) 
     """Return a reason for each operator that the compiler does not support, in the model's
     order.
     """
-    lacking = compiler.lacking(summary)
-    return [use.unsupported for use in sorted(lacking, key=lambda use: use.indices[0])]
+    unsupported_uses = compiler.lacking(summary)
+    return [use.unsupported for use in sorted(unsupported_uses, key=lambda use: use.indices[0])]

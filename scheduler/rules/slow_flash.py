@@ -45,7 +45,7 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     ]
     winner = None if result.chosen is None else rows[result.chosen]
     # Each entry is a row and its cycles. The winner comes first, and then the fastest.
-    usable.sort(key=lambda each: (each[0] is not winner, each[1]))
+    usable.sort(key=lambda row_and_cycles: (row_and_cycles[0] is not winner, row_and_cycles[1]))
     if not usable:
         return
     best, best_cycles = usable[0]
@@ -55,8 +55,8 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     # If the winner's compiler lacks the option, the next best module of the same model is used.
     same_model = (row for row, _ in usable if row.quantisation is best.quantisation)
     row = next((row for row in same_model if row.movable_weights), None)
-    if row is not None and (found := _estimate_in_ram(row, limits.ram_bytes)):
-        cycles, ram_bytes = found
+    if row is not None and (ram_estimate := _estimate_in_ram(row, limits.ram_bytes)):
+        cycles, ram_bytes = ram_estimate
         if (speedup := best_cycles / cycles) >= min_speedup:
             yield Code.SLOW_FLASH(speedup=speedup, cycles=cycles, ram_bytes=ram_bytes)
             return
@@ -71,8 +71,8 @@ def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None
     free_bytes = _count_free_ram_bytes(best, max_ram=None)
     if wants_updatable(order) and best.summary and best.summary.weight_bytes <= free_bytes:
         return "if it need not take new weights, replace --updatable by --option weights=ram"
-    if movable and movable.report and (found := _estimate_in_ram(movable, None)):
-        cycles, ram_bytes = found
+    if movable and movable.report and (ram_estimate := _estimate_in_ram(movable, None)):
+        cycles, ram_bytes = ram_estimate
         if best.report and (best.report.cycles or 0) >= _MIN_SPEEDUP_OF_LONG_WAITS * cycles:
             needed = (movable.report.ram_bytes or 0) + ram_bytes + _RESERVED_BYTES
             return (
@@ -112,7 +112,7 @@ def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
     if not (row.board and row.report):
         return 0
     memory = row.board.capability_class().memory
-    largest = max((each.length for each in memory if each.kind is MemoryKind.RAM), default=0)
+    largest = max((region.length for region in memory if region.kind is MemoryKind.RAM), default=0)
     return min(largest, max_ram or largest) - (row.report.arena_bytes or 0) - _RESERVED_BYTES
 
 
@@ -126,7 +126,9 @@ def _estimate_time_left(
     work = row.work
     if not (work and work.cycles and work.flash and row.board):
         return 1
-    lines = tuple(tuple(round(left_in_flash * n) for n in each) for each in work.flash.lines)
+    lines = tuple(
+        tuple(round(left_in_flash * n) for n in read_counts) for read_counts in work.flash.lines
+    )
     flash = work.flash.model_copy(update={"lines": lines})
     if not runs_from_flash:
         no_reads = (0,) * len(flash.jumps)

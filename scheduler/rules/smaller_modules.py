@@ -25,42 +25,44 @@ def smaller_module_notes(
 
     `estimated` stand for the variants that were not built.
     """
-    chosen = None if result.chosen is None else result.candidates[result.chosen]
-    if chosen is None or not chosen.cycles:
+    winner = None if result.chosen is None else result.candidates[result.chosen]
+    if winner is None or not winner.cycles:
         return
-    usable = [each for each in result.candidates if _can_replace(each, chosen, limits)]
-    for memory, share in crowded_memories(chosen).items():
-        used = _bytes_of(chosen, memory)
-        if smaller := [each for each in usable if _bytes_of(each, memory) <= _MUCH_SMALLER * used]:
-            best = min(smaller, key=lambda each: each.cycles or 0)
+    usable = [report for report in result.candidates if _can_replace(report, winner, limits)]
+    for memory, share in crowded_memories(winner).items():
+        used = _bytes_of(winner, memory)
+        if smaller := [
+            report for report in usable if _bytes_of(report, memory) <= _MUCH_SMALLER * used
+        ]:
+            best = min(smaller, key=lambda report: report.cycles or 0)
             yield Code.SMALLER_MODULE(
                 share=share,
                 memory=memory,
                 candidate=name_of(best),
                 needed_bytes=_bytes_of(best, memory),
-                slowdown=(best.cycles or 0) / chosen.cycles,
+                slowdown=(best.cycles or 0) / winner.cycles,
                 option=f"--max-{memory.lower()} {_bytes_of(best, memory)}",
             )
             return
-    usable += (each for each in estimated if _can_replace(each, chosen, limits))
-    used = _bytes_of(chosen, "flash")
+    usable += (report for report in estimated if _can_replace(report, winner, limits))
+    used = _bytes_of(winner, "flash")
     max_flash = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
-    if smaller := [each for each in usable if 0 < _bytes_of(each, "flash") < max_flash]:
-        best = min(smaller, key=lambda each: each.cycles or 0)
+    if smaller := [report for report in usable if 0 < _bytes_of(report, "flash") < max_flash]:
+        best = min(smaller, key=lambda report: report.cycles or 0)
         needed = _bytes_of(best, "flash")
         is_estimate = best in estimated
         yield Code.SMALLER_VARIANT(
             candidate=name_of(best),
             needed_bytes=needed,
             used_bytes=used,
-            slowdown=(best.cycles or 0) / chosen.cycles,
+            slowdown=(best.cycles or 0) / winner.cycles,
             basis="estimated" if is_estimate else "built",
             option=f"--max-flash {ceil(needed * _ESTIMATE_MARGIN) if is_estimate else needed}",
         )
 
 
-def _can_replace(report: CandidateReport, chosen: CandidateReport, limits: Limits) -> bool:
-    is_as_exact = report.equal or not chosen.equal
+def _can_replace(report: CandidateReport, winner: CandidateReport, limits: Limits) -> bool:
+    is_as_exact = report.equal or not winner.equal
     # A candidate that has lost was not run on the samples. The suggested limit would run it.
     broken = broken_limits(report, limits, unsampled=report.accuracy is None)
     return bool(report.checked and report.cycles and is_as_exact) and not broken

@@ -17,7 +17,7 @@ _PROMISING_SCORE = 0.85
 
 
 def make_training_goal(
-    asked: Training, limits: Limits, board: DeviceProfile, capacity: int | None = None
+    training: Training, limits: Limits, board: DeviceProfile, capacity: int | None = None
 ) -> TrainingGoal:
     """Return what a worker needs to know to train for `board` within `limits` and `capacity`.
 
@@ -30,17 +30,17 @@ def make_training_goal(
     in_time = limits.seconds and limits.seconds * (board.clock_hz or 0)
 
     def find_least(*bounds: float | None) -> int | None:
-        least = min((each for each in bounds if each is not None), default=None)
-        return None if least is None else int(asked.headroom * least)
+        least = min((bound for bound in bounds if bound is not None), default=None)
+        return None if least is None else int(training.headroom * least)
 
     return TrainingGoal(
-        asked=asked,
+        asked=training,
         target=target,
         timing=board.timing,
         flash_bytes=find_least(limits.flash_bytes, target.capacity(MemoryKind.FLASH)),
         ram_bytes=find_least(limits.ram_bytes, target.capacity(MemoryKind.RAM)),
         cycles=find_least(in_time, limits.instructions),  # an instruction takes a cycle or more
-        cycles_per_second=find_least(board.clock_hz) if asked.stream else None,
+        cycles_per_second=find_least(board.clock_hz) if training.stream else None,
         capacity=capacity,
     )
 
@@ -82,8 +82,13 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
         seems_good = score is not None and score.value >= _PROMISING_SCORE
         if report.stream:  # by the F1 score of its events
             counts = report.stream.classes
-            total = sum(each.events + each.found + each.false_alarms for each in counts)
-            seems_good = 2 * sum(each.found for each in counts) >= _PROMISING_SCORE * total
+            total = sum(
+                class_counts.events + class_counts.found + class_counts.false_alarms
+                for class_counts in counts
+            )
+            seems_good = (
+                2 * sum(class_counts.found for class_counts in counts) >= _PROMISING_SCORE * total
+            )
         reasons.append(Code.TOO_FEW_TO_TEST() if seems_good else Code.LEARNT_NOTHING())
     accuracy = report.stream.found if report.stream else report.accuracy
     if least is not None and accuracy is not None and accuracy.value < least:

@@ -17,7 +17,7 @@ def has_zipped_samples(order: CompileOrder) -> bool:
     model.
     """
     samples = (order.data, order.calibration.samples if order.calibration else None)
-    return any(each and each.filename.lower().endswith(".zip") for each in samples)
+    return any(payload and payload.filename.lower().endswith(".zip") for payload in samples)
 
 
 def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:

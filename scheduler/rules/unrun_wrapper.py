@@ -17,14 +17,18 @@ def unrun_wrapper_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
         return
     build = [row for row in plan.table if row.report is not None][result.chosen].build
     winner = result.candidates[result.chosen]
-    ours = [each for each in result.candidates if each.compiler == compiler.name and each.reasons]
-    if build is None or winner.kernels not in build.abilities.source_kernels or not ours:
+    our_reports = [
+        report
+        for report in result.candidates
+        if report.compiler == compiler.name and report.reasons
+    ]
+    if build is None or winner.kernels not in build.abilities.source_kernels or not our_reports:
         return
-    yield Code.UNRUN_WRAPPER(why=shorten_first_reason(ours[0]))
+    yield Code.UNRUN_WRAPPER(why=shorten_first_reason(our_reports[0]))
     # Only a build has an action digest. TVM's kernels follow one that has refused the model.
     spares = compiler.can.spare_kernels
-    lacks_tvm = any(each.kernels in spares and not each.action_digest for each in ours)
-    if lacks_tvm and ours[0].action_digest:
+    lacks_tvm = any(report.kernels in spares and not report.action_digest for report in our_reports)
+    if lacks_tvm and our_reports[0].action_digest:
         yield Code.INSTALL_TVM(how="ask the farm's operator for the extra 'tvm'")
     else:
         yield Code.CHANGE_MODEL_OR_ADD_TFLM()

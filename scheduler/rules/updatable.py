@@ -20,7 +20,7 @@ def wants_updatable(order: CompileOrder) -> bool:
 
 
 def choose_for_updatable(
-    order: CompileOrder, chosen: Sequence[CompilerDescription], device: DeviceProfile
+    order: CompileOrder, compilers: Sequence[CompilerDescription], device: DeviceProfile
 ) -> tuple[list[CompilerDescription], dict[str, str]]:
     """Return the compilers and the compiler options for an ``--updatable`` job.
 
@@ -34,16 +34,24 @@ def choose_for_updatable(
         raise UsageError(refusal)
     if family_of(device.core) is CoreFamily.WASM or device.capability_class().custom_core:
         raise _conflict(f"the board {device.name}, for which there are no images of weights")
-    own = [each for each in chosen if WEIGHTS_BLOCK in each.options]
-    if not own and order.compiler not in RACES:
+    capable_compilers = [compiler for compiler in compilers if WEIGHTS_BLOCK in compiler.options]
+    if not capable_compilers and order.compiler not in RACES:
         raise _conflict(f"--compiler {order.compiler}, whose pool has no option {WEIGHTS_BLOCK}")
-    if not own:
+    if not capable_compilers:
         raise UsageError("--updatable needs a pool native of this version: start or upgrade it")
     # The other variants are for TVM's layers.
-    variants = (v for v in own[0].conditional_variants or () if "decompose" not in v.options)
-    narrowed = {"kernels": own[0].kernels[:1], "conditional_variants": tuple(variants)}
-    return [own[0].model_copy(update=narrowed)], {**order.options, WEIGHTS_BLOCK: "on"}
+    variants = (
+        v for v in capable_compilers[0].conditional_variants or () if "decompose" not in v.options
+    )
+    narrowed = {
+        "kernels": capable_compilers[0].kernels[:1],
+        "conditional_variants": tuple(variants),
+    }
+    return [capable_compilers[0].model_copy(update=narrowed)], {
+        **order.options,
+        WEIGHTS_BLOCK: "on",
+    }
 
 
-def _conflict(what: str) -> UsageError:
-    return UsageError(describe_not_updatable(what))
+def _conflict(conflicting_choice: str) -> UsageError:
+    return UsageError(describe_not_updatable(conflicting_choice))

@@ -64,7 +64,7 @@ def _count_macs(row: CandidateRow) -> int:
 
 def release_floats(plan: Plan) -> list[CandidateRow]:
     """Stop holding back the floats that may beat their int8 rival; return those to build now."""
-    wanted = []
+    released_rows = []
     for row in plan.table:
         rival = row.int8_rival
         if rival is None or rival.report is None:
@@ -73,8 +73,8 @@ def release_floats(plan: Plan) -> list[CandidateRow]:
         if first is not row and first.report is None and _usable_cycles(plan, rival):
             continue  # the first variant may show that this one is needless
         if _why_float_loses(plan, row, rival) is None:
-            wanted += _release(plan, row)
-    return wanted
+            released_rows += _release(plan, row)
+    return released_rows
 
 
 def release_floats_against(plan: Plan, winner: CandidateRow | None) -> bool:
@@ -86,26 +86,26 @@ def release_floats_against(plan: Plan, winner: CandidateRow | None) -> bool:
     lacks_module = plan.needs_float_module and not any(
         row.report and row.report.checked for row in floats
     )
-    held = [row for row in floats if row.int8_rival is not None]
+    held_rows = [row for row in floats if row.int8_rival is not None]
     if winner is not None and not lacks_module:
-        held = [row for row in held if _why_float_loses(plan, row, winner) is None]
-    for row in held:
+        held_rows = [row for row in held_rows if _why_float_loses(plan, row, winner) is None]
+    for row in held_rows:
         _release(plan, row)
-    return bool(held)
+    return bool(held_rows)
 
 
 def drop_floats(plan: Plan, winner: CandidateRow) -> None:
     """Remove the floats that are still held back; `plan.left_out` records why they lose."""
     reasons = {
-        row: why
+        row: reason
         for row in plan.table
-        if row.int8_rival is not None and (why := _why_float_loses(plan, row, winner))
+        if row.int8_rival is not None and (reason := _why_float_loses(plan, row, winner))
     }
-    for row, why in reasons.items():
+    for row, reason in reasons.items():
         assert row.item is not None  # noqa: S101 - for the type checker: it is not built
         job = candidate_of(row.item)
         name = candidate_name(job.compiler, job.task.kernels, job.task.options)
-        plan.left_out.needless[name] = why
+        plan.left_out.needless[name] = reason
         plan.table.remove(row)
 
 
@@ -121,12 +121,12 @@ def _release(plan: Plan, row: CandidateRow) -> list[CandidateRow]:
 def _find_first_variant(plan: Plan, row: CandidateRow) -> CandidateRow:
     """Return the first float candidate with the compiler and the kernels of `row`."""
 
-    def compiler_of(each: CandidateRow) -> tuple[str, str] | None:
-        build = each.item or each.build
-        job = candidate_of(build) if build and each.quantisation is None else None
+    def compiler_of(candidate: CandidateRow) -> tuple[str, str] | None:
+        build = candidate.item or candidate.build
+        job = candidate_of(build) if build and candidate.quantisation is None else None
         return None if job is None else (job.compiler, job.task.kernels)
 
-    return next(each for each in plan.table if compiler_of(each) == compiler_of(row))
+    return next(other_row for other_row in plan.table if compiler_of(other_row) == compiler_of(row))
 
 
 def _usable_cycles(plan: Plan, row: CandidateRow) -> int | None:

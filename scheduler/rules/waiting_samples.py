@@ -31,8 +31,8 @@ def can_rank_without_samples(plan: Plan, row: CandidateRow, report: CandidateRep
 def find_winner(plan: Plan) -> CandidateRow | None:
     """Return the best finished candidate. It may still have to be run on the samples."""
     order = plan.order
-    chosen = rank(plan.reports(), order.objective, order.race, plan.unsampled_places()).chosen
-    return None if chosen is None else [row for row in plan.table if row.report][chosen]
+    winner_index = rank(plan.reports(), order.objective, order.race, plan.unsampled_places()).chosen
+    return None if winner_index is None else [row for row in plan.table if row.report][winner_index]
 
 
 def choose_rows_to_sample(plan: Plan) -> list[CandidateRow]:
@@ -53,6 +53,8 @@ def choose_rows_to_sample(plan: Plan) -> list[CandidateRow]:
 
 def _outranks_by_exactness(plan: Plan, row: CandidateRow) -> bool:
     """Return whether `row` is exact and a rival is not. On the samples it may be inexact too."""
-    rivals = (each.report for each in plan.table if each.quantisation is row.quantisation)
-    has_near_rival = any(each and each.checked and not each.equal for each in rivals)
+    rivals = (
+        other_row.report for other_row in plan.table if other_row.quantisation is row.quantisation
+    )
+    has_near_rival = any(rival and rival.checked and not rival.equal for rival in rivals)
     return has_near_rival and row.report is not None and row.report.equal

@@ -34,7 +34,7 @@ _TRUSTED_SHARE = 0.5
 _NOISE_CYCLES = 5_000
 
 
-def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+def hold_back_variants(plan: Plan, descriptions: Sequence[CompilerDescription]) -> None:
     """Make compiler variants that may be unnecessary wait for their compiler's first build.
 
     Nothing is held back with ``--compiler all``, or with ``--budget``, which builds the most
@@ -43,7 +43,7 @@ def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> 
     """
     if plan.order.compiler == ALL or plan.order.budget is not None:
         return
-    compilers = {each.name: each for each in described}
+    compilers = {description.name: description for description in descriptions}
     firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
     for row in plan.table:
         if row.item is None or not row.item.abilities.compares_variants:
@@ -79,7 +79,7 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
     A variant that cannot win is removed from the table, and `plan.left_out` records the reason.
     If the first may yet fail on the user's samples, that waits until the job `has_winner`.
     """
-    wanted = []
+    released_rows = []
     for row in [*plan.table]:
         first = row.after
         if first is None or first.report is None or row.item is None or row.int8_rival:
@@ -93,29 +93,29 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
                 estimate, first.report, first.work, first.board
             )
         within_limits = not plan.broken_limits_of(first)
-        why = _skip_reason(
+        skip_reason = _skip_reason(
             plan, task, first.report, estimate, avoidable_wait_cycles, within_limits=within_limits
         )
-        if why is not None and first.unsampled is not None and not has_winner:
+        if skip_reason is not None and first.unsampled is not None and not has_winner:
             continue
         row.after = None
-        if why is None:
+        if skip_reason is None:
             plan.rows_by_build[row.item.digest] = row
-            wanted.append(row)
+            released_rows.append(row)
         else:
             plan.table.remove(row)
             plan.left_out.needless[
                 name_of(first.report.model_copy(update={"options": options}))
-            ] = why
+            ] = skip_reason
             if estimate and (report := estimate_report(first.report, estimate)):
                 plan.left_out.estimated.append(report)
-    return wanted
+    return released_rows
 
 
 def _estimate_for(
     options: Mapping[str, str], estimates: Sequence[VariantEstimate]
 ) -> VariantEstimate | None:
-    return next((each for each in estimates if each.options == options), None)
+    return next((estimate for estimate in estimates if estimate.options == options), None)
 
 
 def _skip_reason(

@@ -35,12 +35,12 @@ class FairThreads:
     def _run_waiting(self) -> None:
         while True:
             with self._lock:
-                found = self._waiting.pop(
+                next_call = self._waiting.pop(
                     lambda name, _: self._running[name] < self._max_per_tenant
                 )
-                if found is None:
+                if next_call is None:
                     return
-                tenant, call = found
+                tenant, call = next_call
                 self._running[tenant] += 1
             try:
                 call()

@@ -68,7 +68,7 @@ class FinalRecords:
             return True
         try:
             saving = self._queries.threads.submit(self._queries.store.save_final, event)
-            kept = saving.result(_RECORD_SECONDS)
+            record = saving.result(_RECORD_SECONDS)
         except TimeoutError:  # the store may hang, or all threads wait for it
             log.warning(
                 "a job's result was not stored", extra={"reason": "the store does not answer"}
@@ -78,12 +78,12 @@ class FinalRecords:
             log.warning("a job's result was not stored", extra=reason_field(error))
             if error.retryable:
                 return False
-            kept = event
+            record = event
         except Exception:  # the fault may lie in the very data to be stored
             log.exception("a job's result cannot be stored")
-            kept = event
-        end = kept.data
-        body = kept.to_json()
+            record = event
+        end = record.data
+        body = record.to_json()
         answer: Future[Exception | None] = Future()
         topic = routing_key(end.tenant, end.job_id, end.state)
         job = self._core.unfinished.get(key)
@@ -108,9 +108,9 @@ class FinalRecords:
         if isinstance(answer, ModuleLost):
             self._core.on_module_lost(effect.key, str(answer))
             return
-        kept, body = answer
-        if self._core.on_job_record_saved(effect.key, kept):
-            self._publish_end(effect, kept, body)
+        record, body = answer
+        if self._core.on_job_record_saved(effect.key, record):
+            self._publish_end(effect, record, body)
 
     def _on_not_stored(self, effect: do.SaveFinalRecord, reason: str) -> None:
         """Store a failure, as the job's real end cannot be stored. If even that is impossible,
@@ -125,7 +125,7 @@ class FinalRecords:
         self._publish_end(effect, effect.event, effect.event.to_json())
 
     def _publish_end(
-        self, effect: do.SaveFinalRecord, kept: JobEnded, body: bytes, tries: int = 0
+        self, effect: do.SaveFinalRecord, record: JobEnded, body: bytes, tries: int = 0
     ) -> None:
         """Publish the stored record until the broker has it, then send it to the reply queues."""
 
@@ -133,12 +133,12 @@ class FinalRecords:
             if error is not None:
                 log.warning("a job's result was not published", extra=reason_field(error))
                 self._calls.retry_later(
-                    tries, lambda: self._publish_end(effect, kept, body, tries + 1)
+                    tries, lambda: self._publish_end(effect, record, body, tries + 1)
                 )
                 return
-            self._reply_with_final_record(effect, kept.data.state, body, ())
+            self._reply_with_final_record(effect, record.data.state, body, ())
 
-        end = kept.data
+        end = record.data
         key = routing_key(end.tenant, end.job_id, end.state)
         self._events.publish(key, body, self._calls.make_callback(confirmed), effect.correlation_id)
 
@@ -165,7 +165,7 @@ class FinalRecords:
             self._core.on_finished(effect.key, state, effect.received)
             return
         send = partial(self._reply_with_final_record, effect, state, body)
-        reply = next((each for each in unanswered if each not in refused_by), None)
+        reply = next((queue for queue in unanswered if queue not in refused_by), None)
         if reply is None:
             self._calls.retry_later(tries, partial(send, replied_to, (), tries + 1))
             return
@@ -197,14 +197,14 @@ class _FinalRecordWriter:
             return error
 
     def _save_or_replace(self) -> tuple[JobEnded, bytes]:
-        kept, body = self._save()
-        if kept.time == self._event.time or not self._effect.outdated(kept):
-            return kept, body
+        record, body = self._save()
+        if record.time == self._event.time or not self._effect.outdated(record):
+            return record, body
         # Receivers drop events whose id they know.
-        self._event = self._event.model_copy(update={"id": digest_of([kept.id, "again"])[:32]})
-        return self._save(replaces=kept)
+        self._event = self._event.model_copy(update={"id": digest_of([record.id, "again"])[:32]})
+        return self._save(replaces=record)
 
     def _save(self, replaces: JobEnded | None = None) -> tuple[JobEnded, bytes]:
         body = self._event.to_json()
-        kept = self._store.save_final(self._event, self._effect.log, body, replaces)
-        return kept, body if kept is self._event else kept.to_json()
+        record = self._store.save_final(self._event, self._effect.log, body, replaces)
+        return record, body if record is self._event else record.to_json()

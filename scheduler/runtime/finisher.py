@@ -179,17 +179,19 @@ class StoreWriter:
         Raises:
             ObjectUnusable: the archive, its image or every envelope cannot be used.
         """
-        own = keys.ModuleCopy(work.tenant, digest)
+        tenant_copy = keys.ModuleCopy(work.tenant, digest)
         archive = keys.module_archive(digest)
         envelopes = self._list_envelopes(digest, work.signers)
-        files = self._find_whole_module(own, envelopes, read) if work.was_stored else None
+        files = self._find_whole_module(tenant_copy, envelopes, read) if work.was_stored else None
         if files is None:
             files = self._read_module(keys.ModuleCopy(None, digest), envelopes, read)
-            copies = {own.key_for(key): data for key, data in files.items() if key != archive}
+            copies = {
+                tenant_copy.key_for(key): data for key, data in files.items() if key != archive
+            }
             list(self._threads.map(self._store.overwrite, copies.keys(), copies.values()))
             # Last, so that a copy is complete once it has the archive.
-            self._store.overwrite(own.key_for(archive), files[archive])
-        return {own.key_for(archive).path: len(files[archive])}
+            self._store.overwrite(tenant_copy.key_for(archive), files[archive])
+        return {tenant_copy.key_for(archive).path: len(files[archive])}
 
     def _find_whole_module(
         self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key], read: Read
@@ -246,8 +248,8 @@ class StoreWriter:
     def _list_envelopes(self, digest: str, signers: Sequence[str]) -> list[keys.Key]:
         if signers:
             return [keys.module_envelope(digest, signer) for signer in signers]
-        listed = self._store.list(keys.envelopes_prefix(digest))
-        return [each.key for each in islice(listed, _MAX_ENVELOPES)]
+        envelope_infos = self._store.list(keys.envelopes_prefix(digest))
+        return [info.key for info in islice(envelope_infos, _MAX_ENVELOPES)]
 
     def _store_history(self, work: StoreHistory) -> Receipt:
         for path, data in work.segments.items():

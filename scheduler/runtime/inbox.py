@@ -114,10 +114,10 @@ class MessageDispatcher:
                 self._core.cancel(cancel.data, delivery.token, cancel.time)
                 return
             if kind == QueueAsked.TYPE:
-                asked = parse(delivery.body, QueueAsked)
+                query = parse(delivery.body, QueueAsked)
                 check_sender(delivery, delivery.sender or "", "status")
-                body = answer_query(self._core, asked, delivery.sender or None, self._name)
-                self._core.send_answer(_require_reply(delivery, asked.data.reply), body)
+                body = answer_query(self._core, query, delivery.sender or None, self._name)
+                self._core.send_answer(_require_reply(delivery, query.data.reply), body)
             else:
                 name = parse(delivery.body, StatusAsked).data
                 check_sender(delivery, name.tenant, "status")
@@ -127,8 +127,8 @@ class MessageDispatcher:
             self._core.reject(delivery.token, error.reasons)
 
 
-def _require_reply(delivery: Delivery, named: str | None) -> Reply:
-    reply = find_reply_queue(delivery, named)
+def _require_reply(delivery: Delivery, queue_name: str | None) -> Reply:
+    reply = find_reply_queue(delivery, queue_name)
     if reply is None:
         raise MalformedMessage("the query names no queue for its answer: set reply or reply_to")
     return reply

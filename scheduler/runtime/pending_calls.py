@@ -36,25 +36,25 @@ class PendingCalls:
 
     def make_callback(self, function: Callable[..., None], *arguments: Any) -> Confirmed:
         """Return a thread-safe callback that runs `function` in the scheduler's main loop."""
-        here = contextvars.copy_context()  # keeps the log fields of the job
-        return lambda error: self.inbox.put(partial(here.run, function, *arguments, error))
+        context = contextvars.copy_context()  # keeps the log fields of the job
+        return lambda error: self.inbox.put(partial(context.run, function, *arguments, error))
 
     def call_in_term(self, term: int | None, call: Callable[[], None]) -> None:
         """Make `call`, unless the lock was lost since `term`. None stands for any term."""
         if term in (None, self.term):
             call()
 
-    def retry_later(self, tries: int, what: Callable[[], None], *, is_paced: bool = False) -> None:
-        """Have the loop call `what` after a pause that doubles with each of `tries`.
+    def retry_later(self, tries: int, call: Callable[[], None], *, is_paced: bool = False) -> None:
+        """Have the loop run `call` after a pause that doubles with each of `tries`.
 
         A pause that `is_paced` may grow further while hundreds of calls are waiting.
         """
         paced_seconds = min(len(self._retries) / _PACED_RETRIES_PER_SECOND, _MAX_PACED_SECONDS)
         max_seconds = max(_MAX_RETRY_SECONDS, paced_seconds if is_paced else 0.0)
         wait = min(_FIRST_RETRY_SECONDS * 2 ** min(tries, 16), max_seconds)
-        at = self._clock.seconds() + wait
-        here: Callable[[], None] = partial(contextvars.copy_context().run, what)
-        heapq.heappush(self._retries, (at, next(self._order), here))
+        due_time = self._clock.seconds() + wait
+        call_in_context: Callable[[], None] = partial(contextvars.copy_context().run, call)
+        heapq.heappush(self._retries, (due_time, next(self._order), call_in_context))
 
     def run_due_retries(self, now: float) -> None:
         """Make the calls whose pause is over."""

@@ -15,12 +15,12 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 def read_race_records(core: str, store: ObjectStore, threads: int = 1) -> list[RaceRecord]:
     """Return the stored candidate comparisons for one kind of CPU core, at most 256."""
-    listed = store.list(keys.races_prefix(core))
+    record_infos = store.list(keys.races_prefix(core))
     with ThreadPoolExecutor(threads) as pool:
-        found = (pool.map if threads > 1 else map)(
-            lambda x: _read_race_record(x.key, store), listed
+        records = (pool.map if threads > 1 else map)(
+            lambda x: _read_race_record(x.key, store), record_infos
         )
-        return [record for record in found if record is not None]
+        return [record for record in records if record is not None]
 
 
 def store_race_record(

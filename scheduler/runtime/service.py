@@ -439,30 +439,34 @@ class Service:
             partial(self._calls.call_in_term, self._calls.term, write), store_next, store_next
         )
 
-    def _read_board_times(self, wanted: do.ReadBoardTimes) -> Mapping[str, BoardTime]:
-        read = partial(self._ports.store.read_board_times, wanted.pool, wanted.modules)
-        return max(map(read, wanted.conditions), key=len)
+    def _read_board_times(self, request: do.ReadBoardTimes) -> Mapping[str, BoardTime]:
+        read = partial(self._ports.store.read_board_times, request.pool, request.modules)
+        return max(map(read, request.conditions), key=len)
 
     def _on_order_facts_read(self, key: do.JobKey, facts: OrderFacts) -> None:
         self._record_was_read.put(key, facts.record_was_read)
         self._model_is_new.put(key, facts.model_is_new)
         self._core.on_order_facts_read(key, facts)
 
-    def _read_outcomes(self, wanted: do.ReadOutcomes, store: SchedulerStore) -> Callable[[], None]:
+    def _read_outcomes(self, request: do.ReadOutcomes, store: SchedulerStore) -> Callable[[], None]:
         """Read outcomes, and return the call that passes them to the core.
 
         If a worker would be needed, look first whether the job has already ended. If not, storing
         its record will show that, which saves a request to the store.
         """
-        key = wanted.key
-        outcomes = {} if self._model_is_new.get(key) else store.read_outcomes(wanted.actions)
-        whole = len(outcomes) == len(wanted.actions)
-        if (wanted.judged or not whole) and not self._record_was_read.get(key):
+        key = request.key
+        outcomes = {} if self._model_is_new.get(key) else store.read_outcomes(request.actions)
+        has_all_outcomes = len(outcomes) == len(request.actions)
+        if (request.judged or not has_all_outcomes) and not self._record_was_read.get(key):
             record = store.read_job_record(*key)
-            if record is not None and not wanted.outdated(record):
+            if record is not None and not request.outdated(record):
                 return partial(self._core.on_job_record_read, key, record)
             self._record_was_read.put(key, True)
-        races = () if whole or wanted.core is None else store.read_race_records(wanted.core)
+        races = (
+            ()
+            if has_all_outcomes or request.core is None
+            else store.read_race_records(request.core)
+        )
         return partial(self._core.on_stored_outcomes_read, key, outcomes, races)
 
     def _publish_status(self, effect: do.PublishStatus) -> None:

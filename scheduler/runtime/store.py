@@ -140,10 +140,10 @@ class FarmStore:
 
     def cache_only_view(self) -> FarmStore:
         """Return a copy that shares the cache, and raises `CacheMiss` instead of doing I/O."""
-        found = copy.copy(self)
-        found._store = _RefusingStore()
-        found._finish = _refuse_work
-        return found
+        view = copy.copy(self)
+        view._store = _RefusingStore()
+        view._finish = _refuse_work
+        return view
 
     def store_files(self, tenant: str, files: Sequence[bytes]) -> None:
         """Store the files of a request in the tenant's folder, unless that was done recently."""
@@ -185,8 +185,10 @@ class FarmStore:
         if receipt.missing and self._restore_uploads(tenant, receipt.missing):
             receipt = self._finish(work)
         if receipt.missing:
-            lacking = (each for each in order.payloads() if each.digest in receipt.missing)
-            missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
+            missing_files = (
+                upload for upload in order.payloads() if upload.digest in receipt.missing
+            )
+            missing = tuple(f"{upload.filename} {upload.digest[:12]}…" for upload in missing_files)
             return OrderFacts(missing=missing)
         for file in files:
             self._uploads.put(keys.tenant_blob(tenant, file.digest).path, 1)
@@ -211,9 +213,9 @@ class FarmStore:
         self, tenant: str, order: CompileOrder, *, inspected: bool, repair: bool
     ) -> tuple[InputFile, ...]:
         """Return the files of `order` that have yet to be checked, or copied for the workers."""
-        for_workers = {each.digest for each in _files_for_workers(order, inspected=inspected)}
+        for_workers = {payload.digest for payload in _files_for_workers(order, inspected=inspected)}
         files = []
-        for digest in dict.fromkeys(each.digest for each in order.payloads()):
+        for digest in dict.fromkeys(payload.digest for payload in order.payloads()):
             path = keys.tenant_blob(tenant, digest).path
             share = digest in for_workers and (repair or self._shared.get(digest) is None)
             if (share or self._uploads.get(path) is None) and not self._new.get(path):
@@ -230,18 +232,18 @@ class FarmStore:
     def _read_inspection(self, model: str, facts: str) -> Inspection | None:
         key = keys.model_summary(model, facts[:40])
         name = key.path, self._keyring_version()
-        found = self._inspections.get(name)
-        if found is not None:
-            return found
+        inspection = self._inspections.get(name)
+        if inspection is not None:
+            return inspection
         try:
             data = self._read_bounded(key)
-            found = parse_stored(data, Inspection)
+            inspection = parse_stored(data, Inspection)
         except (ObjectUnusable, ValidationError):
             return None
-        if self._store.head(keys.blob(found.static_digest)) is None:
+        if self._store.head(keys.blob(inspection.static_digest)) is None:
             return None
-        self._inspections.put(name, found, len(data))
-        return found
+        self._inspections.put(name, inspection, len(data))
+        return inspection
 
     def read_outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
         """Return the stored build results of `actions`, which maps each digest to its pool.
@@ -250,10 +252,10 @@ class FarmStore:
         has to be signed again.
         """
         keyring = self._keyring_version()
-        found = {
+        outcomes = {
             action: self._read_outcome(pool, action, keyring) for action, pool in actions.items()
         }
-        return with_stored_times(found, self._read_timings)
+        return with_stored_times(outcomes, self._read_timings)
 
     def read_board_times(
         self, pool: str, modules: Sequence[str], conditions: TimingConditions
@@ -269,21 +271,21 @@ class FarmStore:
 
     def _read_outcome(self, pool: str, action: str, keyring: Hashable) -> Outcome | None:
         key = keys.action_outcome(pool, action)
-        found = self._outcomes.get((key.path, keyring))
-        if found is not None:
-            return found
+        outcome = self._outcomes.get((key.path, keyring))
+        if outcome is not None:
+            return outcome
         try:
             data = self._read_bounded(key)
-            found = parse_stored(data, Outcome)
+            outcome = parse_stored(data, Outcome)
         except (ObjectUnusable, ValidationError):
             return None
-        if not found.is_valid_for(pool, action):
+        if not outcome.is_valid_for(pool, action):
             return None
-        archive = found.archive_digest
-        if archive is not None and not self._has_usable_module(pool, archive, found.report):
+        archive = outcome.archive_digest
+        if archive is not None and not self._has_usable_module(pool, archive, outcome.report):
             return None
-        self._outcomes.put((key.path, keyring), found, len(data))
-        return found
+        self._outcomes.put((key.path, keyring), outcome, len(data))
+        return outcome
 
     def _has_usable_module(self, pool: str, archive: str, report: CandidateReport) -> bool:
         """Return whether the cached module with the digest `archive` can be reused.
@@ -291,12 +293,12 @@ class FarmStore:
         It must be in the store and not too large. Unless a later task will sign it, it also needs a
         signature by one of the current keys of `pool`, if any are known.
         """
-        found = self._store.head(keys.module_archive(archive))
-        if found is None or found.size > MAX_ARCHIVE_BYTES:
+        archive_info = self._store.head(keys.module_archive(archive))
+        if archive_info is None or archive_info.size > MAX_ARCHIVE_BYTES:
             return False
         if report.built_digest is not None:  # a job's last step signs it, if it wins
             return True
-        places = [keys.module_envelope(archive, each) for each in sorted(self._signers(pool))]
+        places = [keys.module_envelope(archive, signer) for signer in sorted(self._signers(pool))]
         if not places or any(self._store.head(place) is not None for place in places):
             return True
         self._rotations += 1  # copies of the module lack the signature that is made now
@@ -319,7 +321,7 @@ class FarmStore:
 
         One that is not authentic loses its confirmation.
         """
-        found = []
+        descriptions = []
         for name in names:
             with contextlib.suppress(ObjectNotFound, ValidationError):
                 data = self._store.get(keys.pool_description(name))
@@ -328,8 +330,8 @@ class FarmStore:
                     stored = stored.model_copy(update={"confirmed_by": None})
                 compiler = stored.description
                 if stored.pool == name and (compiler is None or compiler.name == name):
-                    found.append(stored)
-        return found
+                    descriptions.append(stored)
+        return descriptions
 
     def store_pool_description(self, description: PoolDescription) -> None:
         """Store a worker pool's description, replacing an outdated one.
@@ -345,14 +347,14 @@ class FarmStore:
 
     def read_race_records(self, core: str) -> Sequence[RaceRecord]:
         """Return how candidates ranked in past jobs on this kind of core; empty on a StoreError."""
-        found = self._races.get(core)
-        if found is None:
+        records = self._races.get(core)
+        if records is None:
             try:
-                found = read_race_records(core, self._store, _RACE_THREADS)
+                records = read_race_records(core, self._store, _RACE_THREADS)
             except StoreError:
                 return ()
-            self._races.put(core, found, sum(len(each.model_dump_json()) for each in found))
-        return found
+            self._races.put(core, records, sum(len(record.model_dump_json()) for record in records))
+        return records
 
     def store_race_record(self, core: str, record: RaceRecord, is_new: bool = False) -> None:
         """Store how a job's candidates ranked, to order the builds of later jobs."""
@@ -431,15 +433,15 @@ def _parse_record(data: bytes | None) -> JobEnded | None:
 
 def _files_for_workers(order: CompileOrder, *, inspected: bool) -> list[Payload]:
     """Return the files of `order` that workers will read."""
-    found = []
+    payloads = []
     if order.calibration is not None or not inspected:
-        found.append(order.model)
+        payloads.append(order.model)
     if order.calibration is not None:
-        found.append(order.calibration.samples)
+        payloads.append(order.calibration.samples)
     if order.data is not None:
-        found.append(order.data)
+        payloads.append(order.data)
     if order.student is not None:
-        found.append(order.student)
+        payloads.append(order.student)
     if order.index is not None:
-        found.append(order.index)
-    return found
+        payloads.append(order.index)
+    return payloads

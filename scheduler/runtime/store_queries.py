@@ -80,8 +80,10 @@ class StoreQueries:
         """
         if self._memory is not None:
             with contextlib.suppress(Exception):  # `CacheMiss`, or one that `query` will report
-                found = partial(contextvars.copy_context().run, answer, ask(self._memory))
-                self._calls.inbox.put(partial(self._calls.call_in_term, self._calls.term, found))
+                deliver_answer = partial(contextvars.copy_context().run, answer, ask(self._memory))
+                self._calls.inbox.put(
+                    partial(self._calls.call_in_term, self._calls.term, deliver_answer)
+                )
                 return
         self.query(lambda: ask(self.store), answer, broken, job, submit=submit)
 
@@ -125,7 +127,7 @@ class StoreQueries:
         def ask_in_thread() -> None:
             try:
                 with contextlib.nullcontext() if query.is_stuck else self.load:
-                    found = query.ask()
+                    response = query.ask()
             except TinymlaasError as error:
                 fault = find_causing_fault(error)
                 if query.failures <= _FAULT_TRIES or query.failures % _LOG_EVERY_TRIES == 0:
@@ -136,7 +138,7 @@ class StoreQueries:
                 log.exception("internal error in the scheduler")
                 hand_to_loop(partial(query.broken, internal_error_message(error)))
             else:
-                hand_to_loop(partial(query.answer, found))
+                hand_to_loop(partial(query.answer, response))
 
         threads = self._stuck_threads if query.is_stuck else self.threads
         (query.submit or threads.submit)(partial(thread_context.run, in_term, ask_in_thread))
@@ -157,12 +159,12 @@ class StoreQueries:
         else:
             self._core.faults.requests[request] = fault
 
-    def write_best_effort(self, what: Callable[[], None]) -> None:
+    def write_best_effort(self, write: Callable[[], None]) -> None:
         """Run an optional write to the store once on another thread. A failure is only logged."""
 
         def tried() -> None:
             try:
-                what()
+                write()
             except Exception as error:
                 log.warning("a hint for later jobs was not stored", extra=reason_field(error))
 

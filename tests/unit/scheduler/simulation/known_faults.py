@@ -46,7 +46,7 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
     "late-delete-removes-result": [
         Change(
             "scheduler.runtime.final_records",
-            "return self._save(replaces=kept)",
+            "return self._save(replaces=record)",
             "from tinymlaas.storage.keys import job_result; "
             "self._store._store.delete(job_result(*self._effect.key)); return self._save()",
         )
