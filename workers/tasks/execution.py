@@ -66,5 +66,7 @@ def execute_task(
         end_fields |= retry_fields(refusals[-1], task.pool)
     elif end_fields.get("status") is TaskStatus.FAILED and store_faults & _STORE_AWAY:
         end_fields["status"] = TaskStatus.RETRY
-        end_fields["waits_for"] = next((AWAY[each] for each in AWAY if each in store_faults), None)
+        end_fields["waits_for"] = next(
+            (AWAY[fault] for fault in AWAY if fault in store_faults), None
+        )
     return make_end(task, worker, **end_fields)

@@ -131,8 +131,8 @@ def _inspect(work: InspectTask, task: PoolTask, tools: BuildTools) -> TaskPlan[I
 
 def plan_inspect_task(work: InspectTask, service: str, tools: BuildTools) -> CachedWork[Inspection]:
     """Return the work of checking and summarising a task's model."""
-    given = tools.given.get(work.model.digest)
-    name = given.name if given is not None and given.name else work.model.filename
+    local_file = tools.given.get(work.model.digest)
+    name = local_file.name if local_file is not None and local_file.name else work.model.filename
     model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, tools)))
     return plan_inspection(
         model,
@@ -148,7 +148,7 @@ def plan_inspect_task(work: InspectTask, service: str, tools: BuildTools) -> Cac
 @plans(kinds.COMPARE)
 def _compare(work: CompareTask, task: PoolTask, tools: BuildTools) -> TaskPlan[int]:
     comparison = plan_compare_task(work, task.service, tools)
-    return TaskPlan([comparison], lambda found: found.compared_samples)
+    return TaskPlan([comparison], lambda outcome: outcome.compared_samples)
 
 
 def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> CachedWork[Any]:
@@ -206,11 +206,11 @@ def plan_quantise_task(
 
     prefetch(tools, (keys.blob(x.digest) for x in (work.model, work.samples, work.data) if x))
     model = _load_file(work.model, tools)
-    given = work.samples or work.data  # int8 weights need no calibration
-    if given is None:
+    calibration_file = work.samples or work.data  # int8 weights need no calibration
+    if calibration_file is None:
         name = model.name or work.model.filename
         return plan_rounding(_file_bytes(model), name, work, seconds, tools)
-    samples = _load_file(given, tools)
+    samples = _load_file(calibration_file, tools)
     data = _load_file(work.data, tools) if work.data else None
     request = Request(
         _file_bytes(model),
@@ -241,11 +241,11 @@ def plan_quantise_task(
 def _compress(work: CompressTask, task: PoolTask, tools: BuildTools) -> CompressionOutcome:
     from tinymlaas.workers.build.models.compressed_model import compress_model
 
-    asked = work.compressing
-    data = _load_file(asked.data, tools) if asked.data else None
-    student = _load_file(asked.student, tools) if asked.student else None
+    compression = work.compressing
+    data = _load_file(compression.data, tools) if compression.data else None
+    student = _load_file(compression.student, tools) if compression.student else None
     files = _load_file(work.model, tools), _load_file(work.samples, tools), data, student
-    return compress_model(work, asked, files, task.service, task.seconds, tools)
+    return compress_model(work, compression, files, task.service, task.seconds, tools)
 
 
 @plans(kinds.JUDGE)
@@ -254,8 +254,8 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> Task
     comparing = work.comparing
     wants_accuracy = comparing is None or not comparing.only
     parts: dict[str, CachedWork[Any]] = {}
-    prefetch(tools, (keys.blob(each.digest) for each in (comparing.files if comparing else ())))
-    files = [_load_file(each, tools) for each in comparing.files] if comparing else []
+    prefetch(tools, (keys.blob(file.digest) for file in (comparing.files if comparing else ())))
+    files = [_load_file(file, tools) for file in comparing.files] if comparing else []
     if comparing and tools.compilers.get(comparing.job.compiler).describe().can.judged_by_loss:
         from tinymlaas.workers.build.evaluation.task_loss import plan_task_loss
 
@@ -276,10 +276,12 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> Task
         )
 
     def combine(*results: Any) -> SampleResults:
-        found = dict(zip(parts, results, strict=True))
-        if wants_accuracy and (scores := found.pop("scores", None) or found["check"].loss):
-            found |= {"accuracy": scores.accuracy, "evaluation": scores.evaluation}
-        return SampleResults(**found)
+        part_results = dict(zip(parts, results, strict=True))
+        if wants_accuracy and (
+            scores := part_results.pop("scores", None) or part_results["check"].loss
+        ):
+            part_results |= {"accuracy": scores.accuracy, "evaluation": scores.evaluation}
+        return SampleResults(**part_results)
 
     return TaskPlan(list(parts.values()), combine)
 
@@ -325,8 +327,8 @@ def _load_file(file: ModelFile, tools: BuildTools) -> UserFile:
     Raises:
         UsageError: it must be unpacked first. By its code, the scheduler has that done.
     """
-    if (given := tools.given.get(file.digest)) is not None:
-        return given
+    if (local_file := tools.given.get(file.digest)) is not None:
+        return local_file
     data = tools.store.get(keys.blob(file.digest))
     role = file.filename.partition(".")[0]  # tasks name a file by its role
     if needs_unpacking(data, role):

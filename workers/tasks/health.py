@@ -51,9 +51,9 @@ class MachineHealth:
         self._lock = threading.Lock()
         self._tool_stamps: dict[str, tuple[int, int]] = {}
         for name in _list_tool_names() if needs_tools else ():
-            if found := tool_paths.find_tool(name):
-                # Jobs run the tool at `found`, but only while it is also on this process's PATH.
-                for path in (found, shutil.which(name) or found):
+            if tool_path := tool_paths.find_tool(name):
+                # Jobs run the tool at `tool_path`, but only while this process's PATH has it too.
+                for path in (tool_path, shutil.which(name) or tool_path):
                     self._tool_stamps[path] = _read_stamp(path)
         compilers = [path for path in self._tool_stamps if path.endswith(("gcc", "g++"))]
         self._working_compilers = list(filter(_can_compile, compilers))
@@ -69,15 +69,15 @@ class MachineHealth:
         """
         with self._lock:
             thorough = thorough or self.fault is not None
-            found = remaining = self._find_fault(thorough=thorough)
-            if found is not None and found.cause is not Cause.WORKER_DISK:
+            first_fault = remaining = self._find_fault(thorough=thorough)
+            if first_fault is not None and first_fault.cause is not Cause.WORKER_DISK:
                 # A zygote may hang, or have mounted a folder that has since been replaced.
                 sandbox.stop_fork_servers()
                 remaining = self._find_fault(thorough=thorough)
                 if remaining is None:
-                    _log.warning("the sandbox was restarted, because %s", found.summary)
+                    _log.warning("the sandbox was restarted, because %s", first_fault.summary)
             self.fault = remaining
-            return found
+            return first_fault
 
     def _find_fault(self, *, thorough: bool) -> Fault | None:
         checks: list[tuple[Cause, str, Callable[[], object]]] = [
@@ -100,10 +100,10 @@ class MachineHealth:
 
     def _check_tools(self) -> None:
         """Raise unless each tool is unchanged, or was replaced by one that runs."""
-        for path, known in self._tool_stamps.items():
+        for path, old_stamp in self._tool_stamps.items():
             name = Path(path).name
             try:
-                if (stamp := _read_stamp(path)) == known:
+                if (stamp := _read_stamp(path)) == old_stamp:
                     continue
                 status = tools.run([path, "--version"], Path(os.sep), _TIMEOUT_SECONDS).returncode
             except OSError as error:

@@ -281,10 +281,12 @@ class BaseWorker(ABC):
         """
         if signer.public_key == self._description_key:
             return
-        who = self._who
-        described = PoolDescription(pool=who.pool, service=who.service, description=who.description)
+        identity = self._who
+        pool_description = PoolDescription(
+            pool=identity.pool, service=identity.service, description=identity.description
+        )
         with contextlib.suppress(SignatureRefused):  # it is too old to sign results
-            self._description_signature = sign_description(described, signer)
+            self._description_signature = sign_description(pool_description, signer)
         self._description_key = signer.public_key
 
     def _encode_task_ended(self, end: TaskEnd, traceparent: str | None) -> bytes:
@@ -417,26 +419,30 @@ class BaseWorker(ABC):
             return None
         try:
             data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))
-            found = parse_stored(data, Outcome)
-            if (archive := found.archive_digest) is not None:
+            outcome = parse_stored(data, Outcome)
+            if (archive := outcome.archive_digest) is not None:
                 self._store.get(keys.module_archive(archive))
         except (ObjectUnusable, ValidationError):  # the task's process reports and replaces it
             return None
-        if not found.is_valid_for(pool, task.action):
+        if not outcome.is_valid_for(pool, task.action):
             return None
         if archive is None or signer is None or task.signs_winners_only:
-            return found
-        return found if find_envelope(self._store, archive, signer) else None
+            return outcome
+        return outcome if find_envelope(self._store, archive, signer) else None
 
     def _version_mismatch(self, task: PoolTask) -> str | None:
         """Return why this worker's tinymlaas or compiler version does not fit `task`, or None."""
         if task.service != self._who.service:
             return f"worker {self._who.worker} runs another version of tinymlaas"
         kind, work = decode_task(task.work)
-        if (wanted := kind.compiler(work)) is None:
+        if (required_version := kind.compiler(work)) is None:
             return None
-        ours = self._who.description
-        if ours is None or self.outdated or (ours.version, ours.build) != wanted:
+        description = self._who.description
+        if (
+            description is None
+            or self.outdated
+            or (description.version, description.build) != required_version
+        ):
             return f"worker {self._who.worker} has another version of {task.pool}"
         return None
 
@@ -451,9 +457,9 @@ class BaseWorker(ABC):
         )
         steps = itertools.count(1)
 
-        def send(what: str, tail: str | None) -> None:
+        def send(stage: str, tail: str | None) -> None:
             line = _last_line(tail)
-            changes = {"stage": what, "percent": _PERCENT.get(what), "line": line, "tail": tail}
+            changes = {"stage": stage, "percent": _PERCENT.get(stage), "line": line, "tail": tail}
             event = TaskProgressed(
                 id=f"{task.task_id}-{next(steps)}",
                 source=self._event_source(),
@@ -514,7 +520,7 @@ class BaseWorker(ABC):
         else:
             reasons = (error.strerror or str(error),)
         worker = self._who.worker
-        messages = (f"worker {worker} cannot run it: {each}" for each in reasons)
+        messages = (f"worker {worker} cannot run it: {reason}" for reason in reasons)
         return self._make_end(task, TaskStatus.RETRY, *messages)
 
     def _store_log(self, log: bytes) -> str | None:

@@ -38,10 +38,10 @@ def run_plan(plan: TaskPlan[Result], tools: BuildTools) -> Result:
     return plan.combine(*(part.load_or_compute(tools.store) for part in plan.parts))
 
 
-def prefetch(tools: BuildTools, wanted: Iterable[keys.Key]) -> None:
+def prefetch(tools: BuildTools, object_keys: Iterable[keys.Key]) -> None:
     """Begin to read objects together, if the store is distant."""
     if isinstance(tools.store, OverlappingStore):
-        tools.store.prefetch(wanted)
+        tools.store.prefetch(object_keys)
 
 
 def plan_by_declaration(
@@ -65,8 +65,8 @@ def plan_by_declaration(
     if issubclass(kind.result, Model):
         return TaskPlan([CachedWork(key, kind.result, compute, inputs=inputs)])
     holder = _make_holder(kind.result)
-    held = CachedWork(key, holder, lambda: holder(value=compute()), inputs=inputs)
-    return TaskPlan([held], lambda found: found.value)
+    wrapped_work = CachedWork(key, holder, lambda: holder(value=compute()), inputs=inputs)
+    return TaskPlan([wrapped_work], lambda wrapper: wrapper.value)
 
 
 @contextlib.contextmanager
@@ -102,5 +102,5 @@ def _find_file_digests(value: object) -> Iterator[str]:
     elif isinstance(value, Model | Mapping):
         yield from _find_file_digests(list(dict(value).values()))
     elif isinstance(value, list | tuple):
-        for each in value:
-            yield from _find_file_digests(each)
+        for member in value:
+            yield from _find_file_digests(member)

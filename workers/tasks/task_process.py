@@ -70,10 +70,10 @@ class _Reporter(Silent):
     def stage(self, who: str, what: str) -> None:
         self.send_to_parent(what)
 
-    def send_to_parent(self, what: str | TaskEvent) -> None:
+    def send_to_parent(self, message: str | TaskEvent) -> None:
         """Send a task's current stage or a metrics event to the parent worker process."""
         with contextlib.suppress(OSError), self._lock:  # without a parent we are killed too
-            self._pipe.send(what)
+            self._pipe.send(message)
 
 
 def _task_process_main(
@@ -244,9 +244,9 @@ class _ProgressTracker:
         self._next_poll = 0.0
         self._since = self._reported = time.monotonic()
 
-    def begin_stage(self, what: str) -> None:
+    def begin_stage(self, stage: str) -> None:
         self.end_stage()
-        self._stage = what
+        self._stage = stage
         self._report_stage_and_log()
 
     def end_stage(self) -> None:
@@ -295,9 +295,9 @@ def _kill_process_group(process: Any) -> None:
     process.close()
 
 
-def _read_log_tail(log: Path, most: int) -> bytes:
-    """Return the last bytes of the log, at most `most`."""
+def _read_log_tail(log: Path, max_bytes: int) -> bytes:
+    """Return the last bytes of the log, at most `max_bytes`."""
     with contextlib.suppress(OSError), log.open("rb") as file:
-        file.seek(max(log.stat().st_size - most, 0))
-        return file.read(most)
+        file.seek(max(log.stat().st_size - max_bytes, 0))
+        return file.read(max_bytes)
     return b""
