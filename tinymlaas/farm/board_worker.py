@@ -64,40 +64,45 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def board_from_arguments(asked: argparse.Namespace) -> OwnedBoard | None:
+def board_from_arguments(options: argparse.Namespace) -> OwnedBoard | None:
     """Return the board that the command line describes, or None if it has no board options.
 
     Raises:
         Rejection: they are incomplete or malformed, or there is no such board.
     """
-    links = [each for each in (asked.gdb, asked.probe) if each is not None]
-    memory = asked.flash or asked.flash_range or asked.firmware
-    if not (links or asked.board or asked.tenant or asked.probe_target or memory):
+    links = [link for link in (options.gdb, options.probe) if link is not None]
+    memory = options.flash or options.flash_range or options.firmware
+    if not (links or options.board or options.tenant or options.probe_target or memory):
         return None
-    names = [name for each in asked.tenant or () for name in each.split(",") if name.strip()]
-    lacking = {
-        "name the board with --board": not asked.board,
+    names = [
+        name
+        for tenant_list in options.tenant or ()
+        for name in tenant_list.split(",")
+        if name.strip()
+    ]
+    mistakes = {
+        "name the board with --board": not options.board,
         "give either --probe or --gdb HOST:PORT": len(links) != 1,
         "name the tenants whose code may run on the board with --tenant": not names,
-        "--flash-range needs --flash": asked.flash_range is not None and not asked.flash,
+        "--flash-range needs --flash": options.flash_range is not None and not options.flash,
     }
-    if any(lacking.values()):
-        raise UsageError(*(reason for reason, lacks in lacking.items() if lacks))
+    if any(mistakes.values()):
+        raise UsageError(*(reason for reason, lacks in mistakes.items() if lacks))
     from tinymlaas.verify.probe.connection import ProbeSetup, parse_flash_range
     from tinymlaas.verify.probe.firmware_layout import read_firmware_layout
     from tinymlaas.workers.boards.owned_board import OwnedBoard
 
     connection = ProbeSetup(
-        gdb=asked.gdb,
-        probe_id=asked.probe or None,
-        targets=tuple(asked.probe_target or ()),
-        flash=asked.flash,
-        flash_range=None if asked.flash_range is None else parse_flash_range(asked.flash_range),
-        firmware=None if asked.firmware is None else read_firmware_layout(asked.firmware),
+        gdb=options.gdb,
+        probe_id=options.probe or None,
+        targets=tuple(options.probe_target or ()),
+        flash=options.flash,
+        flash_range=None if options.flash_range is None else parse_flash_range(options.flash_range),
+        firmware=None if options.firmware is None else read_firmware_layout(options.firmware),
         warn=_log.warning,
     )
     tenants = [valid_tenant(name.strip(), "--tenant") for name in names]
-    profile = catalog.get(asked.board)
+    profile = catalog.get(options.board)
     board = OwnedBoard(profile, connection, tenants)
     _log.warning(connection.safety_warning(profile.capability_class(), profile))
     return board

@@ -43,7 +43,7 @@ class Services:
     wanted: Topology
 
 
-def open_services(farm: FarmSettings, wanted: Topology, stop: Stop) -> Services:
+def open_services(farm: FarmSettings, topology: Topology, stop: Stop) -> Services:
     """Return the store and the declared topology; wait while one of them is unreachable.
 
     Raises:
@@ -52,8 +52,8 @@ def open_services(farm: FarmSettings, wanted: Topology, stop: Stop) -> Services:
     """
     names = Names(farm.prefix)
     store = retry_until_success(lambda: open_s3(farm.bucket, endpoint=farm.endpoint), stop)
-    retry_until_success(lambda: declare_all(farm.amqp_url, wanted), stop)
-    return Services(names, store, wanted)
+    retry_until_success(lambda: declare_all(farm.amqp_url, topology), stop)
+    return Services(names, store, topology)
 
 
 def with_queue_probes(farm: FarmSettings, pool: str) -> FarmSettings:
@@ -65,7 +65,7 @@ def with_queue_probes(farm: FarmSettings, pool: str) -> FarmSettings:
     return replace(farm, amqp_url=with_probe_queue(farm.amqp_url, queue))
 
 
-def declare_all(url: str, wanted: Topology) -> None:
+def declare_all(url: str, topology: Topology) -> None:
     """Declare the farm's RabbitMQ queues and exchanges, or if not allowed, check they exist.
 
     Raises:
@@ -74,19 +74,19 @@ def declare_all(url: str, wanted: Topology) -> None:
     """
     connection = connect(url, "declare")
     try:
-        declare(connection, wanted)
+        declare(connection, topology)
     except NotAllowed:
-        check_topology_exists(connection, wanted)
+        check_topology_exists(connection, topology)
     finally:
         with contextlib.suppress(Exception):  # it may be lost already, which `declare` reports
             connection.close()
 
 
-def is_declared(url: str, wanted: Topology) -> bool:
-    """Return whether the broker says that it has all exchanges and queues of `wanted`."""
+def is_declared(url: str, topology: Topology) -> bool:
+    """Return whether the broker says that it has all exchanges and queues of `topology`."""
     try:
         with contextlib.closing(connect(url, "check")) as connection:
-            check_topology_exists(connection, wanted)
+            check_topology_exists(connection, topology)
     except Exception:  # pika's too, from closing a lost connection
         return False
     return True
@@ -133,7 +133,7 @@ class TopologyDeclarer:
     def __init__(
         self,
         url: str,
-        wanted: Topology,
+        topology: Topology,
         publisher: Reconnector,
         needed: Consumer,
         *,
@@ -147,7 +147,7 @@ class TopologyDeclarer:
         self._checks = checks
         self._returned = False
         self._url = url
-        self._wanted = wanted
+        self._wanted = topology
         self._publisher = publisher
         self._needed = needed
         # A publisher's epoch counts its connections. The first needs no new declaration.

@@ -57,10 +57,12 @@ def broker_names_and_pools(pools: Sequence[str]) -> tuple[Names, tuple[str, ...]
     Raises:
         UsageError: a pool's name or the prefix is malformed.
     """
-    given = parse_pools(",".join(pools) or os.environ.get(POOLS_VARIABLE, ""))
-    found = given or tuple(registry.list_compiler_names(settings.from_environment().compilers))
+    requested_pools = parse_pools(",".join(pools) or os.environ.get(POOLS_VARIABLE, ""))
+    compiler_pools = requested_pools or tuple(
+        registry.list_compiler_names(settings.from_environment().compilers)
+    )
     names = Names(settings.prefix_from_environment())
-    return names, with_built_in_pools(found)
+    return names, with_built_in_pools(compiler_pools)
 
 
 def desired_topology(pools: Sequence[str]) -> Topology:
@@ -69,8 +71,8 @@ def desired_topology(pools: Sequence[str]) -> Topology:
     Raises:
         UsageError: a pool's name or the prefix is malformed.
     """
-    names, found = broker_names_and_pools(pools)
-    farm = topology((*found, *board_pools()), names)
+    names, worker_pools = broker_names_and_pools(pools)
+    farm = topology((*worker_pools, *board_pools()), names)
     return with_webhook_queues(farm, names) if hosts.from_environment(os.environ).origins else farm
 
 

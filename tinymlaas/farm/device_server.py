@@ -79,18 +79,21 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--http-port", type=int, metavar="PORT", help="port of the metrics (0: any free port)"
     )
-    asked = parser.parse_args(arguments)
-    if not 0 < asked.port < 65535:
+    options = parser.parse_args(arguments)
+    if not 0 < options.port < 65535:
         parser.error("--port must be 1 to 65534")
-    plain = asked.host if asked.plain or is_loopback(asked.host) else _LOOPBACK
+    plain = options.host if options.plain or is_loopback(options.host) else _LOOPBACK
     public = None
-    if asked.address:
-        found = _ADDRESS.fullmatch(asked.address.strip())
-        if found is None or not 1 < (port := int(found[2] or asked.port + 1)) < 1 << 16:
+    if options.address:
+        address_match = _ADDRESS.fullmatch(options.address.strip())
+        if (
+            address_match is None
+            or not 1 < (port := int(address_match[2] or options.port + 1)) < 1 << 16
+        ):
             parser.error("--address takes HOST or HOST:PORT, with an IPv6 address in brackets")
-        public = found[1].strip("[]"), port
-    addresses = ListenAddresses((asked.host, asked.port + 1), (plain, asked.port), public)
-    return run_for_exit_status(lambda: _run(addresses, asked.http_port))
+        public = address_match[1].strip("[]"), port
+    addresses = ListenAddresses((options.host, options.port + 1), (plain, options.port), public)
+    return run_for_exit_status(lambda: _run(addresses, options.http_port))
 
 
 def _run(addresses: ListenAddresses, http_port: int | None) -> None:

@@ -102,7 +102,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         environment = read(partial(with_secrets, environment, [secret])) or environment
     read(lambda: _check_certificate_files(environment))
     farm = read(lambda: settings.farm_from_environment(environment))
-    own = read(lambda: settings.from_environment(environment))
+    general_settings = read(lambda: settings.from_environment(environment))
     memory = read_variable(MEMORY_VARIABLE, _parse_memory_bytes)
     contained = read(lambda: sandbox_settings.from_environment(environment, memory))
     # Read before anything is refused, so that all that is wrong is told at once.
@@ -132,16 +132,18 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         )
         or False,
     )
-    if mistakes or farm is None or own is None:
+    if mistakes or farm is None or general_settings is None:
         raise UsageError(*dict.fromkeys(mistakes))
-    return complete(farm, own)
+    return complete(farm, general_settings)
 
 
 def _check_certificate_files(environment: Mapping[str, str]) -> None:
     """Refuse unusable files at the start, and not at the first webhook or sign-in."""
     trust = tls.read_settings(environment, client_certificate=True)
-    own = tuple(each for each in trust.ca_files if each.setting == tls.CA_VARIABLE)
-    tls.create_context(replace(trust, ca_files=own, system=False))
+    our_ca_files = tuple(
+        ca_file for ca_file in trust.ca_files if ca_file.setting == tls.CA_VARIABLE
+    )
+    tls.create_context(replace(trust, ca_files=our_ca_files, system=False))
 
 
 def metrics_and_log_settings(
@@ -174,18 +176,20 @@ def board_pools(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
         UsageError: the variable is malformed, or names a pool of another kind.
     """
     name = BOARD_POOLS_VARIABLE
-    found = dict[str, str]()
-    others = with_built_in_pools(map(str.strip, environment.get(POOLS_VARIABLE, "").split(",")))
+    board_by_pool = dict[str, str]()
+    compiler_pools = with_built_in_pools(
+        map(str.strip, environment.get(POOLS_VARIABLE, "").split(","))
+    )
     for pair in filter(str.strip, environment.get(name, "").split(",")):
-        pool, _, board = (each.strip().lower() for each in pair.partition("="))
+        pool, _, board = (part.strip().lower() for part in pair.partition("="))
         if not (re.fullmatch(POOL, pool) and re.fullmatch(BOARD, board)):
             raise UsageError(
                 f"{name}: write POOL=BOARD as in lab=nucleo-l4r5zi, not '{pair.strip()[:80]}'"
             )
-        if pool in found or pool in others or pool in BUILT_IN:
+        if pool in board_by_pool or pool in compiler_pools or pool in BUILT_IN:
             raise UsageError(f"{name}: there is already a pool called {pool}; choose another name")
-        found[pool] = board
-    return found
+        board_by_pool[pool] = board
+    return board_by_pool
 
 
 def with_built_in_pools(pools: Iterable[str]) -> tuple[str, ...]:
@@ -203,24 +207,28 @@ def parse_pools(text: str) -> tuple[str, ...]:
 
 
 def _parse_pool_names(name: str, text: str) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(each.strip() for each in text.split(",") if each.strip()))
-    for each in names:
-        if not re.fullmatch(POOL, each):
+    names = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
+    for pool in names:
+        if not re.fullmatch(POOL, pool):
             raise UsageError(
-                f"{name}: a pool's name has up to 32 characters of a-z, 0-9 and -, not '{each}'"
+                f"{name}: a pool's name has up to 32 characters of a-z, 0-9 and -, not '{pool}'"
             )
     return names
 
 
 def _parse_tenants(name: str, text: str) -> frozenset[str]:
-    return frozenset(settings.valid_tenant(each, name) for each in text.replace(",", " ").split())
+    return frozenset(
+        settings.valid_tenant(tenant, name) for tenant in text.replace(",", " ").split()
+    )
 
 
 def _parse_memory_bytes(name: str, text: str) -> int:
-    found = parse(partial(parse_size, kilo=1000), text, name)  # as Kubernetes reads a pod's memory
-    if found < _MIN_MEMORY_BYTES:
+    memory_bytes = parse(
+        partial(parse_size, kilo=1000), text, name
+    )  # as Kubernetes reads a pod's memory
+    if memory_bytes < _MIN_MEMORY_BYTES:
         raise UsageError(f"{name} must be 64MiB or more, not '{text}'")
-    return found
+    return memory_bytes
 
 
 def _parse_port(name: str, text: str) -> int:

@@ -124,8 +124,8 @@ class FarmMember(ServerProcess):
             with self.log.open("rb") as log:
                 size = self.log.stat().st_size
                 # The log may have been shortened since the start.
-                begun = self._log_size_at_start if self._log_size_at_start <= size else 0
-                log.seek(max(begun, size - _TAIL_BYTES))
+                start_offset = self._log_size_at_start if self._log_size_at_start <= size else 0
+                log.seek(max(start_offset, size - _TAIL_BYTES))
                 lines = [line.strip() for line in log.read().decode(errors="replace").splitlines()]
         except OSError:  # the log was removed; the process is restarted all the same
             return ""

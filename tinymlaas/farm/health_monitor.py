@@ -79,7 +79,7 @@ def monitor_health(
 
 def _probe_store(store: S3Store, folders: Sequence[str]) -> None:
     """Raise StoreError unless a record gets through, and `folders` can be used."""
-    probes = [AccessProbe(store.client, store.bucket, store.prefix, [each]) for each in folders]
+    probes = [AccessProbe(store.client, store.bucket, store.prefix, [folder]) for folder in folders]
     # One after the other would look like a slow store.
     with ThreadPoolExecutor(max(1, len(probes))) as threads:
         checks = threads.map(AccessProbe.check, probes)

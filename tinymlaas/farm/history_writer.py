@@ -158,9 +158,15 @@ class HistoryWriter:
             entries += (
                 e for batch in self._batches if batch.tenant == tenant for e in batch.entries
             )
-        entries = [each for each in entries if month_of(each.line.time) == month]
-        own = Amounts(jobs=len(entries), build_seconds=sum(each.build_seconds for each in entries))
-        return own + ledger.months[month] if ledger and month in ledger.months else own
+        entries = [job for job in entries if month_of(job.line.time) == month]
+        unwritten_usage = Amounts(
+            jobs=len(entries), build_seconds=sum(job.build_seconds for job in entries)
+        )
+        return (
+            unwritten_usage + ledger.months[month]
+            if ledger and month in ledger.months
+            else unwritten_usage
+        )
 
     def wait_until_written(self, seconds: float, *, waiting: bool = True) -> None:
         """Wait up to `seconds` until missing jobs, and with `waiting` queued ones, are written."""
@@ -168,8 +174,8 @@ class HistoryWriter:
             added = self._added if waiting else 0
 
             def settled() -> bool:
-                whole = self._written >= added and not self._is_catching_up
-                return whole or bool(self._fault) or not self._active()
+                is_complete = self._written >= added and not self._is_catching_up
+                return is_complete or bool(self._fault) or not self._active()
 
             if not settled():
                 self._urgent = True
@@ -189,23 +195,25 @@ class HistoryWriter:
         """Write finished jobs to the history about once a second, until `close` is called."""
         while not self._closed:
             try:
-                more = self.write_pending_jobs()
+                has_more = self.write_pending_jobs()
             except Exception as error:
                 self._log_write_failure(error)
                 continue
             with self._changed:
                 self._fault = ""
                 self._changed.notify_all()
-                if not more:  # a scheduler is activated a moment before it counts as active
+                if not has_more:  # a scheduler is activated a moment before it counts as active
                     pause = _PAUSE_SECONDS / 10 if self._needs_scan else _PAUSE_SECONDS
                     self._changed.wait_for(lambda: self._urgent, pause)
                 self._urgent = False
 
     def _log_write_failure(self, error: Exception) -> None:
         if str(error) != self._fault:
-            ours = not isinstance(error, StoreError)
+            is_internal_error = not isinstance(error, StoreError)
             _log.warning(
-                "the job history cannot be written", extra={"reason": str(error)}, exc_info=ours
+                "the job history cannot be written",
+                extra={"reason": str(error)},
+                exc_info=is_internal_error,
             )
         with self._changed:
             self._fault = str(error) or type(error).__name__
@@ -227,8 +235,8 @@ class HistoryWriter:
             if self._needs_scan:
                 self._needs_scan, self._scan = False, self._missing_from_history()
             added = self._added
-            whole = None if self._scan else datetime.now(UTC)
-            self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
+            complete_until = None if self._scan else datetime.now(UTC)
+            self._batches += (_Batch(*pair, complete_until) for pair in self._waiting.items())
             self._waiting.clear()
             doubtful = len(self._doubtful)
         self._write_batches()
@@ -290,9 +298,9 @@ class HistoryWriter:
     def _write_batches(self) -> None:
         while self._batches:
             batch = self._batches[0]
-            counted = self._usage_by_month(batch.entries)
+            batch_usage = self._usage_by_month(batch.entries)
             if batch.segments is None:
-                lines = (each.line for each in batch.entries)
+                lines = (job.line for job in batch.entries)
                 batch.segments = self._appender.make_segments(batch.tenant, lines)
             ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
             # A ledger names the last batch that it counts, so a retry counts nothing twice.
@@ -301,7 +309,10 @@ class HistoryWriter:
                 if not self._active():  # that writer may be a successor, which counts these jobs
                     self._drop_unwritten_jobs()
                     return
-                months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}
+                months = {
+                    m: ledger.months.get(m, Amounts()) + amounts
+                    for m, amounts in batch_usage.items()
+                }
                 ledger = UsageLedger(
                     number=ledger.number + 1,
                     months=dict(sorted((ledger.months | months).items(), reverse=True)),
@@ -321,47 +332,55 @@ class HistoryWriter:
                 del self._batches[0]
 
     def _usage_by_month(self, entries: Iterable[_Entry]) -> dict[str, Amounts]:
-        found: dict[str, Amounts] = defaultdict(Amounts)
+        monthly_usage: dict[str, Amounts] = defaultdict(Amounts)
         for line, seconds, files in entries:
             size = sum(map(self._stored_file_bytes, files))
-            found[month_of(line.time)] += Amounts(jobs=1, build_seconds=seconds, bytes=size)
-        return found
+            monthly_usage[month_of(line.time)] += Amounts(jobs=1, build_seconds=seconds, bytes=size)
+        return monthly_usage
 
     def _stored_file_bytes(self, path: str) -> int:
         size = self._sizes.get(path)
-        if size is None and (found := self._store.head(keys.Key(path))) is not None:
-            self._sizes.put(path, size := found.size)
+        if size is None and (info := self._store.head(keys.Key(path))) is not None:
+            self._sizes.put(path, size := info.size)
         return size or 0
 
     def _missing_from_history(self) -> Iterator[_Batch]:
         """Yield the jobs whose records are not in the history; this lists all records once."""
         began = datetime.now(UTC)
         records = (
-            (keys.parse_job_key(info.key), at) for info, at in self._store.list_dated(keys.JOBS)
+            (keys.parse_job_key(info.key), write_time)
+            for info, write_time in self._store.list_dated(keys.JOBS)
         )
-        for tenant, own in groupby(records, key=lambda pair: pair[0][0]):
+        for tenant, tenant_records in groupby(records, key=lambda pair: pair[0][0]):
             ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
             since = ledger.whole_until and ledger.whole_until - _MAX_CLOCK_SKEW
-            known = self._read_listed_jobs(tenant, since)
+            listed_jobs = self._read_listed_jobs(tenant, since)
             # A finisher may still hold a batch of the previous scheduler. An empty batch takes the
             # ledger's next version, after which that batch can no longer be counted.
             self._batches.append(_Batch(tenant, []))
             self._write_batches()
             if self._ledgers.get(tenant, ledger).number != ledger.number + 1:
-                known = self._read_listed_jobs(tenant, since)  # the finisher has written first
-            # In `known`, None marks a job that is listed and cannot run again. It needs no look.
+                listed_jobs = self._read_listed_jobs(
+                    tenant, since
+                )  # the finisher has written first
+            # In `listed_jobs`, None marks a job that cannot run again. It needs no look.
             doubtful = (
-                (at, job_id)
-                for (_, job_id), at in own
-                if (since is None or at >= since) and known.get(job_id, began) is not None
+                (write_time, job_id)
+                for (_, job_id), write_time in tenant_records
+                if (since is None or write_time >= since)
+                and listed_jobs.get(job_id, began) is not None
             )
             while chunk := sorted(islice(doubtful, _MAX_SORTED_RECORDS), reverse=True):
                 for start in range(0, len(chunk), _MAX_READ_RECORDS):
                     read = (
-                        self._read_job(tenant, *each)
-                        for each in chunk[start : start + _MAX_READ_RECORDS]
+                        self._read_job(tenant, *time_and_id)
+                        for time_and_id in chunk[start : start + _MAX_READ_RECORDS]
                     )
-                    new = [e for e in read if e and self._is_unwritten(e.line, known, since, began)]
+                    new = [
+                        e
+                        for e in read
+                        if e and self._is_unwritten(e.line, listed_jobs, since, began)
+                    ]
                     yield _Batch(tenant, new)
             yield _Batch(tenant, [], began)
         for tenant, ledger in self._ledgers.copy().items():
@@ -373,34 +392,34 @@ class HistoryWriter:
 
         Each has the time of its latest end if the job can run again, and else None.
         """
-        known: dict[str, datetime | None] = {}
+        listed_jobs: dict[str, datetime | None] = {}
         for line in job_history.summaries_since(
             self._store, tenant, since and since - _MAX_CLOCK_SKEW
         ):
-            before = known.get(line.job_id, line.time)
-            known[line.job_id] = (
+            before = listed_jobs.get(line.job_id, line.time)
+            listed_jobs[line.job_id] = (
                 before and max(before, line.time) if line.state.repeatable else None
             )
-        return known
+        return listed_jobs
 
     def _read_job(self, tenant: str, written: datetime, job_id: str) -> _Entry | None:
         try:
-            found = _entry_from_record(
+            job = _entry_from_record(
                 parse_stored(self._store.get(keys.job_result(tenant, job_id)), JobEnded), written
             )
         except (ObjectNotFound, ValidationError):
             return None
-        return found if (found.line.tenant, found.line.job_id) == (tenant, job_id) else None
+        return job if (job.line.tenant, job.line.job_id) == (tenant, job_id) else None
 
     def _is_unwritten(
         self,
         line: EndLine,
-        known: dict[str, datetime | None],
+        listed_jobs: dict[str, datetime | None],
         since: datetime | None,
         began: datetime,
     ) -> bool:
         """Return whether the scan that `began` must add this job, and claim a recent one."""
-        if known.get(line.job_id) == line.time:
+        if listed_jobs.get(line.job_id) == line.time:
             return False
         if since is not None and line.time < since - _MAX_CLOCK_SKEW and self._is_in_history(line):
             return False  # stored long after its end: the store was away, or the bucket was copied
@@ -412,15 +431,15 @@ class HistoryWriter:
     def _is_in_history(self, line: EndLine) -> bool:
         position = job_history.Position.from_summary(line)
         just_after = position._replace(job_id=f"{line.job_id}-")
-        found = job_history.read_history_page(
+        page = job_history.read_history_page(
             self._store, line.tenant, JobFilter(since=line.time), just_after, 1
         )
-        return [job_history.Position.from_summary(each) for each in found.lines] == [position]
+        return [job_history.Position.from_summary(summary) for summary in page.lines] == [position]
 
 
 def _entry_from_record(record: JobEnded, written: datetime) -> _Entry:
     end = record.data
-    digests = [each.digest for each in end.order.payloads()] if end.order else []
+    digests = [payload.digest for payload in end.order.payloads()] if end.order else []
     files = [f"tenants/{end.tenant}/blobs/{digest}" for digest in digests]
     if end.result is not None and keys.is_key(end.result.module or ""):
         files.append(end.result.module or "")

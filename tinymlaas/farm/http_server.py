@@ -50,8 +50,8 @@ class HttpServer:
             UsageError: the port cannot be used.
         """
         self._listener = _open_listening_socket(host, port)
-        shown = f"[{host}]" if ":" in host else host
-        self.url = f"http://{shown}:{self._listener.getsockname()[1]}"
+        url_host = f"[{host}]" if ":" in host else host
+        self.url = f"http://{url_host}:{self._listener.getsockname()[1]}"
         self._stopping: Future[None] = Future()
         self._application = _ThreadSwitchMiddleware(Application(pages))
         config = uvicorn.Config(

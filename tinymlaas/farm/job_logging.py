@@ -62,18 +62,18 @@ class JobLoggerAndTracer:
 
         Return its new trace context, if any.
         """
-        own = None
+        traceparent = None
         if job.key not in self._jobs:
-            own = self._start_job_spans(job)
+            traceparent = self._start_job_spans(job)
             self._start_phase_span(job, "wait", ago=_job_age_seconds(job))
             sender = {}
-            if own and job.traceparent:
+            if traceparent and job.traceparent:
                 sender = {"sender_trace_id": SpanRef(job.traceparent).ids["trace_id"]}
             if not job.replans:
                 waited = round(_job_age_seconds(job), 3)
-                _log.info("job begun", waited=waited, **sender, **_job_log_fields(job, own))
+                _log.info("job begun", waited=waited, **sender, **_job_log_fields(job, traceparent))
         self._start_phase_span(job, "plan")
-        return own
+        return traceparent
 
     def _start_job_spans(self, job: FarmJob) -> str | None:
         """Start the spans of a job, dated back to its arrival: waiting jobs, which may be many,
@@ -88,19 +88,19 @@ class JobLoggerAndTracer:
             | message_attrs("process", self._requests, job.job_id),
             ago=_job_age_seconds(job),
         )
-        own = reference_to(request)
-        if own is None:
+        span_ref = reference_to(request)
+        if span_ref is None:
             return None
         self._jobs[job.key] = _JobSpans(request)
-        return own.traceparent
+        return span_ref.traceparent
 
     def on_job_planned(self, job: FarmJob) -> None:
         """End a job's ``plan`` span, recording the number of its candidates."""
-        if (known := self._jobs.get(job.key)) is not None:
+        if (job_spans := self._jobs.get(job.key)) is not None:
             if job.plan is not None:
-                known.phase.set_attribute(spans.CANDIDATES, len(job.plan.table))
-            known.phase.end()
-            known.phase = INVALID_SPAN
+                job_spans.phase.set_attribute(spans.CANDIDATES, len(job.plan.table))
+            job_spans.phase.end()
+            job_spans.phase = INVALID_SPAN
 
     def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Add a span for a candidate whose build result was found in the store."""
@@ -110,8 +110,8 @@ class JobLoggerAndTracer:
 
     def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Open a span for a task that a job starts to wait for."""
-        if (known := self._jobs.get(job.key)) is not None:
-            known.works[item.digest] = self._start_task_span(job, item)
+        if (job_spans := self._jobs.get(job.key)) is not None:
+            job_spans.works[item.digest] = self._start_task_span(job, item)
 
     def on_task_sent(self, action: Action) -> TraceContexts | None:
         """Log that a task was sent to its pool, and return the trace contexts of its jobs."""
@@ -122,11 +122,11 @@ class JobLoggerAndTracer:
         _log.info("task sent", **names, waiting_jobs=jobs, **_job_log_fields(first))
         contexts: list[str] = []
         for key in action.waiters:
-            known = self._jobs.get(key)
-            span = known.works.get(item.digest, INVALID_SPAN) if known else INVALID_SPAN
-            if (own := reference_to(span)) is not None:
+            job_spans = self._jobs.get(key)
+            span = job_spans.works.get(item.digest, INVALID_SPAN) if job_spans else INVALID_SPAN
+            if (span_ref := reference_to(span)) is not None:
                 span.add_event("sent", {spans.TASK: action.task_id, spans.MERGED: jobs})
-                contexts.append(own.traceparent)
+                contexts.append(span_ref.traceparent)
             if len(contexts) > MAX_LINKS:
                 break
         return TraceContexts(contexts[0], tuple(contexts[1:])) if contexts else None
@@ -145,8 +145,8 @@ class JobLoggerAndTracer:
         log = _log.debug if end.task_id == self._last_logged_task else _log.info
         self._last_logged_task = end.task_id
         log("task ended", **names, **facts, seconds=seconds, **reasons, **_job_log_fields(job))
-        known = self._jobs.get(job.key)
-        if known is None or (span := known.works.pop(end.action, None)) is None:
+        job_spans = self._jobs.get(job.key)
+        if job_spans is None or (span := job_spans.works.pop(end.action, None)) is None:
             return
         span.set_attributes(
             {
@@ -162,8 +162,8 @@ class JobLoggerAndTracer:
 
     def on_task_abandoned(self, job: FarmJob, action: str) -> None:
         """End the span of a task that the job no longer waits for."""
-        if (known := self._jobs.get(job.key)) is not None:
-            span = known.works.pop(action, INVALID_SPAN)
+        if (job_spans := self._jobs.get(job.key)) is not None:
+            span = job_spans.works.pop(action, INVALID_SPAN)
             span.set_attribute(spans.OUTCOME, "left")
             span.end()
 
@@ -198,18 +198,18 @@ class JobLoggerAndTracer:
         self, job: FarmJob, name: str, kind: SpanKind = SpanKind.INTERNAL, ago: float = 0.0
     ) -> Span:
         """End the present phase of `job` and start the next."""
-        known = self._jobs.get(job.key)
-        if known is None:
+        job_spans = self._jobs.get(job.key)
+        if job_spans is None:
             return INVALID_SPAN
-        known.phase.end()
-        known.phase = self._tracing.begin(
-            name, parent=known.request, kind=kind, facts=_span_attributes(job), ago=ago
+        job_spans.phase.end()
+        job_spans.phase = self._tracing.begin(
+            name, parent=job_spans.request, kind=kind, facts=_span_attributes(job), ago=ago
         )
-        return known.phase
+        return job_spans.phase
 
     def _start_task_span(self, job: FarmJob, item: WorkItem) -> Span:
-        known = self._jobs.get(job.key)
-        if known is None:
+        job_spans = self._jobs.get(job.key)
+        if job_spans is None:
             return INVALID_SPAN
         facts: dict[str, AttributeValue] = {spans.WORK: logged_name(encode_task(item.work))}
         name = item.kind.span
@@ -219,16 +219,18 @@ class JobLoggerAndTracer:
             called = candidate_name(build.compiler, task.kernels, task.options)
             facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: called}
         facts |= {spans.ACTION: item.digest, spans.POOL: item.pool}
-        return self._tracing.begin(name, parent=known.request, facts=facts | _span_attributes(job))
+        return self._tracing.begin(
+            name, parent=job_spans.request, facts=facts | _span_attributes(job)
+        )
 
     def _end_spans(self, key: JobKey, state: str, error: str) -> None:
-        known = self._jobs.pop(key, None)
-        if known is None:
+        job_spans = self._jobs.pop(key, None)
+        if job_spans is None:
             return
-        for span in (*known.works.values(), known.phase):
+        for span in (*job_spans.works.values(), job_spans.phase):
             span.end()
-        known.request.set_attribute(spans.STATE, state)
-        end_span(known.request, error)
+        job_spans.request.set_attribute(spans.STATE, state)
+        end_span(job_spans.request, error)
 
 
 def _job_age_seconds(job: FarmJob) -> float:

@@ -32,9 +32,9 @@ class BrokerOutbox:
         """
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
         self._publisher.send_task_outcome(body, answers.put)
-        until = time.monotonic() + _CONFIRM_SECONDS
+        deadline = time.monotonic() + _CONFIRM_SECONDS
         logged = False
-        while not self._stopping() or time.monotonic() < until:
+        while not self._stopping() or time.monotonic() < deadline:
             try:
                 if (error := answers.get(timeout=_LOOK_SECONDS)) is None:
                     return

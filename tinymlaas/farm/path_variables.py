@@ -18,16 +18,16 @@ _PATH_LIST_VARIABLES = re.compile(r"TINYMLAAS_(BOARDS|COMPILERS|TOOLCHAIN)|SSL_C
 
 def with_absolute_paths(environment: Mapping[str, str]) -> dict[str, str]:
     """Return `environment` with its relative paths joined to the current folder."""
-    found = dict(environment)
+    variables = dict(environment)
     for name, value in environment.items():
         if _PATH_VARIABLES.fullmatch(name):
-            found[name] = _make_absolute(value)
+            variables[name] = _make_absolute(value)
         elif _PATH_LIST_VARIABLES.fullmatch(name):
-            found[name] = os.pathsep.join(map(_make_absolute, value.split(os.pathsep)))
-    return found
+            variables[name] = os.pathsep.join(map(_make_absolute, value.split(os.pathsep)))
+    return variables
 
 
 def _make_absolute(text: str) -> str:
     # Some readers expand these themselves.
-    kept = not text.strip() or text.startswith((os.sep, "~", "$"))
-    return text if kept else str(Path(text).absolute())
+    stays_as_is = not text.strip() or text.startswith((os.sep, "~", "$"))
+    return text if stays_as_is else str(Path(text).absolute())

@@ -90,51 +90,61 @@ def read_policy(path: Path | None) -> tuple[Policy, TenantClasses]:
     if path is None:
         return Policy(), TenantClasses()
     try:
-        found = _PolicyFile.model_validate(tomllib.loads(decode(path.read_bytes())))
+        policy_file = _PolicyFile.model_validate(tomllib.loads(decode(path.read_bytes())))
     except OSError as error:
         raise UsageError(f"cannot read the policy {path}: {error.strerror or error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise UsageError(f"the policy {path} is not valid TOML: {error}") from error
     except ValidationError as error:
         raise UsageError(*_format_validation_errors(path, error)) from error
-    twice = _tenants_in_several_classes(found)
+    twice = _tenants_in_several_classes(policy_file)
     if twice:
         raise UsageError(f"the policy {path}: tenant {twice[0]} is in more than one class")
-    return _build_policy(found), TenantClasses(
-        {tenant: name for name, each in found.classes.items() for tenant in each.tenants}
+    return _build_policy(policy_file), TenantClasses(
+        {
+            tenant: name
+            for name, tenant_class in policy_file.classes.items()
+            for tenant in tenant_class.tenants
+        }
     )
 
 
-def _build_policy(found: _PolicyFile) -> Policy:
+def _build_policy(policy_file: _PolicyFile) -> Policy:
     return Policy(
-        tenants=None if found.tenants is None else frozenset(found.tenants),
-        weights={t: each.weight for each in found.classes.values() for t in each.tenants},
-        waiting=found.waiting,
-        total=found.total,
-        order_bytes=found.order_bytes,
-        total_bytes=found.total_bytes,
-        build_seconds=found.build_seconds,
-        worker_seconds=found.worker_seconds,
-        board_seconds=found.board_seconds,
-        wake_seconds=found.wake_seconds,
-        retries=found.retries,
-        monthly=found.monthly,
+        tenants=None if policy_file.tenants is None else frozenset(policy_file.tenants),
+        weights={
+            t: tenant_class.weight
+            for tenant_class in policy_file.classes.values()
+            for t in tenant_class.tenants
+        },
+        waiting=policy_file.waiting,
+        total=policy_file.total,
+        order_bytes=policy_file.order_bytes,
+        total_bytes=policy_file.total_bytes,
+        build_seconds=policy_file.build_seconds,
+        worker_seconds=policy_file.worker_seconds,
+        board_seconds=policy_file.board_seconds,
+        wake_seconds=policy_file.wake_seconds,
+        retries=policy_file.retries,
+        monthly=policy_file.monthly,
         monthly_of={
-            tenant: each.monthly
-            for each in found.classes.values()
-            for tenant in each.tenants
-            if each.monthly is not None
+            tenant: tenant_class.monthly
+            for tenant_class in policy_file.classes.values()
+            for tenant in tenant_class.tenants
+            if tenant_class.monthly is not None
         },
     )
 
 
-def _tenants_in_several_classes(found: _PolicyFile) -> list[str]:
-    listed = [tenant for each in found.classes.values() for tenant in each.tenants]
-    return sorted({tenant for tenant in listed if listed.count(tenant) > 1})
+def _tenants_in_several_classes(policy_file: _PolicyFile) -> list[str]:
+    members = [
+        tenant for tenant_class in policy_file.classes.values() for tenant in tenant_class.tenants
+    ]
+    return sorted({tenant for tenant in members if members.count(tenant) > 1})
 
 
 def _format_validation_errors(path: Path, error: ValidationError) -> list[str]:
     return [
-        f"the policy {path}: {'.'.join(map(str, each['loc'])) or 'file'}: {each['msg']}"
-        for each in error.errors()
+        f"the policy {path}: {'.'.join(map(str, mistake['loc'])) or 'file'}: {mistake['msg']}"
+        for mistake in error.errors()
     ]

@@ -43,16 +43,19 @@ def known_tenants(state: Path) -> set[str]:
     return tenants_with_tokens(state) | {*_read_tenant_record(state / _FILE).removed}
 
 
-def unknown_tenant_warnings(without: Collection[str], known: Collection[str]) -> list[str]:
-    """Return a warning for each tenant to remove that is not `known`, and so may be mistyped.
+def unknown_tenant_warnings(
+    without: Collection[str], with_credentials: Collection[str]
+) -> list[str]:
+    """Return a warning for each tenant to remove that has no credentials, and so may be mistyped.
 
     It is no error: a tenant that signs in through an identity provider has no credentials here.
     """
-    listed = ", ".join(sorted(known)) or "none"
+    tenant_list = ", ".join(sorted(with_credentials)) or "none"
     return [
-        f"warning: --without {tenant}: this farm has made no credentials for it, only for: {listed}"
+        f"warning: --without {tenant}: this farm has made no credentials for it, "
+        f"only for: {tenant_list}"
         for tenant in without
-        if tenant not in known
+        if tenant not in with_credentials
     ]
 
 
@@ -70,11 +73,11 @@ def check_not_removed(state: Path, tenant: str) -> None:
 
 
 def update_tenants(
-    state: Path, named: Collection[str], without: Collection[str], renew: Collection[str]
+    state: Path, served_tenants: Collection[str], without: Collection[str], renew: Collection[str]
 ) -> TenantRecord:
     """Remove the tenants `without`, discard their credentials and those of `renew`, and save that.
 
-    A removed tenant that is `named` again is served again, with new credentials.
+    A removed tenant that is among the `served_tenants` is served again, with new credentials.
 
     Raises:
         Failure: the record cannot be read or written.
@@ -84,7 +87,7 @@ def update_tenants(
     try:
         before = _read_tenant_record(path)
         record = TenantRecord(
-            removed=tuple(sorted({*before.removed, *without} - {*named})),
+            removed=tuple(sorted({*before.removed, *without} - {*served_tenants})),
             salts=before.salts | {tenant: secrets.token_hex(_SALT_BYTES) for tenant in replaced},
         )
         for tenant in replaced:

@@ -46,34 +46,34 @@ def build_roles(
     pools: Iterable[str], tenants: Iterable[str], names: Names, board_pools: Iterable[str] = ()
 ) -> dict[str, Role]:
     """Return all roles but the operator's, by name."""
-    found = {SCHEDULER: Role(on_broker.scheduler_rights(names), in_bucket.scheduler_rights())}
+    roles = {SCHEDULER: Role(on_broker.scheduler_rights(names), in_bucket.scheduler_rights())}
     for pool in pools:
-        found[worker_role(pool)] = Role(on_broker.worker_rights(pool, names), bucket_rights(pool))
+        roles[worker_role(pool)] = Role(on_broker.worker_rights(pool, names), bucket_rights(pool))
     for pool in board_pools:
-        found[worker_role(pool)] = Role(
+        roles[worker_role(pool)] = Role(
             on_broker.worker_rights(pool, names), in_bucket.for_board_pool(pool)
         )
     for tenant in tenants:
         bucket = in_bucket.tenant_rights(tenant)
-        found[tenant_role(tenant)] = Role(on_broker.tenant_rights(tenant, names), bucket)
-    return found
+        roles[tenant_role(tenant)] = Role(on_broker.tenant_rights(tenant, names), bucket)
+    return roles
 
 
-def roles_report(wanted: Mapping[str, Role], bucket: str) -> dict[str, Any]:
+def roles_report(roles: Mapping[str, Role], bucket: str) -> dict[str, Any]:
     """Return what `tinymlaas farm roles` prints, without any passwords: RabbitMQ's definitions, and
     for each role an AWS policy and a SeaweedFS identity. A policy for ``store gc`` is among them.
     """
-    in_buckets = {name: role.bucket for name, role in wanted.items()}
+    in_buckets = {name: role.bucket for name, role in roles.items()}
     return {
-        "rabbitmq": on_broker.permissions({name: role.broker for name, role in wanted.items()}),
+        "rabbitmq": on_broker.permissions({name: role.broker for name, role in roles.items()}),
         "aws": {
-            name: in_bucket.aws_policy(each, bucket)
-            for name, each in {**in_buckets, STORE_GC: in_bucket.operator_rights()}.items()
+            name: in_bucket.aws_policy(rights, bucket)
+            for name, rights in {**in_buckets, STORE_GC: in_bucket.operator_rights()}.items()
         },
         "seaweedfs": {
             "identities": [
-                {"name": name, "actions": in_bucket.seaweedfs_actions(each, bucket)}
-                for name, each in in_buckets.items()
+                {"name": name, "actions": in_bucket.seaweedfs_actions(rights, bucket)}
+                for name, rights in in_buckets.items()
             ]
         },
     }

@@ -119,8 +119,12 @@ def default_pools(environment: Environment) -> tuple[str, ...]:
     A list from the time when other pools built for `native` need not name it, but its jobs rely on
     that compiler. Only a list without any of these pools, as of a vendor's own farm, is left alone.
     """
-    if (listed := environment.pools) is not None:
-        return listed if FORMER_POOLS.keys().isdisjoint(listed) else with_built_in_pools(listed)
+    if (configured_pools := environment.pools) is not None:
+        return (
+            configured_pools
+            if FORMER_POOLS.keys().isdisjoint(configured_pools)
+            else with_built_in_pools(configured_pools)
+        )
     return (*registry.list_compiler_names(environment.own.compilers), PREPARE_POOL)
 
 
@@ -129,15 +133,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     contained = fork_if_pid_1()
     parser = argparse.ArgumentParser(prog="python -m tinymlaas.scheduler", description=__doc__)
     parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
-    asked = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     ignore_user_choice()  # it links the export for MicroPython
 
     def run() -> None:
         environment = from_environment()
-        if asked.http_port is not None:
-            environment = replace(environment, http_port=asked.http_port)
-        who = {"service": SCHEDULER_SERVICE, "process": "scheduler"}
-        configure(environment.log, who, with_secrets(os.environ))
+        if options.http_port is not None:
+            environment = replace(environment, http_port=options.http_port)
+        log_identity = {"service": SCHEDULER_SERVICE, "process": "scheduler"}
+        configure(environment.log, log_identity, with_secrets(os.environ))
         stop = Stop()
         try:
             _Scheduler(environment, stop, _process_display_name(contained)).run()
@@ -156,11 +160,11 @@ def _build_topology(environment: Environment, pools: Sequence[str]) -> Topology:
 def _load_policy(environment: Environment) -> tuple[Policy, TenantClasses]:
     """Read the policy; add removed tenants, and board pools with their boards' usual names."""
     policy, classes = read_policy(environment.policy)
-    found = dict(environment.boards)
+    board_names = dict(environment.boards)
     for pool, board in environment.boards.items():
         with contextlib.suppress(Rejection):  # it is a profile of the team's own
-            found[pool] = catalog.get(board).name
-    return replace(policy, boards=found, removed=environment.removed), classes
+            board_names[pool] = catalog.get(board).name
+    return replace(policy, boards=board_names, removed=environment.removed), classes
 
 
 def _process_display_name(contained: bool) -> str:
@@ -175,9 +179,9 @@ def _read_envelope(trusted: PoolResultKeys, key: Key, envelope: bytes) -> str | 
 
 
 def _find_pool_keys(trusted: PoolResultKeys, pool: str) -> list[PublicKey]:
-    if not (found := trusted(pool)):
+    if not (pool_keys := trusted(pool)):
         _warn_once_of_missing_key(pool)
-    return found
+    return pool_keys
 
 
 @cache

@@ -30,8 +30,8 @@ _log = get_logger(__name__)
 
 def list_job_folders(rights: Rights) -> list[str]:
     """Return the folders that a role must be able to write, or its jobs wait."""
-    folders = (each.removesuffix("*") for each in rights.write)
-    return [each for each in folders if each not in _NOT_FOR_JOBS]
+    folders = (pattern.removesuffix("*") for pattern in rights.write)
+    return [folder for folder in folders if folder not in _NOT_FOR_JOBS]
 
 
 def check_store_writable(store: S3Store, rights: Rights, key: Key, size: int) -> None:
@@ -40,7 +40,9 @@ def check_store_writable(store: S3Store, rights: Rights, key: Key, size: int) ->
     Raises:
         StoreError: they cannot.
     """
-    for folder in filter(key.path.startswith, (each.removesuffix("*") for each in rights.write)):
+    for folder in filter(
+        key.path.startswith, (pattern.removesuffix("*") for pattern in rights.write)
+    ):
         write_probe(store.client, store.bucket, store.prefix, folder, size)
         write_probe(store.client, store.bucket, store.prefix, folder, 0)
 

@@ -42,7 +42,9 @@ class Stop:
         stop_signals = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
         # What is ignored, as SIGHUP under nohup, must stay so during the stop too.
         self._signals = [
-            each for each in stop_signals if signal.getsignal(each) is not signal.SIG_IGN
+            stop_signal
+            for stop_signal in stop_signals
+            if signal.getsignal(stop_signal) is not signal.SIG_IGN
         ]
         for number in self._signals:
             signal.signal(number, self._on_signal)
@@ -62,8 +64,8 @@ class Stop:
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         # After the last signal that is handled here, the default action returns, which kills.
         last = self._is_requested or self._hurry is None
-        for each in self._signals if last else ():
-            signal.signal(each, signal.SIG_DFL)
+        for handled_signal in self._signals if last else ():
+            signal.signal(handled_signal, signal.SIG_DFL)
         pipe = self._second_signal if self._is_requested else self._first_signal
         self._is_requested = True
         os.write(pipe[1], b"!")

@@ -35,9 +35,9 @@ _CREDENTIAL_PROVIDERS = (
 
 
 def open_tracing(
-    wanted: bool, service: str, facts: Mapping[str, str], *, follow_links: bool = False
+    is_enabled: bool, service: str, facts: Mapping[str, str], *, follow_links: bool = False
 ) -> Tracing:
-    """Return a `Tracing` that exports by OTLP if traces are `wanted`, else one that records none.
+    """Return a `Tracing` that exports by OTLP if `is_enabled`, else one that records none.
 
     All spans get the attributes `facts`. With `follow_links`, a trace is sampled if a span that it
     links to was, so that all traces of a job are kept or none.
@@ -45,7 +45,7 @@ def open_tracing(
     Raises:
         UsageError: OpenTelemetry's SDK refuses the value of one of its variables.
     """
-    if not wanted:
+    if not is_enabled:
         return Tracing()
     from tinymlaas.farm.trace_session import TraceSession
     from tinymlaas.observability.otlp import export_by_otlp  # loads for 0.4 s and takes 20 MB
@@ -56,9 +56,9 @@ def open_tracing(
         session = None if has_provider else TraceSession(route_to_collector())
         return export_by_otlp(service, facts, follow_links=follow_links, session=session)
     except ValueError as error:  # the SDK does not say which of its many variables it was
-        named = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
+        variable_names = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
         raise UsageError(
-            f"cannot set up tracing: the value of one of {named} is not supported: {error}"
+            f"cannot set up tracing: the value of one of {variable_names} is not supported: {error}"
         ) from error
 
 

@@ -43,13 +43,15 @@ class SupervisedProcess(Protocol):
 class Supervisor:
     """Restarts one process whenever it ends."""
 
-    def __init__(self, what: SupervisedProcess, say: Say) -> None:
-        """Watch the running process `what` on a new thread, reporting each restart to `say`."""
-        self._process = what
+    def __init__(self, process: SupervisedProcess, say: Say) -> None:
+        """Watch the running `process` on a new thread, reporting each restart to `say`."""
+        self._process = process
         self._say = say
         self._released = threading.Event()
         self._began = time.monotonic()
-        self._thread = threading.Thread(target=self._keep_up, name=f"keep-{what.name}", daemon=True)
+        self._thread = threading.Thread(
+            target=self._keep_up, name=f"keep-{process.name}", daemon=True
+        )
         self._thread.start()
 
     def stop_supervising(self) -> None:

@@ -110,10 +110,12 @@ class TaskTracer:
 class _TracedTask:
     """The trace spans of the one task that a worker is running."""
 
-    def __init__(self, tracing: Tracing, task: Span, here: SpanRef | None, exchange: str) -> None:
+    def __init__(
+        self, tracing: Tracing, task: Span, span_ref: SpanRef | None, exchange: str
+    ) -> None:
         self._tracing = tracing
         self._task = task
-        self._context = here
+        self._context = span_ref
         self._exchange = exchange
         self._publish: Span = INVALID_SPAN
         self._end: TaskEnd | None = None
@@ -153,10 +155,10 @@ class _TracedTask:
 
 
 def _span_links(message: TaskSent) -> list[SpanRef]:
-    others = [SpanRef(each) for each in message.data.links]
+    other_links = [SpanRef(traceparent) for traceparent in message.data.links]
     if message.traceparent is None:
-        return others
-    return [SpanRef(message.traceparent, message.tracestate), *others]
+        return other_links
+    return [SpanRef(message.traceparent, message.tracestate), *other_links]
 
 
 def _trace_fields(message: TaskSent, task: Span) -> dict[str, str]:

@@ -36,8 +36,10 @@ class TraceSession(requests.Session):  # type: ignore[misc]
         if not response.ok:
             status = response.status_code
             is_own = "protobuf" in response.headers.get("Content-Type", "")
-            why = not is_own and route.explain_answer(status, response.headers, response.content)
-            self.failure = f"{route.origin}: {why or f'it answers {format_status(status)}'}"
+            explanation = not is_own and route.explain_answer(
+                status, response.headers, response.content
+            )
+            self.failure = f"{route.origin}: {explanation or f'it answers {format_status(status)}'}"
         return response
 
     def rebuild_proxies(self, _: requests.PreparedRequest, proxies: Any) -> Any:

@@ -136,19 +136,19 @@ def parse_workers(pools: Sequence[str]) -> dict[str, int]:
     Raises:
         UsageError: one is malformed, or there is no such compiler.
     """
-    own = settings.from_environment()
-    pools = pools or registry.list_compiler_names(own.compilers)
-    wanted: dict[str, int] = {}
-    for text in (each for listed in pools for each in listed.split(",") if each.strip()):
+    general_settings = settings.from_environment()
+    pools = pools or registry.list_compiler_names(general_settings.compilers)
+    worker_counts: dict[str, int] = {}
+    for text in (part for pool_list in pools for part in pool_list.split(",") if part.strip()):
         name, equals, number = text.partition("=")
         (pool,) = parse_pools(name) or ("",)
         if equals and not (number.isdecimal() and 1 <= int(number) <= _MAX_WORKERS):
             raise UsageError(f"--pool {text}: write NAME or NAME=N, N being 1 to {_MAX_WORKERS}")
         if pool != PREPARE_POOL:
-            registry.load_single_compiler(pool, own.compilers)
-        wanted[pool] = int(number or _DEFAULT_WORKERS.get(pool, 1))
-    every = with_built_in_pools(wanted)
-    return {pool: wanted.get(pool, _DEFAULT_WORKERS.get(pool, 1)) for pool in every}
+            registry.load_single_compiler(pool, general_settings.compilers)
+        worker_counts[pool] = int(number or _DEFAULT_WORKERS.get(pool, 1))
+    every = with_built_in_pools(worker_counts)
+    return {pool: worker_counts.get(pool, _DEFAULT_WORKERS.get(pool, 1)) for pool in every}
 
 
 def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
@@ -157,8 +157,8 @@ def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
     Raises:
         UsageError: a name is malformed.
     """
-    found = names or [os.environ.get(settings.TENANT_VARIABLE) or "default"]
-    return tuple(dict.fromkeys(valid_tenant(name, "--tenant") for name in found))
+    tenant_names = names or [os.environ.get(settings.TENANT_VARIABLE) or "default"]
+    return tuple(dict.fromkeys(valid_tenant(name, "--tenant") for name in tenant_names))
 
 
 def run(wanted: FarmSpec, say: Say) -> None:
@@ -197,35 +197,35 @@ def run(wanted: FarmSpec, say: Say) -> None:
         farm.start()
         with contextlib.ExitStack() as written:
             for path, variables in _list_env_files(wanted, environment, private, farm.keyring()):
-                known = {**variables, **farm.device_server_variables(variables)}
-                written.enter_context(_temporary_env_file(path, known, farm.members))
+                all_variables = {**variables, **farm.device_server_variables(variables)}
+                written.enter_context(_temporary_env_file(path, all_variables, farm.members))
             farm.run()
 
 
-def _check_tenants(wanted: FarmSpec) -> None:
+def _check_tenants(spec: FarmSpec) -> None:
     """Raise UsageError unless the tenants to remove and to renew can be."""
-    if (wanted.without or wanted.renew) and not wanted.private:
+    if (spec.without or spec.renew) and not spec.private:
         raise UsageError(
             "--without and --renew need --private: on servers of your own, change the tenant's "
             f"users there, and name removed tenants in {REMOVED_VARIABLE}"
         )
-    for tenant in wanted.without:
-        if valid_tenant(tenant, "--without") in wanted.tenants:
+    for tenant in spec.without:
+        if valid_tenant(tenant, "--without") in spec.tenants:
             raise UsageError(f"--without {tenant}: name only the tenants that stay with --tenant")
-    for tenant in wanted.renew:
-        if valid_tenant(tenant, "--renew") not in wanted.tenants:
+    for tenant in spec.renew:
+        if valid_tenant(tenant, "--renew") not in spec.tenants:
             raise UsageError(
                 f"--renew {tenant}: name it with --tenant too, like every tenant that the farm "
                 "keeps serving"
             )
 
 
-def _describe_tenant_changes(wanted: FarmSpec, unnamed: Sequence[str]) -> Iterator[str]:
+def _describe_tenant_changes(spec: FarmSpec, unnamed: Sequence[str]) -> Iterator[str]:
     """Yield a line for each tenant whose credentials have stopped working."""
-    for tenant in wanted.without:
+    for tenant in spec.without:
         erase = f"tinymlaas store erase --tenant {tenant}"
         yield f"tenant {tenant} is removed; its data stays until you run: {erase}"
-    for tenant in wanted.renew:
+    for tenant in spec.renew:
         yield f"tenant {tenant} has new credentials; its former ones no longer work"
     for tenant in unnamed:
         yield (
@@ -245,52 +245,55 @@ def _lock_state_folder(state: Path) -> Iterator[None]:
         raise Failure(f"a farm is already running on {state}") from None
 
 
-def _roles(wanted: FarmSpec) -> dict[str, Role]:
+def _roles(spec: FarmSpec) -> dict[str, Role]:
     """Return the roles of a private farm."""
     names = Names(settings.prefix_from_environment())
-    return build_roles(wanted.workers, wanted.tenants, names, board_pools())
+    return build_roles(spec.workers, spec.tenants, names, board_pools())
 
 
 def _list_env_files(
-    wanted: FarmSpec, environment: Mapping[str, str], private: PrivateServers | None, keyring: Path
+    spec: FarmSpec, environment: Mapping[str, str], private: PrivateServers | None, keyring: Path
 ) -> Iterator[tuple[Path, Mapping[str, str]]]:
     """Yield the environment files and their variables: for the first tenant, for each other one,
     for the workers of each pool of boards, and for the operator, who has all rights.
     """
-    state = wanted.state.absolute()
-    known = {**environment, settings.KEYRING_VARIABLE: str(keyring)}
+    state = spec.state.absolute()
+    common_variables = {**environment, settings.KEYRING_VARIABLE: str(keyring)}
     if private is None:
-        yield state / ENV_FILE, known
+        yield state / ENV_FILE, common_variables
         return
-    yield state / OPERATORS_ENV_FILE, known | private.store.master_environment
+    yield state / OPERATORS_ENV_FILE, common_variables | private.store.master_environment
     for pool in board_pools():
         role = worker_role(pool)
-        yield state / f"{pool}.board.{ENV_FILE}", {**known, **private.login_variables_for(role)}
-    for number, tenant in enumerate(wanted.tenants):
-        own = private.login_variables_for(tenant_role(tenant))
-        own[api.TOKEN_VARIABLE] = _api_token(state, tenant)
+        yield (
+            state / f"{pool}.board.{ENV_FILE}",
+            {**common_variables, **private.login_variables_for(role)},
+        )
+    for number, tenant in enumerate(spec.tenants):
+        login = private.login_variables_for(tenant_role(tenant))
+        login[api.TOKEN_VARIABLE] = _api_token(state, tenant)
         name = f"{tenant}.{ENV_FILE}" if number else ENV_FILE
-        yield state / name, {**known, **own, settings.TENANT_VARIABLE: tenant}
+        yield state / name, {**common_variables, **login, settings.TENANT_VARIABLE: tenant}
 
 
 def _child_environment(
-    wanted: FarmSpec, private: PrivateServers | None, removed: Sequence[str] = ()
+    spec: FarmSpec, private: PrivateServers | None, removed: Sequence[str] = ()
 ) -> dict[str, str]:
     """Return the environment of all child processes."""
     environment = with_absolute_paths(with_secrets(os.environ))  # they run in the logs' folder
-    environment[POOLS_VARIABLE] = ",".join(sorted(wanted.workers))
+    environment[POOLS_VARIABLE] = ",".join(sorted(spec.workers))
     environment[REMOVED_VARIABLE] = " ".join([environment.get(REMOVED_VARIABLE, ""), *removed])
     if private is not None:
         environment |= private.variables
-        pairs = [f"{name}={_api_token(wanted.state, name)}" for name in wanted.tenants]
-        given = environment.get(api.TOKENS_VARIABLE, "")
-        environment[api.TOKENS_VARIABLE] = " ".join([given, *pairs])
+        pairs = [f"{name}={_api_token(spec.state, name)}" for name in spec.tenants]
+        configured_tokens = environment.get(api.TOKENS_VARIABLE, "")
+        environment[api.TOKENS_VARIABLE] = " ".join([configured_tokens, *pairs])
         environment.pop(api.TOKEN_VARIABLE, None)
-        keys = wanted.state.absolute() / "keys"
+        keys = spec.state.absolute() / "keys"
         environment.setdefault(settings.KEYS_VARIABLE, str(keys))
-    own = settings.from_environment(environment).keys
-    environment[settings.KEYS_VARIABLE] = str(own)
-    environment[settings.KEYRING_VARIABLE] = str(own / KEYRING_NAME)
+    keys_folder = settings.from_environment(environment).keys
+    environment[settings.KEYS_VARIABLE] = str(keys_folder)
+    environment[settings.KEYRING_VARIABLE] = str(keys_folder / KEYRING_NAME)
     return environment
 
 
@@ -380,12 +383,12 @@ class _Farm:
         """Keep all processes running until told to stop, then drain them."""
         stop = Stop(self._hurry.set)
         servers = self.private.servers if self.private else ()
-        kept: list[SupervisedProcess] = [*self.members, *servers]
-        keepers = [Supervisor(each, self.say) for each in kept]
+        processes: list[SupervisedProcess] = [*self.members, *servers]
+        keepers = [Supervisor(process, self.say) for process in processes]
         if status.from_environment({**self.environment, **self.opened}) is not None:
             token = self.wanted.state.absolute() / TOKEN_FILE
-            where = f"   (its token is in {token})" if self.opened else ""
-            self.say(f"status page at {self.scheduler.url}/{where}")
+            token_hint = f"   (its token is in {token})" if self.opened else ""
+            self.say(f"status page at {self.scheduler.url}/{token_hint}")
         for tenant in self.wanted.tenants[:1] if self.private else ():
             token = token_path(self.wanted.state.absolute(), tenant)
             self.say(f"compile in a browser at {self.scheduler.url}/app/   (token: {token})")
@@ -444,18 +447,22 @@ class _Farm:
         return add_folder_keys(settings.from_environment(self.environment).keys)
 
     def _make_device_server(self, tenant: str) -> FarmMember:
-        kept = self.wanted.state.absolute() / f"devices-{tenant}.port"
-        port = reuse_or_pick_udp_ports(kept, settings.COAP_PORT, kept.parent.glob("devices-*.port"))
+        port_file = self.wanted.state.absolute() / f"devices-{tenant}.port"
+        port = reuse_or_pick_udp_ports(
+            port_file, settings.COAP_PORT, port_file.parent.glob("devices-*.port")
+        )
         self._device_ports[tenant] = port
         arguments = ["tinymlaas.devices", "--port", str(port)]
-        own = {settings.TENANT_VARIABLE: tenant}
-        return self._make_member(f"devices {tenant}", arguments, tenant_role(tenant), **own)
+        tenant_variables = {settings.TENANT_VARIABLE: tenant}
+        return self._make_member(
+            f"devices {tenant}", arguments, tenant_role(tenant), **tenant_variables
+        )
 
     def _make_member(
         self, name: str, arguments: list[str], role: str, **variables: str
     ) -> FarmMember:
-        own = self.private.login_variables_for(role) if self.private is not None else {}
-        environment = {**self.environment, **own, **variables}
+        login = self.private.login_variables_for(role) if self.private is not None else {}
+        environment = {**self.environment, **login, **variables}
         port = None
         if role == SCHEDULER:
             environment |= self.opened
@@ -470,16 +477,16 @@ class _Farm:
         waiting = list(self.members)
         reported_at = time.monotonic()
         while waiting:
-            for server in [each for each in self.device_servers if not each.running]:
+            for server in [process for process in self.device_servers if not process.running]:
                 # As for lack of a right or a port; the farm compiles without it.
                 self.say(f"{server.name} is left out: it {server.describe_exit()}")
                 self.device_servers.remove(server)
                 # Its name is "devices" and the tenant.
                 del self._device_ports[server.name.split()[-1]]
-            waiting = [each for each in waiting if each in self.members]
-            needed = [each for each in waiting if each not in self.device_servers]
-            wrong = next(filter(None, (each.configuration_error() for each in needed)), None)
-            ended = next((each for each in needed if not each.running), None)
+            waiting = [process for process in waiting if process in self.members]
+            needed = [process for process in waiting if process not in self.device_servers]
+            wrong = next(filter(None, (process.configuration_error() for process in needed)), None)
+            ended = next((process for process in needed if not process.running), None)
             if wrong or ended:
                 raise wrong or Failure(f"{ended.name} {ended.describe_exit()}")  # type: ignore[union-attr]
             late = time.monotonic() - reported_at > _PATIENCE_SECONDS
@@ -505,7 +512,7 @@ class _Farm:
 
 
 def _numbered_worker_names(pool: str, number: int) -> list[str]:
-    return [pool, *(f"{pool}-{each}" for each in range(2, number + 1))]
+    return [pool, *(f"{pool}-{index}" for index in range(2, number + 1))]
 
 
 def _format_service_address(name: str, environment: Mapping[str, str]) -> str:
@@ -547,10 +554,10 @@ def _temporary_env_file(
 
 def _rename_aws(values: Mapping[str, str]) -> dict[str, str]:
     """Return a client's variables with the store's login and region under our own names."""
-    found = {name: value for name, value in values.items() if not name.startswith("AWS_")}
-    if not found[STORE_SECRETS[0]]:
-        for ours, theirs in zip(STORE_SECRETS, AWS_SECRETS, strict=True):
-            found[ours] = values.get(theirs, "")
-    if not found[s3_options.REGION_VARIABLE]:
-        found[s3_options.REGION_VARIABLE] = values.get("AWS_DEFAULT_REGION", "")
-    return found
+    variables = {name: value for name, value in values.items() if not name.startswith("AWS_")}
+    if not variables[STORE_SECRETS[0]]:
+        for our_name, aws_name in zip(STORE_SECRETS, AWS_SECRETS, strict=True):
+            variables[our_name] = values.get(aws_name, "")
+    if not variables[s3_options.REGION_VARIABLE]:
+        variables[s3_options.REGION_VARIABLE] = values.get("AWS_DEFAULT_REGION", "")
+    return variables

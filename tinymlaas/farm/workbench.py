@@ -62,13 +62,13 @@ def open_workbench(place: WorkbenchConfig) -> BuildTools:
         UsageError: the compiler was removed since.
     """
     name = place.compiler
-    found = {} if name is None else registry.get_pool_compiler(name, place.own.compilers)
+    compilers = {} if name is None else registry.get_pool_compiler(name, place.own.compilers)
     signer = None if place.signer is None else RemoteSigner(place.signer)
     store = reopen_s3(
         place.bucket, endpoint=place.endpoint, lent=place.credentials, latency=place.store_latency
     )
     return BuildTools(
-        registry.Registry(found, {}),
+        registry.Registry(compilers, {}),
         WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),
         signer or NoSigner(),
         place.own.toolchain_cache,

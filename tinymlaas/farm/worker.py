@@ -90,9 +90,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--unsafe-no-sandbox", action="store_true", help="run compilers without the sandbox"
     )
     board_worker.add_options(parser)
-    asked = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     ignore_user_choice()
-    if asked.unsafe_no_sandbox:
+    if options.unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"
 
     ending = ExitStack()
@@ -100,10 +100,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     def run() -> None:
         remarks = writable_cache.ensure_writable_cache(ending)
         environment = from_environment()
-        changes = {"http_port": asked.http_port, "drain_seconds": asked.drain_seconds}
-        given = {name: value for name, value in changes.items() if value is not None}
-        environment = replace(environment, **given)
-        pools = parse_pools(asked.pool)
+        changes = {"http_port": options.http_port, "drain_seconds": options.drain_seconds}
+        overrides = {name: value for name, value in changes.items() if value is not None}
+        environment = replace(environment, **overrides)
+        pools = parse_pools(options.pool)
         if len(pools) != 1:
             raise UsageError("--pool: name one pool, each worker has exactly one")
         process = {"process": f"worker {pools[0]}", "pool": pools[0]}
@@ -114,7 +114,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         worker: list[WorkerProcess] = []
         stop = Stop(lambda: worker[0].announce_stop_and_die() if worker else kill_own_process())
         try:
-            worker.append(_create_worker_process(environment, pools[0], stop, asked))
+            worker.append(_create_worker_process(environment, pools[0], stop, options))
             worker[0].run()
         except StartupInterrupted:
             _log.info("stopped during startup")
@@ -124,10 +124,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _create_worker_process(
-    environment: Environment, pool: str, stop: Stop, asked: argparse.Namespace
+    environment: Environment, pool: str, stop: Stop, options: argparse.Namespace
 ) -> WorkerProcess:
     try:
-        if (board := board_worker.board_from_arguments(asked)) is not None:
+        if (board := board_worker.board_from_arguments(options)) is not None:
             return board_worker.BoardWorkerProcess(environment, pool, stop, board)
         return _CompilingWorker(environment, pool, stop)
     except TinymlaasError as error:

@@ -188,7 +188,7 @@ class WorkerProcess(ABC):
                 self._worker.forget_roll_call()
             heartbeat = self._last_turn - heartbeat_at >= _HEARTBEAT_SECONDS
             self._do_maintenance(heartbeat=heartbeat)
-            self._metrics.export_faults((self._pool_name, each) for each in self._checks.faults())
+            self._metrics.export_faults((self._pool_name, fault) for fault in self._checks.faults())
             if self._take_tasks_if_able() or heartbeat:
                 heartbeat_at = self._last_turn
                 self._worker.send_heartbeat()
@@ -331,8 +331,8 @@ class WorkerProcess(ABC):
         if (taking := self._consuming) is not None and taking[0].nodes.failure is not None:
             return Health(False, "no connection to RabbitMQ for tasks")
         awaited = self._worker.describe_store_outage()
-        waits = [each for each in (awaited, self._reason_to_pause()) if each]
-        waits += [each.waiting_status_text(self._pool_name) for each in self._checks.faults()]
-        waiting = "".join(f"; waiting for {each}" for each in waits)
+        waits = [cause for cause in (awaited, self._reason_to_pause()) if cause]
+        waits += [fault.waiting_status_text(self._pool_name) for fault in self._checks.faults()]
+        waiting = "".join(f"; waiting for {cause}" for cause in waits)
         state = "idle" if self._idle else "busy"
         return Health(True, "\n".join([state + waiting, *self._limitations]))

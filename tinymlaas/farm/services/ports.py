@@ -71,17 +71,21 @@ def reuse_or_pick_port(path: Path) -> int:
     return port
 
 
-def reuse_or_pick_udp_ports(path: Path, preferred: int, others: Iterable[Path]) -> int:
+def reuse_or_pick_udp_ports(path: Path, preferred: int, other_files: Iterable[Path]) -> int:
     """Return the first of a device server's two consecutive UDP ports, saved at `path`.
 
     A kept port stays even if it is in use, since devices know it. A new one is `preferred` if that
-    is free and in none of the files `others`.
+    is free and in none of the `other_files`.
     """
     with contextlib.suppress(OSError, ValueError):
         return int(path.read_text())
-    taken = {each.read_text(errors="replace").strip() for each in others}
+    reserved_ports = {port_file.read_text(errors="replace").strip() for port_file in other_files}
     candidates = (preferred, *random.SystemRandom().sample(_RANGE[::2], _TRIES))
-    free = (each for each in candidates if str(each) not in taken and _is_udp_free(each, each + 1))
+    free = (
+        candidate
+        for candidate in candidates
+        if str(candidate) not in reserved_ports and _is_udp_free(candidate, candidate + 1)
+    )
     port = next(free, preferred)
     with contextlib.suppress(OSError):
         path.write_text(f"{port}\n")

@@ -144,8 +144,8 @@ class RabbitMQ(PrivateServer):
         former = sorted({*self._former, *_read_user_names(path)})
         users = {name: (secrets.token_hex(), Rights()) for name in former}
         users |= {name: (self._secret_of(name), rights) for name, rights in self._roles.items()}
-        found = make_definitions(users | {state.user: (state.secret, operator_rights())})
-        files.replace(path, json.dumps(found).encode(), self._folder)
+        definitions = make_definitions(users | {state.user: (state.secret, operator_rights())})
+        files.replace(path, json.dumps(definitions).encode(), self._folder)
         return path
 
     @property
@@ -233,9 +233,12 @@ def _update_queue_paths(data: Path) -> None:
         plain = place.isascii() and place.isprintable()
         quoted = place.replace("\\", "\\\\").replace('"', '\\"')
         term = f'"{quoted}"' if plain else str([*map(ord, place)])
-        known = file.read_bytes()
-        moved = _PLACE.sub(lambda found, term=term: found[1] + term.encode(), known)  # type: ignore[misc]
-        if moved != known:
+        old_config = file.read_bytes()
+        moved = _PLACE.sub(
+            lambda place_match, term=term: place_match[1] + term.encode(),  # type: ignore[misc]
+            old_config,
+        )
+        if moved != old_config:
             files.replace(file, moved, file.parent)
 
 

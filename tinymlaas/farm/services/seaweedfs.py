@@ -91,8 +91,8 @@ class SeaweedFS(PrivateServer):
         Raises:
             Failure: it was never started.
         """
-        own = {"AWS_ACCESS_KEY_ID": role, "AWS_SECRET_ACCESS_KEY": self._secret_of(role)}
-        return self.environment | own
+        login = {"AWS_ACCESS_KEY_ID": role, "AWS_SECRET_ACCESS_KEY": self._secret_of(role)}
+        return self.environment | login
 
     def _launch(self, state: State) -> None:
         data = self._folder / "data"
@@ -160,7 +160,7 @@ class SeaweedFS(PrivateServer):
 def _server_command(ports: tuple[int, ...]) -> list[str]:
     master, volume, filer, admin, s3 = ports
     program = weed_program.find_program()
-    known = weed_program.list_flags(program)
+    supported_flags = weed_program.list_flags(program)
     return [
         program,
         "-logtostderr=true",
@@ -185,7 +185,7 @@ def _server_command(ports: tuple[int, ...]) -> list[str]:
         "-s3.config=s3.json",
         "-s3.port.iceberg=0",
         "-s3.allowDeleteBucketNotEmpty=false",
-        *(flag for flag in _NEWER_FLAGS if flag.partition("=")[0] in known),
+        *(flag for flag in _NEWER_FLAGS if flag.partition("=")[0] in supported_flags),
     ]
 
 
@@ -199,7 +199,7 @@ def _environment(folder: Path) -> dict[str, str]:
 
 
 def _format_s3_identities(bucket: str, users: Mapping[str, tuple[str, Rights]]) -> str:
-    found = [
+    identities = [
         {
             "name": name,
             "credentials": [{"accessKey": name, "secretKey": secret}],
@@ -207,4 +207,4 @@ def _format_s3_identities(bucket: str, users: Mapping[str, tuple[str, Rights]]) 
         }
         for name, (secret, rights) in users.items()
     ]
-    return json.dumps({"identities": found})
+    return json.dumps({"identities": identities})

@@ -35,8 +35,12 @@ class WeedVersion:
     @staticmethod
     def parse(text: str) -> WeedVersion | None:
         """Return the first version in `text`, if there is one."""
-        found = re.search(r"\b(\d+GB) (\d+)\.(\d+)", text)
-        return WeedVersion(found[1], (int(found[2]), int(found[3]))) if found else None
+        version_match = re.search(r"\b(\d+GB) (\d+)\.(\d+)", text)
+        return (
+            WeedVersion(version_match[1], (int(version_match[2]), int(version_match[3])))
+            if version_match
+            else None
+        )
 
     def __str__(self) -> str:
         return f"{self.volume_limit} {self.release[0]}.{self.release[1]:02}"
@@ -52,18 +56,20 @@ def find_program() -> str:
     Raises:
         Failure: there is none.
     """
-    if named := os.environ.get(PROGRAM_VARIABLE):
-        found = shutil.which(os.path.expanduser(named))
-        if found is None:
-            raise Failure(f"{PROGRAM_VARIABLE} is {named!r}, which is not a program")
-        return os.path.abspath(found)
-    beside = str(Path(sys.executable).parent)
-    found = shutil.which("weed", path=os.pathsep.join((beside, os.environ.get("PATH", ""))))
-    if found is None:
+    if configured_path := os.environ.get(PROGRAM_VARIABLE):
+        program = shutil.which(os.path.expanduser(configured_path))
+        if program is None:
+            raise Failure(f"{PROGRAM_VARIABLE} is {configured_path!r}, which is not a program")
+        return os.path.abspath(program)
+    python_folder = str(Path(sys.executable).parent)
+    program = shutil.which(
+        "weed", path=os.pathsep.join((python_folder, os.environ.get("PATH", "")))
+    )
+    if program is None:
         raise Failure(
             f"there is no weed program (SeaweedFS, the S3 server): {extras.install_command('farm')}"
         )
-    return found
+    return program
 
 
 @functools.cache
@@ -123,9 +129,9 @@ def _find_writer(record: Path, version: WeedVersion) -> WeedVersion:
 
 def _read_output(program: str, *arguments: str) -> str:
     try:
-        ran = subprocess.run(
+        process = subprocess.run(
             [program, *arguments], capture_output=True, check=False, timeout=_TIMEOUT_SECONDS
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Failure(f"cannot run {program}: {error}") from error
-    return (ran.stdout + ran.stderr).decode(errors="replace")
+    return (process.stdout + process.stderr).decode(errors="replace")
