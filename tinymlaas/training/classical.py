@@ -57,15 +57,15 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
     inputs = pool.inputs(design)
     labels = pool.labels[rows]
     scaler = Scaler.fit(inputs[rows])
-    known = np.unique(labels)
+    present_classes = np.unique(labels)
     x = scaler.apply(inputs).reshape(len(inputs), -1)
     weights = np.zeros((design.outputs, x.shape[1]))
     bias = np.full(design.outputs, _ABSENT_CLASS_LOGIT)
-    bias[known] = 0
-    if len(known) > 1:
+    bias[present_classes] = 0
+    if len(present_classes) > 1:
         with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
             model = LogisticRegression(C=0.5, class_weight="balanced").fit(x[rows], labels)
-        fitted = known[-len(model.coef_) :]  # of two classes, only the second has a logit
+        fitted = present_classes[-len(model.coef_) :]  # of two classes, only the second has a logit
         weights[fitted] = model.coef_
         bias[fitted] = model.intercept_
 
@@ -75,7 +75,7 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
         graph.outputs = [graph.add("SOFTMAX", logits, beta=1.0)]
         return write_graph(graph, scaler)
 
-    return Fitted(lambda held: x[held] @ weights.T + bias, write)
+    return Fitted(lambda test_rows: x[test_rows] @ weights.T + bias, write)
 
 
 def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
@@ -89,7 +89,7 @@ def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
         graph.outputs = [add_dense(graph, graph.inputs[0], model.coef_[None], bias)]
         return write_graph(graph, scaler, output=_VALUE)
 
-    return Fitted(lambda held: model.predict(x[held])[:, None], write)
+    return Fitted(lambda test_rows: model.predict(x[test_rows])[:, None], write)
 
 
 def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fitted:
@@ -110,12 +110,12 @@ def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fit
     if pool.values is not None:
         model = ExtraTreesRegressor(design.size, **settings)
         write = _fit_within_capacity(model, x[rows], pool.values[rows], request)
-        return Fitted(lambda held: model.predict(x[held])[:, None], write)
+        return Fitted(lambda test_rows: model.predict(x[test_rows])[:, None], write)
     model = ExtraTreesClassifier(design.size, class_weight="balanced", **settings)
     write = _fit_within_capacity(model, x[rows], pool.labels[rows], request)
     # A fold may lack a class, for which the model then has no column.
     to_all_classes = np.eye(design.outputs)[model.classes_]
-    return Fitted(lambda held: model.predict_proba(x[held]) @ to_all_classes, write)
+    return Fitted(lambda test_rows: model.predict_proba(x[test_rows]) @ to_all_classes, write)
 
 
 def _fit_within_capacity(
@@ -158,7 +158,7 @@ def _write_forest(model: Any) -> ModelFile:
     )
     file = helper.make_model(
         helper.make_graph(nodes.kept, "forest", input_infos, output_infos),
-        opset_imports=[helper.make_opsetid(*each) for each in OPSETS.items()],
+        opset_imports=[helper.make_opsetid(*opset) for opset in OPSETS.items()],
         ir_version=_IR_VERSION,
     )
     return ModelFile(file.SerializeToString(deterministic=True), shape, ModelFormat.ONNX)

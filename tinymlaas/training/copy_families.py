@@ -15,10 +15,10 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
 
 
-def mark_near_copies(takes: Sequence[Recording], others: Sequence[Recording]) -> list[bool]:
-    """Mark the `takes` that are near copies of one of the `others`, or its original."""
-    families = find_copy_families([take.readings for take in (*others, *takes)])
-    return [family < len(others) for family in families[len(others) :]]
+def mark_near_copies(takes: Sequence[Recording], other_takes: Sequence[Recording]) -> list[bool]:
+    """Mark the `takes` that are near copies of one of the `other_takes`, or its original."""
+    families = find_copy_families([take.readings for take in (*other_takes, *takes)])
+    return [family < len(other_takes) for family in families[len(other_takes) :]]
 
 
 def drop_copies_of_test(

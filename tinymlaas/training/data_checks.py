@@ -123,36 +123,38 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     data = request.data
     notes = list[str]()
     _check_task(request)
-    given = _clean_recordings(request, notes)
-    has_groups = has_groups and has_named_groups(replace(data, recordings=given.training))
+    user_split = _clean_recordings(request, notes)
+    has_groups = has_groups and has_named_groups(replace(data, recordings=user_split.training))
     # The rows of a table, and a regression's files, are often sorted by their values.
     by_time = not (data.is_table or data.has_values or has_groups)
 
     pooled = list[Recording]()
-    if given.test:
-        test = given.test
-        training = drop_copies_of_test(given.training, test, given.classes, notes)
+    if user_split.test:
+        test = user_split.test
+        training = drop_copies_of_test(user_split.training, test, user_split.classes, notes)
         notes += _describe_shared_groups(training, test)
         # This only serves the choice among models, so it needs no note.
-        training = group_near_copies(_divide_single_groups(training, data)[0], given.classes, [])
+        training = group_near_copies(
+            _divide_single_groups(training, data)[0], user_split.classes, []
+        )
     else:
-        regrouped, correlated_classes = _divide_single_groups(given.training, data)
-        notes += _describe_correlated_classes(correlated_classes, given.classes, regrouped)
-        regrouped = group_near_copies(regrouped, given.classes, notes)
+        regrouped, correlated_classes = _divide_single_groups(user_split.training, data)
+        notes += _describe_correlated_classes(correlated_classes, user_split.classes, regrouped)
+        regrouped = group_near_copies(regrouped, user_split.classes, notes)
         training, test = _hold_out(regrouped, request.seed, by_time=by_time)
         if request.stream or _has_few_groups(regrouped, data):
             pooled = regrouped
-    notes += _describe_untested_classes(given, test, pooled)
+    notes += _describe_untested_classes(user_split, test, pooled)
 
     # The search cross-validates within the training set, so a class needs several groups there too.
     regrouped_training, _ = _divide_single_groups(training, data)
     learnt_from = pooled or regrouped_training
     notes += describe_telling_levels(learnt_from, np.array([*map(class_of, learnt_from)]), data)
-    relabelled = replace(data, classes=given.classes)
+    relabelled = replace(data, classes=user_split.classes)
     return Parts(
         training=_with_groups(relabelled, regrouped_training),
-        test=_with_groups(relabelled, test + given.anomalies),
-        is_detector=given.is_detector,
+        test=_with_groups(relabelled, test + user_split.anomalies),
+        is_detector=user_split.is_detector,
         are_clips=_are_mostly_uncut(regrouped_training, data.recordings),
         notes=tuple(notes),
         pooled=pooled,
@@ -163,11 +165,11 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
 def _clean_recordings(request: Request, notes: list[str]) -> _UserSplit:
     """Cut recordings by label, drop duplicates and number the classes. Appends to `notes`."""
     data = request.data
-    stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
+    stretches = [part for recording in data.recordings for part in _split_by_label(recording, data)]
     if not data.is_table or _are_repeats_rare(stretches):
         stretches = _drop_duplicates(stretches, data.classes, notes)
-    for_training = [each for each in stretches if not is_for_testing(each.split)]
-    for_test = [each for each in stretches if is_for_testing(each.split)]
+    for_training = [stretch for stretch in stretches if not is_for_testing(stretch.split)]
+    for_test = [stretch for stretch in stretches if is_for_testing(stretch.split)]
     if not for_training:
         raise UsageError(
             f"there is nothing to train on: give recordings with {MIN_READINGS} or more "
@@ -186,21 +188,23 @@ def _clean_recordings(request: Request, notes: list[str]) -> _UserSplit:
         test, test_anomalies = _separate_anomalies(test)
         anomalies = test_anomalies or training_anomalies
     counts = Counter(map(class_of, training + test))
-    if few := [classes[at] for at in sorted(counts) if counts[at] < _MIN_RECORDINGS]:
+    if few := [classes[label] for label in sorted(counts) if counts[label] < _MIN_RECORDINGS]:
         notes.append(Code.FEW_RECORDINGS(classes=name_list(few), wanted=_MIN_RECORDINGS))
     return _UserSplit(training, test, anomalies, classes, is_detector)
 
 
 def _renumber_classes(recordings: list[Recording], new_numbers: dict[int, int]) -> list[Recording]:
     """Give each recording its class's new number; drop those whose class has none."""
-    kept = (each for each in recordings if class_of(each) in new_numbers)
-    return [_with_class(each, new_numbers[class_of(each)]) for each in kept]
+    with_new_number = (recording for recording in recordings if class_of(recording) in new_numbers)
+    return [
+        _with_class(recording, new_numbers[class_of(recording)]) for recording in with_new_number
+    ]
 
 
 def _separate_anomalies(recordings: list[Recording]) -> tuple[list[Recording], list[Recording]]:
     """Return a detector's normal recordings, and its anomalies."""
-    normal = [each for each in recordings if class_of(each) == _NORMAL]
-    anomalies = [each for each in recordings if class_of(each) != _NORMAL]
+    normal = [recording for recording in recordings if class_of(recording) == _NORMAL]
+    anomalies = [recording for recording in recordings if class_of(recording) != _NORMAL]
     return normal, anomalies
 
 
@@ -211,8 +215,8 @@ def _has_few_groups(recordings: Sequence[Recording], data: DataSet) -> bool:
 
 def _are_mostly_uncut(recordings: Sequence[Recording], originals: Sequence[Recording]) -> bool:
     # Relabelling copies a `Recording` but keeps its array of readings. Only a cut makes a new one.
-    original_arrays = {id(each.readings) for each in originals}
-    uncut_share = np.mean([id(each.readings) in original_arrays for each in recordings])
+    original_arrays = {id(original.readings) for original in originals}
+    uncut_share = np.mean([id(recording.readings) in original_arrays for recording in recordings])
     return bool(uncut_share > _MIN_UNCUT_SHARE)
 
 
@@ -225,19 +229,21 @@ def _describe_correlated_classes(
     numbers: Sequence[int], classes: Sequence[str], recordings: Sequence[Recording]
 ) -> Iterator[str]:
     if numbers:
-        yield Code.CLASS_FROM_ONE_GROUP(classes=name_list([classes[at] for at in numbers]))
+        yield Code.CLASS_FROM_ONE_GROUP(classes=name_list([classes[label] for label in numbers]))
     if len(numbers) > 1 and _has_file_per_class(recordings):
         yield Code.CLASS_PER_FILE()
 
 
 def _describe_untested_classes(
-    given: _UserSplit, test: Sequence[Recording], pooled: Sequence[Recording]
+    user_split: _UserSplit, test: Sequence[Recording], pooled: Sequence[Recording]
 ) -> Iterator[str]:
     # A fold can test a class only if another group of that class is left to train on.
-    tested_in_folds = {at for at, count in _count_groups(pooled).items() if count > 1}
+    tested_in_folds = {label for label, count in _count_groups(pooled).items() if count > 1}
     tested = tested_in_folds | set(map(class_of, test))
-    if untested := sorted(set(map(class_of, given.training)) - tested):
-        yield Code.CLASS_NOT_TESTED(classes=name_list([given.classes[at] for at in untested]))
+    if untested := sorted(set(map(class_of, user_split.training)) - tested):
+        yield Code.CLASS_NOT_TESTED(
+            classes=name_list([user_split.classes[label] for label in untested])
+        )
 
 
 def _check_task(request: Request) -> None:
@@ -262,7 +268,7 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
     Group numbers are the same in all folds' tests.
     """
     pooled = parts.pooled
-    anomalies = [each for each in parts.test.recordings if _is_anomaly(each, parts)]
+    anomalies = [recording for recording in parts.test.recordings if _is_anomaly(recording, parts)]
     everything = _with_groups(parts.test, [*pooled, *anomalies])
 
     def make_parts(training: Sequence[Recording], test: Sequence[Recording]) -> Parts:
@@ -270,23 +276,27 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
         tested = replace(everything, recordings=test)
         return replace(parts, training=_with_groups(everything, divided), test=tested, pooled=())
 
-    classes = np.array([class_of(each) for each in pooled])
-    groups = _number_groups(each.group for each in pooled)
+    classes = np.array([class_of(recording) for recording in pooled])
+    groups = _number_groups(recording.group for recording in pooled)
     folds = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=parts.by_time)
     result = []
-    for number, (fit, held) in enumerate(folds):
-        tested = held[np.isin(classes[held], classes[fit])]  # the model must know every class
-        training = [pooled[at] for at in np.setdiff1d(range(len(pooled)), tested)]
+    for number, (fit, test_rows) in enumerate(folds):
+        tested = test_rows[
+            np.isin(classes[test_rows], classes[fit])
+        ]  # the model must know every class
+        training = [pooled[index] for index in np.setdiff1d(range(len(pooled)), tested)]
         # Only a classifier's fold can be empty, so no anomalies are lost with it.
-        if test := [pooled[at] for at in tested]:
+        if test := [pooled[index] for index in tested]:
             result.append(make_parts(training, test + anomalies[number :: len(folds)]))
     return make_parts(pooled, anomalies), result
 
 
 def add_test_to_training(parts: Parts) -> Parts:
     """Return a split that also trains on the held-out recordings, except a detector's anomalies."""
-    held = [each for each in parts.test.recordings if not _is_anomaly(each, parts)]
-    recordings = [*parts.training.recordings, *held]
+    test_recordings = [
+        recording for recording in parts.test.recordings if not _is_anomaly(recording, parts)
+    ]
+    recordings = [*parts.training.recordings, *test_recordings]
     return replace(parts, training=_with_groups(parts.training, recordings))
 
 
@@ -316,18 +326,18 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
     changes = [] if recording.is_window else (np.flatnonzero(np.diff(labels)) + 1).tolist()
     for start, end in pairwise((0, *changes, count)):
         if end - start >= least and labels[end - 1] != UNLABELLED:
-            own = (
+            stretch = (
                 replace(recording, readings=recording.readings[start:end]) if changes else recording
             )
-            yield _with_class(own, int(labels[end - 1]))
+            yield _with_class(stretch, int(labels[end - 1]))
 
 
 def _has_file_per_class(recordings: Sequence[Recording]) -> bool:
     """Return whether each class is exactly one top-level file, like ``walk.csv``, ``run.csv``."""
     files = {x.file for x in recordings}
     classes = set(map(class_of, recordings))
-    pairs = {(each.file, class_of(each)) for each in recordings}
-    return len(pairs) == len(files) == len(classes) and not any("/" in each for each in files)
+    pairs = {(recording.file, class_of(recording)) for recording in recordings}
+    return len(pairs) == len(files) == len(classes) and not any("/" in file for file in files)
 
 
 def _with_class(recording: Recording, number: int) -> Recording:
@@ -335,12 +345,12 @@ def _with_class(recording: Recording, number: int) -> Recording:
 
 
 def _with_groups(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
-    groups = tuple(dict.fromkeys(each.group or "" for each in recordings))
+    groups = tuple(dict.fromkeys(recording.group or "" for recording in recordings))
     return replace(data, recordings=recordings, groups=groups)
 
 
 def _count_distinct(recordings: Iterable[Recording]) -> int:
-    return len({each.readings.tobytes() for each in recordings})
+    return len({recording.readings.tobytes() for recording in recordings})
 
 
 def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
@@ -348,7 +358,7 @@ def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
 
     Ratings and flags repeat often, and the model must learn how often each has which label.
     """
-    training = [each for each in rows if not is_for_testing(each.split)]
+    training = [row for row in rows if not is_for_testing(row.split)]
     return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, _MIN_DISTINCT_SHARE * len(training))
 
 
@@ -356,30 +366,30 @@ def _drop_duplicates(
     recordings: Sequence[Recording], classes: Sequence[str], notes: list[str]
 ) -> list[Recording]:
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
-    digests = [hash_samples([each.readings[None]])[0] for each in recordings]
+    digests = [hash_samples([recording.readings[None]])[0] for recording in recordings]
     tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
-    kept = dict[str, Recording]()
+    first_by_digest = dict[str, Recording]()
     copies_of_test = 0
-    for digest, each in zip(digests, recordings, strict=True):
-        if digest in tested and not is_for_testing(each.split):
+    for digest, take in zip(digests, recordings, strict=True):
+        if digest in tested and not is_for_testing(take.split):
             copies_of_test += 1
         else:
-            kept.setdefault(digest, each)
+            first_by_digest.setdefault(digest, take)
     if copies_of_test:
         notes.append(Code.DUPLICATES_ACROSS_SPLITS(count=copies_of_test))
-    if repeats := len(recordings) - len(kept) - copies_of_test:
+    if repeats := len(recordings) - len(first_by_digest) - copies_of_test:
         notes.append(Code.DUPLICATES_LEFT_OUT(count=repeats))
     conflicting = set[int]()
-    for digest, each in zip(digests, recordings, strict=True):
-        if class_of(each) != class_of(kept[digest]):
-            conflicting |= {class_of(each), class_of(kept[digest])}
+    for digest, take in zip(digests, recordings, strict=True):
+        if class_of(take) != class_of(first_by_digest[digest]):
+            conflicting |= {class_of(take), class_of(first_by_digest[digest])}
     if conflicting:
-        names = name_list([classes[at] for at in sorted(conflicting)])
+        names = name_list([classes[label] for label in sorted(conflicting)])
         notes.append(
             f"equal recordings or windows have different labels, among {names}: only one label "
             "of each was kept, so correct the wrong ones"
         )
-    return list(kept.values())
+    return list(first_by_digest.values())
 
 
 def _choose_classes(
@@ -397,32 +407,32 @@ def _choose_classes(
     names = request.data.classes or ("normal",)
     trained = sorted(set(map(class_of, training)))
     if request.normal is None and len(trained) > 1:
-        if missing := [name for at, name in enumerate(names) if at not in trained]:
+        if missing := [name for label, name in enumerate(names) if label not in trained]:
             notes.append(Code.CLASS_NOT_TRAINED(classes=name_list(missing)))
         return {old: new for new, old in enumerate(trained)}, (*(names[x] for x in trained),), False
     if request.data.is_table:
         raise UsageError("the rows for training are all of one class: add those of the others")
-    normal = next((at for at in trained if request.normal in (None, names[at])), None)
+    normal = next((label for label in trained if request.normal in (None, names[label])), None)
     if normal is None:
-        known = name_list([names[at] for at in trained])
-        raise UsageError(f"the normal class must be one of those for training: {known}")
-    return {at: int(at != normal) for at in range(len(names))}, ("normal", "anomaly"), True
+        class_list = name_list([names[label] for label in trained])
+        raise UsageError(f"the normal class must be one of those for training: {class_list}")
+    return {label: int(label != normal) for label in range(len(names))}, ("normal", "anomaly"), True
 
 
 def _check_shapes(request: Request, axes: int, outputs: int) -> None:
-    most = MAX_COLUMNS if request.data.is_table else MAX_AXES
-    if axes > most:
-        raise UsageError(f"a reading has {axes:,} values: choose up to {most:,} with --columns")
+    max_axes = MAX_COLUMNS if request.data.is_table else MAX_AXES
+    if axes > max_axes:
+        raise UsageError(f"a reading has {axes:,} values: choose up to {max_axes:,} with --columns")
     if outputs > MAX_CLASSES:
         raise UsageError(f"there are {outputs:,} classes: training takes up to {MAX_CLASSES}")
     if request.window is not None and request.window < MIN_READINGS and not request.data.is_table:
         raise UsageError(
             f"a window has at least {MIN_READINGS} readings; for single rows, give --table"
         )
-    if (kept := request.design) and (kept.axes, kept.outputs) != (axes, outputs):
+    if (design := request.design) and (design.axes, design.outputs) != (axes, outputs):
         raise UsageError(
-            f"the architecture to keep has {kept.axes} axes and {kept.outputs} outputs, but these "
-            f"recordings need {axes} and {outputs}: train a new module"
+            f"the architecture to keep has {design.axes} axes and {design.outputs} outputs, but "
+            f"these recordings need {axes} and {outputs}: train a new module"
         )
 
 
@@ -434,32 +444,34 @@ def _divide_single_groups(
     Returns the recordings, and the classes whose new groups are known to be correlated.
     """
     by_class = defaultdict[int, list[Recording]](list)
-    for each in recordings:
-        by_class[class_of(each)].append(each)
-    of_one_group = sorted(at for at, count in _count_groups(recordings).items() if count == 1)
-    result = [each for each in recordings if class_of(each) not in of_one_group]
+    for recording in recordings:
+        by_class[class_of(recording)].append(recording)
+    of_one_group = sorted(
+        class_number for class_number, count in _count_groups(recordings).items() if count == 1
+    )
+    result = [member for member in recordings if class_of(member) not in of_one_group]
     # If pre-cut windows all have one group, that is only their file: they may be of many people.
     are_groups_unknown = len({x.group for x in recordings}) == 1 and recordings[0].is_window
     are_equal_rows_copies = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
     correlated_classes = []
-    for at in of_one_group:
-        of_class = by_class[at]
+    for label in of_one_group:
+        of_class = by_class[label]
         dependent_windows = count_dependent_windows(of_class)
         is_divisible = len(of_class) > 1 or len(_cut_into_pieces(of_class[0], data)) > 1
         is_correlated = dependent_windows > 0 or not are_groups_unknown
         if is_divisible and is_correlated:
-            correlated_classes.append(at)
+            correlated_classes.append(label)
         if are_equal_rows_copies and not dependent_windows:
             result += _group_equal_rows(of_class)
         else:
             for number, piece in enumerate(_divide_class(of_class, dependent_windows, data)):
-                result += (replace(x, group=f"{x.group}/{at}/{number}") for x in piece)
+                result += (replace(x, group=f"{x.group}/{label}/{number}") for x in piece)
     return result, correlated_classes
 
 
 def _group_equal_rows(rows: Sequence[Recording]) -> list[Recording]:
     """Give each distinct row a group, so that no copy of a training row tests the model."""
-    digests = hash_samples([np.stack([each.readings for each in rows])])
+    digests = hash_samples([np.stack([row.readings for row in rows])])
     return [replace(row, group=str(digest)) for row, digest in zip(rows, digests, strict=True)]
 
 
@@ -472,10 +484,14 @@ def _divide_class(
         return _group_neighbours(recordings, dependent_windows, count)
     # Each recording is a piece, unless it is nearly all of the class. Otherwise one pause near the
     # end of a long log would leave a scrap as the only other piece.
-    max_readings = _MAX_PIECE_SHARE * sum(len(each.readings) for each in recordings)
+    max_readings = _MAX_PIECE_SHARE * sum(len(member.readings) for member in recordings)
     pieces = list[Sequence[Recording]]()
-    for each in recordings:
-        pieces += _cut_into_pieces(each, data) if len(each.readings) > max_readings else [[each]]
+    for recording in recordings:
+        pieces += (
+            _cut_into_pieces(recording, data)
+            if len(recording.readings) > max_readings
+            else [[recording]]
+        )
     return pieces
 
 
@@ -487,7 +503,7 @@ def count_dependent_windows(windows: Sequence[Recording]) -> int:
     first = windows[:_MAX_COMPARED_WINDOWS]
     if not first[0].is_window or len({x.readings.shape for x in first}) > 1:
         return 0
-    x = np.stack([each.readings for each in first])
+    x = np.stack([window.readings for window in first])
     if x.shape[1] > 1 and (overlap := count_overlapping_windows(x)) > 1:
         return overlap
     return int(find_correlated_runs([x], np.zeros(len(x), int)) is not None)
@@ -509,8 +525,10 @@ def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recor
     pieces = [replace(recording, readings=x) for x in np.array_split(recording.readings, count)]
     if recording.values is not None:
         values = np.array_split(recording.values, count)
-        pieces = [replace(x, values=own) for x, own in zip(pieces, values, strict=True)]
-    return [[_with_class(each, class_of(recording))] for each in pieces]
+        pieces = [
+            replace(x, values=piece_values) for x, piece_values in zip(pieces, values, strict=True)
+        ]
+    return [[_with_class(piece, class_of(recording))] for piece in pieces]
 
 
 def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
@@ -523,20 +541,22 @@ def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
     order = np.argsort(rank, kind="stable")
     order = order.repeat(repeats[order])
     file = SampleFile([], "", classes, groups=groups)
-    held = hold_out_groups(file, order, int(_TEST_SHARE * len(order)))
-    return np.asarray(order[:0] if held is None else order[held])
+    test_rows = hold_out_groups(file, order, int(_TEST_SHARE * len(order)))
+    return np.asarray(order[:0] if test_rows is None else order[test_rows])
 
 
 def _hold_out(
     recordings: list[Recording], seed: int, *, by_time: bool
 ) -> tuple[list[Recording], list[Recording]]:
-    classes = np.array([class_of(each) for each in recordings])
-    groups = _number_groups(each.group for each in recordings)
+    classes = np.array([class_of(recording) for recording in recordings])
+    groups = _number_groups(recording.group for recording in recordings)
     if by_time:
-        _, held = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[-1]  # the latest
+        _, test_rows = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[
+            -1
+        ]  # the latest
     else:
-        held = _draw_test_groups(classes, groups, seed)
-    is_test = np.isin(np.arange(len(recordings)), held)
+        test_rows = _draw_test_groups(classes, groups, seed)
+    is_test = np.isin(np.arange(len(recordings)), test_rows)
     is_test &= np.isin(classes, classes[~is_test])  # the model must know every class
     if not is_test.any():
         raise UsageError(
@@ -544,7 +564,7 @@ def _hold_out(
             f"least {_MIN_RECORDINGS} of each class, or longer ones"
         )
     training, test = (np.flatnonzero(side).tolist() for side in (~is_test, is_test))
-    return [recordings[at] for at in training], [recordings[at] for at in test]
+    return [recordings[index] for index in training], [recordings[index] for index in test]
 
 
 def _number_groups(names: Iterable[str | None]) -> np.ndarray[tuple[int], np.dtype[np.int64]]:

@@ -56,10 +56,10 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
             if keys is None and not probing and _has_fine_detail(x):
                 yield from (make(keys, "filters", size) for size in sizes[2:])
         if not probing and len(x) >= _MIN_NETWORK_WINDOWS and x.shape[1] >= _MIN_NETWORK_STEPS:
-            for at, (family, width) in enumerate(_NETWORKS if sequences else ()):
+            for index, (family, width) in enumerate(_NETWORKS if sequences else ()):
                 # The first network gets the coarsest mel features and the others the finest.
                 # Without mel features, all get the readings.
-                keys = sequences[0] if at == 0 else sequences[min(len(mel), len(sequences)) - 1]
+                keys = sequences[0] if index == 0 else sequences[min(len(mel), len(sequences)) - 1]
                 yield make(keys, family, width, int8=True)
 
     if data.is_table or data.has_values:

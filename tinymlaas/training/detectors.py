@@ -78,8 +78,8 @@ class Detector:
         graph = _build_summary(self.design, self.shape)
         (x,) = graph.outputs
         (rank, width) = self.directions.shape
-        along = add_dense(graph, x, self.directions, np.zeros(rank))
-        excess = add_dense(graph, along, self.directions.T * self.shrinking, np.zeros(width))
+        projections = add_dense(graph, x, self.directions, np.zeros(rank))
+        excess = add_dense(graph, projections, self.directions.T * self.shrinking, np.zeros(width))
         squares = graph.add(
             "SQUARED_DIFFERENCE", graph.add("SUB", x, excess), constant(self.prototypes)
         )
@@ -150,19 +150,21 @@ def distort(x: Array, seed: int) -> Array:
     spread = x.std(axis=1, keepdims=True)
     time = np.arange(steps)[:, None]
     result = np.empty(x.shape, FLOAT)
-    for at in range(count):
-        centred = x[at] - mean[at]
+    for index in range(count):
+        centred = x[index] - mean[index]
         sign = random.choice([-1, 1])
-        kind = at % 6
+        kind = index % 6
         if kind == 0:  # gain
             centred *= 1.5**sign
         elif kind == 1:  # noise
-            centred += 0.4 * spread[at] * random.standard_normal(centred.shape)
+            centred += 0.4 * spread[index] * random.standard_normal(centred.shape)
         elif kind == 2:  # a tone
-            centred += 0.6 * spread[at] * np.sin(time * np.pi * steps ** -random.uniform(0.05, 0.7))
+            centred += (
+                0.6 * spread[index] * np.sin(time * np.pi * steps ** -random.uniform(0.05, 0.7))
+            )
         elif kind == 3:  # a bump
             distance = (time - random.integers(steps)) / (steps / 16)
-            centred += 2 * sign * spread[at] * np.exp(-(distance**2))
+            centred += 2 * sign * spread[index] * np.exp(-(distance**2))
         elif kind == 4:  # a reversed half
             half = slice(start := random.integers(steps // 2 + 1), start + steps // 2)
             centred[half] = centred[half][::-1].copy()
@@ -170,5 +172,7 @@ def distort(x: Array, seed: int) -> Array:
             centred = np.stack(
                 [np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in centred.T], 1
             )
-        result[at] = x[at] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (centred + mean[at] - x[at])
+        result[index] = x[index] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (
+            centred + mean[index] - x[index]
+        )
     return result

@@ -28,8 +28,8 @@ def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
     """Return the share of `hits` among the windows that `rows` marks; None if it marks none."""
     if not rows.any():
         return None
-    own = dependence.select(np.flatnonzero(rows), len(rows))
-    return paired_metric(MetricName.RECALL, "", None, hits[rows], own).module
+    row_dependence = dependence.select(np.flatnonzero(rows), len(rows))
+    return paired_metric(MetricName.RECALL, "", None, hits[rows], row_dependence).module
 
 
 def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> Interval:
@@ -62,11 +62,13 @@ def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
     if len(tests) == 1:
         return tests[0]
     outputs, windows = zip(*tests, strict=True)
-    order = np.argsort(np.concatenate([each.groups for each in windows]), kind="stable")
+    order = np.argsort(
+        np.concatenate([fold_windows.groups for fold_windows in windows]), kind="stable"
+    )
     names = ["labels", "groups", "recordings", "is_test", "is_mixed"]
     names += [] if windows[0].values is None else ["values"]
     joined = {name: np.concatenate([getattr(x, name) for x in windows])[order] for name in names}
-    overlap = max(each.overlap for each in windows)
+    overlap = max(fold_windows.overlap for fold_windows in windows)
     empty = np.zeros((len(order), 0, 0))
     return np.concatenate(outputs)[order], Windows(x=empty, overlap=overlap, **joined)
 
@@ -105,7 +107,7 @@ def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
     confusion = np.bincount(labels * count + answers, minlength=count**2).reshape(count, count)
     fields: dict[str, Any] = {
         **sizes,
-        "recalls": tuple(_share(right, labels == each, dependence) for each in range(count)),
+        "recalls": tuple(_share(right, labels == label, dependence) for label in range(count)),
         "confusion": tuple(map(tuple, confusion.tolist())),
     }
     tested_classes = len(np.unique(labels))

@@ -94,14 +94,14 @@ def _add_convolution(graph: Graph, bank: _Bank, activation: str) -> Tensor:
     options |= {"dilation_h_factor": 1, "dilation_w_factor": 1}
     if bank.differences:
         pairs = np.stack([-np.eye(channels), np.eye(channels)], axis=1)[:, :, None]
-        given = x, constant(pairs), constant(np.zeros(channels))
-        x = graph.add("CONV_2D", *given, shape=(1, steps - 1, 1, channels), **options)
+        operands = x, constant(pairs), constant(np.zeros(channels))
+        x = graph.add("CONV_2D", *operands, shape=(1, steps - 1, 1, channels), **options)
     x = add_average(graph, x, bank.shortening)
     options |= {"padding": SAME, "stride_h": bank.stride, "dilation_h_factor": bank.dilation}
     options[FUSED] = ACTIVATION.get(activation, 0)
     shape = 1, -(-x.shape[1] // bank.stride), 1, len(bank.bias)
-    given = x, constant(bank.weights), constant(bank.bias)
-    return graph.add("CONV_2D", *given, shape=shape, **options)
+    operands = x, constant(bank.weights), constant(bank.bias)
+    return graph.add("CONV_2D", *operands, shape=shape, **options)
 
 
 def _build_counts(banks: Sequence[_Bank], shape: tuple[int, ...]) -> tuple[Graph, Array]:
@@ -112,11 +112,13 @@ def _build_counts(banks: Sequence[_Bank], shape: tuple[int, ...]) -> tuple[Graph
     graph = Graph([Tensor((1, *shape))])
     counts = []
     owners = []
-    for at, bank in enumerate(banks):
+    for bank_index, bank in enumerate(banks):
         fired = _add_convolution(graph, bank, "RELU6")
         parts = add_average(graph, fired, -(-fired.shape[1] // _PARTS))
         counts.append(graph.reshape(parts, (1, parts.shape[1] * len(bank.bias))))
-        owners.append(np.tile(np.arange(len(bank.bias)), parts.shape[1]) + at * len(bank.bias))
+        owners.append(
+            np.tile(np.arange(len(bank.bias)), parts.shape[1]) + bank_index * len(bank.bias)
+        )
     row = 1, sum(map(len, owners))
     several = len(counts) > 1
     graph.outputs = [graph.add("CONCATENATION", *counts, shape=row, axis=1)] if several else counts
@@ -262,8 +264,8 @@ def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[A
     root = np.sqrt(balance_weights(labels)).astype(FLOAT)[:, None]
     x = np.hstack([x * root, unit**0.5 * root])
     system = x.T @ x + penalty * unit * np.eye(x.shape[1])
-    wanted = (np.eye(classes, dtype=FLOAT)[labels] - 1 / classes) * root
-    solved = np.linalg.solve(system, x.T @ wanted).astype(FLOAT)
+    targets = (np.eye(classes, dtype=FLOAT)[labels] - 1 / classes) * root
+    solved = np.linalg.solve(system, x.T @ targets).astype(FLOAT)
     return solved[:-1].T, solved[-1] * unit**0.5
 
 
@@ -281,9 +283,9 @@ def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
     trials = []
     for penalty in _PENALTIES:
         scores = np.zeros((len(labels), classes))
-        for fit, held in (fold for fold in folds if len(fold[0])):
+        for fit, test_rows in (fold for fold in folds if len(fold[0])):
             dual = _solve_dual(gram[np.ix_(fit, fit)], labels[fit], classes, penalty)
-            scores[held] = (gram[np.ix_(held, fit)] + unit) @ dual
+            scores[test_rows] = (gram[np.ix_(test_rows, fit)] + unit) @ dual
         for sharpness in _LOGIT_SCALES.tolist():
             errors = ((softmax(sharpness * scores) - np.eye(classes)[labels]) ** 2).sum(axis=1)
             trials.append((float(errors @ balance_weights(labels)), penalty, sharpness))
@@ -302,32 +304,35 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     bank_count = len(features.banks)
     bank_size = len(features.banks[0].bias)
     # The filters to keep in each bank: a multiple of four, or all.
-    wanted = min(max(design.size // bank_count // 4 * 4, 4), bank_size)
+    filters_per_bank = min(max(design.size // bank_count // 4 * 4, 4), bank_size)
     labels = pool.labels[rows]
     # Each bank keeps equally many filters.
-    kept = np.arange(bank_count * bank_size).reshape(bank_count, bank_size)
+    kept_filters = np.arange(bank_count * bank_size).reshape(bank_count, bank_size)
 
-    # `fit` reads `kept` when it is called, so it follows the pruning in the loop below.
+    # `fit` reads `kept_filters` when it is called, so it follows the pruning in the loop below.
     def fit() -> tuple[Array, Array, Array]:
-        columns = np.flatnonzero(np.isin(features.owners, kept))
+        columns = np.flatnonzero(np.isin(features.owners, kept_filters))
         x = features.rows[np.ix_(rows, columns)]
         return columns, *_fit_ridge(x, labels, design.outputs, features.penalty)
 
     while True:
-        columns, weights, bias = pool.compute_once((key, rows.tobytes(), kept.shape), fit)
-        if kept.shape[1] <= wanted or design.size >= MAX_FILTERS:
+        columns, weights, bias = pool.compute_once((key, rows.tobytes(), kept_filters.shape), fit)
+        if kept_filters.shape[1] <= filters_per_bank or design.size >= MAX_FILTERS:
             break
         importance = np.bincount(
             features.owners[columns], (weights**2).sum(axis=0), bank_count * bank_size
         )
-        best = np.argsort(-importance[kept], axis=1, kind="stable")[
-            :, : max(kept.shape[1] // 2, wanted)
+        best = np.argsort(-importance[kept_filters], axis=1, kind="stable")[
+            :, : max(kept_filters.shape[1] // 2, filters_per_bank)
         ]
-        kept = np.sort(np.take_along_axis(kept, best, axis=1), axis=1)
+        kept_filters = np.sort(np.take_along_axis(kept_filters, best, axis=1), axis=1)
 
     def write() -> ModelFile:
         inputs = pool.inputs(design)
-        banks = [bank.keep(own % bank_size) for bank, own in zip(features.banks, kept, strict=True)]
+        banks = [
+            bank.keep(bank_filters % bank_size)
+            for bank, bank_filters in zip(features.banks, kept_filters, strict=True)
+        ]
         graph, owners = _build_counts(banks, inputs.shape[1:])
         dense = _mix_parts(weights.copy(), owners, features.part_weight)
         dense *= features.factor[columns]
@@ -337,4 +342,6 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
         graph.outputs = [graph.add("SOFTMAX", logits, beta=1.0)]
         return write_graph(graph, features.scaler, inputs[rows] if design.int8 else None)
 
-    return Fitted(lambda held: features.rows[np.ix_(held, columns)] @ weights.T + bias, write)
+    return Fitted(
+        lambda test_rows: features.rows[np.ix_(test_rows, columns)] @ weights.T + bias, write
+    )

@@ -26,8 +26,8 @@ def make_folds(
     fold_of = _assign_by_time(shares, count) if by_time else _assign_evenly(shares, count, seed)
     if not np.ptp(fold_of):  # each class is one group
         fold_of = _assign_evenly(shares, count, seed)
-    held = (fold_of[groups] == fold for fold in np.unique(fold_of))
-    return [(np.flatnonzero(~each), np.flatnonzero(each)) for each in held]
+    test_masks = (fold_of[groups] == fold for fold in np.unique(fold_of))
+    return [(np.flatnonzero(~is_test), np.flatnonzero(is_test)) for is_test in test_masks]
 
 
 def _assign_by_time(shares: Array, count: int) -> Array:
@@ -35,8 +35,8 @@ def _assign_by_time(shares: Array, count: int) -> Array:
     has_class = shares > 0
     classes = np.where(has_class, has_class.sum(axis=0), np.inf).argmin(axis=1)
     fold_of = np.zeros(len(shares), int)
-    for each in np.unique(classes):
-        latest_first = np.flatnonzero(classes == each)[::-1]
+    for label in np.unique(classes):
+        latest_first = np.flatnonzero(classes == label)[::-1]
         size = len(latest_first)
         fold_of[latest_first] = count - 1 - np.arange(size) * count // size
     _spread_classes(fold_of, has_class, count)
@@ -45,14 +45,14 @@ def _assign_by_time(shares: Array, count: int) -> Array:
 
 def _spread_classes(fold_of: Array, has_class: Array, count: int) -> None:
     """Move the earliest group of each class that lies in one fold, where it cannot be tested."""
-    members = [np.flatnonzero(each) for each in has_class.T if each.sum() > 1]
+    members = [np.flatnonzero(in_class) for in_class in has_class.T if in_class.sum() > 1]
     for groups in members:
         if np.ptp(fold_of[groups]):
             continue
         untested = []
         for fold in range(count):
             fold_of[groups[0]] = fold
-            untested.append(sum(not np.ptp(fold_of[each]) for each in members))
+            untested.append(sum(not np.ptp(fold_of[class_groups]) for class_groups in members))
         fold_of[groups[0]] = np.argmin(untested)
 
 

@@ -48,9 +48,9 @@ def _choose_resolution(data: DataSet, peaks: Array) -> Array:
     That is the sensor's resolution if it is known and fits. Otherwise it is a power of two. `peaks`
     has each axis's largest magnitude.
     """
-    known = 1 / _STEPS if data.is_audio else data.resolution
-    if known and peaks.max() <= known * _STEPS:
-        return np.full(len(peaks), known)
+    sensor_resolution = 1 / _STEPS if data.is_audio else data.resolution
+    if sensor_resolution and peaks.max() <= sensor_resolution * _STEPS:
+        return np.full(len(peaks), sensor_resolution)
     peaks = np.where(peaks > 0, peaks, peaks.max() or 1.0).astype(np.float64)
     if peaks.max() <= _SIMILAR_RANGES * peaks.min():
         peaks[:] = peaks.max()

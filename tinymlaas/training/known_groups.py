@@ -28,22 +28,24 @@ def hold_out_latest(
     earlier = list[Recording]()
     latest = list[Recording]()
     series = defaultdict[tuple[str | None, int], list[Recording]](list)
-    for each in data.recordings:
-        is_mixed = each.labels is not None and np.ptp(each.labels)
-        (earlier if is_mixed else series[each.group, class_of(each)]).append(each)
+    for recording in data.recordings:
+        is_mixed = recording.labels is not None and np.ptp(recording.labels)
+        (earlier if is_mixed else series[recording.group, class_of(recording)]).append(recording)
     # One series may be too short to show its overlap.
-    overlap = count_dependent_windows([x for each in series.values() for x in each] or earlier)
+    overlap = count_dependent_windows(
+        [x for series_takes in series.values() for x in series_takes] or earlier
+    )
     for takes in series.values():
         size = len(takes[0].readings) // _PARTS
         if len(takes) == 1 and window and size >= window:
             earlier.append(_select(takes[0], slice(-size)))
             latest.append(_select(takes[0], slice(-size, None)))
         else:
-            kept = max(len(takes) - max(len(takes) // _PARTS, min_held), 1)
+            earlier_count = max(len(takes) - max(len(takes) // _PARTS, min_held), 1)
             gap = max(overlap, count_dependent_windows(takes), 1) - 1
-            if gap < kept < len(takes):
-                earlier += takes[: kept - gap]
-                latest += takes[kept:]
+            if gap < earlier_count < len(takes):
+                earlier += takes[: earlier_count - gap]
+                latest += takes[earlier_count:]
             else:
                 earlier += takes
     is_copy = mark_near_copies(latest, earlier)

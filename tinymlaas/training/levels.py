@@ -31,29 +31,31 @@ def describe_telling_levels(
     A level counts only if a recording ends where it began. Otherwise it is part of a movement.
     """
     step = -(-len(recordings) // _MAX_RECORDINGS)
-    signals = [each.readings for each in recordings[::step]]
+    signals = [recording.readings for recording in recordings[::step]]
     names, classes = np.unique(classes[::step], return_inverse=True)
     freedom = len(signals) - len(names)
     if data.is_audio or data.is_table or len(names) < 2 or freedom < _MIN_SPARE_RECORDINGS:
         return []
-    starts = _rank(np.array([each[:_EDGE_READINGS].mean(axis=0) for each in signals]))
-    ends = _rank(np.array([each[-_EDGE_READINGS:].mean(axis=0) for each in signals]))
+    starts = _rank(np.array([signal[:_EDGE_READINGS].mean(axis=0) for signal in signals]))
+    ends = _rank(np.array([signal[-_EDGE_READINGS:].mean(axis=0) for signal in signals]))
     tells_class = (starts * ends).mean(axis=0) >= _MIN_CORRELATION
     for levels in (starts, ends):
-        means = np.array([levels[classes == at].mean(axis=0) for at in range(len(names))])
+        means = np.array([levels[classes == label].mean(axis=0) for label in range(len(names))])
         # The share of the ranks' variance that the class explains, as an adjusted R².
         tells_class &= 1 - ((levels - means[classes]) ** 2).sum(axis=0) / freedom >= _MIN_EXPLAINED
     if not tells_class.any():
         return []
-    columns = np.array(data.axes or [f"axis {at + 1}" for at in range(len(tells_class))])
-    how = ""
+    columns = np.array(data.axes or [f"axis {axis + 1}" for axis in range(len(tells_class))])
+    advice = ""
     if not tells_class.all():
-        others = quote_argument(write_columns(columns[~tells_class].tolist()))
-        how = ", or train on the other columns" + (f": --columns {others}" if data.axes else "")
-    return [Code.LEVEL_TELLS_CLASS(columns=name_list(columns[tells_class].tolist()), how=how)]
+        other_columns = quote_argument(write_columns(columns[~tells_class].tolist()))
+        advice = ", or train on the other columns" + (
+            f": --columns {other_columns}" if data.axes else ""
+        )
+    return [Code.LEVEL_TELLS_CLASS(columns=name_list(columns[tells_class].tolist()), how=advice)]
 
 
 def _rank(levels: Array) -> Array:
     """Return each column's ranks, scaled to a mean of 0 and a variance of 1; ties rank equally."""
-    ranks = np.array([np.searchsorted(np.sort(each), each) for each in levels.T]).T
+    ranks = np.array([np.searchsorted(np.sort(column), column) for column in levels.T]).T
     return np.asarray((ranks - ranks.mean(axis=0)) / np.maximum(ranks.std(axis=0), 1e-9))

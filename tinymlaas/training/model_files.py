@@ -51,7 +51,7 @@ class ModelFile:
     def run(self, inputs: Array) -> Array:
         """Return the model's outputs, a row for each of `inputs`."""
         model = open_reference(self.data, self.format)
-        return np.stack([model.run([each.reshape(self.shape)])[0].ravel() for each in inputs])
+        return np.stack([model.run([sample.reshape(self.shape)])[0].ravel() for sample in inputs])
 
 
 @dataclass(frozen=True)
@@ -111,17 +111,17 @@ def run_graph(graph: Graph, inputs: Array) -> Array:
     shape = graph.inputs[0].shape
     (output, *_) = graph.outputs
     results = np.empty((len(inputs), output.nbytes // FLOAT.itemsize), FLOAT)
-    samples = ([each.reshape(shape)] for each in inputs)
-    for at, (result, *_) in enumerate(float_run.run_samples(graph, samples, fast=True)):
-        results[at] = result.ravel()
+    samples = ([sample.reshape(shape)] for sample in inputs)
+    for index, (result, *_) in enumerate(float_run.run_samples(graph, samples, fast=True)):
+        results[index] = result.ravel()
     return results
 
 
 def add_dense(graph: Graph, x: Tensor, weights: Array, bias: Array) -> Tensor:
     """Append a dense layer that reads all of `x`, with `weights` of [outputs, inputs]."""
     row = graph.reshape(x, (1, weights.shape[1]))
-    given = row, constant(np.ascontiguousarray(weights)), constant(bias)
-    return graph.add("FULLY_CONNECTED", *given, shape=(1, len(bias)))
+    operands = row, constant(np.ascontiguousarray(weights)), constant(bias)
+    return graph.add("FULLY_CONNECTED", *operands, shape=(1, len(bias)))
 
 
 def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = None) -> Graph:
@@ -134,27 +134,27 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
     """
     (scaled,) = graph.inputs
     (result,) = graph.outputs
-    whole = Graph([Tensor(scaled.shape)])
-    centred = whole.add("SUB", whole.inputs[0], constant(scaler.mean))
-    whole.append(Operator("MUL", [centred, constant(scaler.factor)], [scaled]))
-    types = dict.fromkeys(whole.operators, DType.FLOAT32)
+    full_graph = Graph([Tensor(scaled.shape)])
+    centred = full_graph.add("SUB", full_graph.inputs[0], constant(scaler.mean))
+    full_graph.append(Operator("MUL", [centred, constant(scaler.factor)], [scaled]))
+    types = dict.fromkeys(full_graph.operators, DType.FLOAT32)
     types |= dict.fromkeys(graph.operators, DType.INT8)
-    whole = Graph.of(whole.inputs, list(types), [result])
+    full_graph = Graph.of(full_graph.inputs, list(types), [result])
     if calibration is not None:
         subset = calibration[:: -(-len(calibration) // _MAX_CALIBRATION)]
-        samples = [[each.reshape(scaled.shape)] for each in scaler.apply(subset, int8=True)]
+        samples = [[sample.reshape(scaled.shape)] for sample in scaler.apply(subset, int8=True)]
         ranges = float_run.find_ranges(graph, samples) | {scaled: (scaler.low, scaler.high)}
-        whole = mixed_graph.build_graph(whole, ranges, types)
-        whole.outputs = [whole.add("DEQUANTIZE", whole.outputs[0], dtype=FLOAT)]
-    return whole
+        full_graph = mixed_graph.build_graph(full_graph, ranges, types)
+        full_graph.outputs = [full_graph.add("DEQUANTIZE", full_graph.outputs[0], dtype=FLOAT)]
+    return full_graph
 
 
 def write_graph(
     graph: Graph, scaler: Scaler, calibration: Array | None = None, output: str = PROBABILITIES
 ) -> ModelFile:
     """Return `graph` as a TFLite file with input scaling; as int8 if `calibration` is given."""
-    whole = complete_graph(graph, scaler, calibration)
-    return ModelFile(to_tflite.write(whole, [INPUT, output]), graph.inputs[0].shape)
+    full_graph = complete_graph(graph, scaler, calibration)
+    return ModelFile(to_tflite.write(full_graph, [INPUT, output]), graph.inputs[0].shape)
 
 
 @dataclass(frozen=True)
@@ -187,11 +187,13 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
         ("B of RAM", needs.ram_bytes, request.max_ram_bytes, MemoryKind.RAM),
     )
     excesses = []
-    for unit, need, given, memory in limits:
+    for unit, need, user_limit, memory in limits:
         room = target.capacity(memory) if memory else None
-        limit = min((each for each in (given, room) if each), default=0)
-        if limit and (wanted := round(_SAFETY_FACTOR * need)) > limit:
-            excesses.append((wanted / limit, f"about {wanted:,} {unit} of {limit:,}"))
+        limit = min((bound for bound in (user_limit, room) if bound), default=0)
+        if limit and (need_with_margin := round(_SAFETY_FACTOR * need)) > limit:
+            excesses.append(
+                (need_with_margin / limit, f"about {need_with_margin:,} {unit} of {limit:,}")
+            )
     if (capacity := request.capacity) and (trees := needs.tree_bytes) > capacity:
         excesses.append((trees / capacity, f"{trees:,} B of a capacity of {capacity:,}"))
     return excesses

@@ -17,7 +17,7 @@ from tinymlaas.training.model_files import Fitted, ModelFile, Scaler, write_grap
 from tinymlaas.training.request import Design
 from tinymlaas.training.windows import Pool, balance_weights
 
-FAMILIES = {each.name: each for each in DESIGNS}
+FAMILIES = {family.name: family for family in DESIGNS}
 _STEPS = 900
 _MIN_STEPS = 40
 # The budget of a whole training, in the unit of `estimate_step_work`.
@@ -96,9 +96,9 @@ def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
         examples, model, [(term, term)], steps, lambda _: None, distillation.NEW_RATE, batch
     )
 
-    def score(held: Array) -> Array:
-        given = scaler.apply(inputs[held], int8=design.int8)[:, None]
-        return running.run_in_batches(model, [given], [term.head.value])[0][:, 0]
+    def score(test_rows: Array) -> Array:
+        test_inputs = scaler.apply(inputs[test_rows], int8=design.int8)[:, None]
+        return running.run_in_batches(model, [test_inputs], [term.head.value])[0][:, 0]
 
     def write() -> ModelFile:
         return write_graph(

@@ -39,16 +39,23 @@ def pack_data_set(data: DataSet) -> bytes:
     names: dict[str, int] = {}
     rows = []
     changing = [np.zeros(0, np.int32)]
-    for each in data.recordings:
-        label = _NO_LABEL if each.labels is None else int(each.labels[0])
+    for recording in data.recordings:
+        label = _NO_LABEL if recording.labels is None else int(recording.labels[0])
         # A stride of 0 means that one label was broadcast to all readings.
-        if each.labels is not None and each.labels.strides[0] and (each.labels != label).any():
+        if (
+            recording.labels is not None
+            and recording.labels.strides[0]
+            and (recording.labels != label).any()
+        ):
             label = _LABEL_PER_STEP
-            changing.append(each.labels.astype(np.int32))
-        texts = (names.setdefault(x, len(names)) for x in (each.file, each.group or "", each.split))
+            changing.append(recording.labels.astype(np.int32))
+        texts = (
+            names.setdefault(x, len(names))
+            for x in (recording.file, recording.group or "", recording.split)
+        )
         # The row ends with the file, the group and the split, as indices into `names`.
-        rows.append((len(each.readings), label, each.is_window, *texts))
-    readings = np.concatenate([each.readings for each in data.recordings], dtype=np.float32)
+        rows.append((len(recording.readings), label, recording.is_window, *texts))
+    readings = np.concatenate([take.readings for take in data.recordings], dtype=np.float32)
     counts = _to_counts(readings, data.resolution) if data.resolution else None
     facts = ("classes", "groups", "rate", "axes", "is_audio", "resolution")
     header = {name: getattr(data, name) for name in facts} | {"names": [*names]}
@@ -58,7 +65,7 @@ def pack_data_set(data: DataSet) -> bytes:
     stored = readings if counts is None else counts
     for array in (np.array(rows, np.int32), stored, np.concatenate(changing)):
         np.save(file, array)
-    if values := [each.values for each in data.recordings if each.values is not None]:
+    if values := [take.values for take in data.recordings if take.values is not None]:
         np.save(file, np.concatenate(values, dtype=np.float32))
     file.writelines(line for line, (name, x) in _LAST_LINES.items() if getattr(data, name) == x)
     return file.getvalue()
@@ -111,14 +118,21 @@ def _read(file: io.BytesIO) -> DataSet:
         if label == _LABEL_PER_STEP:
             labels = changing[next_label : next_label + length]
             next_label = next_label + length
-        name, group, split = (names[at] for at in texts)
+        name, group, split = (names[name_index] for name_index in texts)
         truth = None if values is None else values[next_reading : next_reading + length]
-        own = readings[next_reading : next_reading + length]
+        own_readings = readings[next_reading : next_reading + length]
         next_reading = next_reading + length
         labels = None if label == _NO_LABEL else labels
         recordings.append(
             Recording(
-                name, own, labels, facts["classes"], group, bool(is_window), split, values=truth
+                name,
+                own_readings,
+                labels,
+                facts["classes"],
+                group,
+                bool(is_window),
+                split,
+                values=truth,
             )
         )
     facts.update(_LAST_LINES[line] for line in file if line in _LAST_LINES)

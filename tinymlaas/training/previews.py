@@ -49,19 +49,19 @@ def find_wrong_answers(outputs: Array, test: Windows, data: DataSet) -> list[Wro
     firsts = np.sort(np.unique(test.recordings[wrong], return_index=True)[1])
     return [
         WrongAnswer(
-            lead=float(leads[at]),
-            file=data.recordings[test.recordings[at]].file,
-            label=describe(truth[at]),
-            answer=describe(answers[at]),
-            readings=test.x[at],
+            lead=float(leads[index]),
+            file=data.recordings[test.recordings[index]].file,
+            label=describe(truth[index]),
+            answer=describe(answers[index]),
+            readings=test.x[index],
         )
-        for at in wrong[firsts[:_MAX_MISTAKES]]
+        for index in wrong[firsts[:_MAX_MISTAKES]]
     ]
 
 
 def _describe_row(values: Array, headings: Sequence[str]) -> str:
     """Return the first values of a table's row, by which the user can find it."""
-    names = [f"{each[:_MAX_NAME_CHARS]} " for each in headings] or [""] * len(values)
+    names = [f"{heading[:_MAX_NAME_CHARS]} " for heading in headings] or [""] * len(values)
     cells = zip(names[:_MAX_CELLS], values, strict=False)
     return ", ".join(f"{name}{value:.6g}" for name, value in cells)
 
@@ -69,9 +69,9 @@ def _describe_row(values: Array, headings: Sequence[str]) -> str:
 def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> DataPreview:
     """Count each class's recordings; sketch its first, middle and last, and the worst mistakes."""
     takes = defaultdict[int, list[Array]](list)
-    for each in data.recordings:
-        for start, end, label in find_runs(each):
-            takes[label].append(each.readings[start:end])
+    for recording in data.recordings:
+        for start, end, label in find_runs(recording):
+            takes[label].append(recording.readings[start:end])
 
     def shorten(readings: Array) -> Array:
         start = max(len(readings) // 2 - window, 0)
@@ -79,18 +79,20 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
         blocks = np.array_split(part, min(len(part), _MAX_POINTS))
         return np.array([x.std(axis=0) ** 0.5 if data.is_audio else x[0] for x in blocks])
 
-    shown = {}
+    excerpts_by_class = {}
     for label in sorted(takes)[:_MAX_CLASSES]:
         places = np.unique(np.linspace(0, len(takes[label]) - 1, _TAKES).astype(int))
-        shown[label] = [shorten(takes[label][at]) for at in places]
-    points = np.concatenate([each for shortened in shown.values() for each in shortened])
+        excerpts_by_class[label] = [shorten(takes[label][index]) for index in places]
+    points = np.concatenate(
+        [excerpt for shortened in excerpts_by_class.values() for excerpt in shortened]
+    )
     low = points.min(axis=0)
     span = np.maximum(np.ptp(points, axis=0), 1e-20)
 
     # A sketch has a word for each axis, with two hexadecimal digits for each point's height.
     def sketch(signal: Array) -> str:
         heights = np.rint(255 * ((signal - low) / span).clip(0, 1)).astype(np.uint8)
-        return " ".join(each.tobytes().hex() for each in heights.T)
+        return " ".join(axis_heights.tobytes().hex() for axis_heights in heights.T)
 
     classes = (
         ClassPreview(
@@ -98,17 +100,17 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
             recordings=len(takes[label]),
             sketches=() if data.is_table else tuple(map(sketch, shortened)),
         )
-        for label, shortened in shown.items()
+        for label, shortened in excerpts_by_class.items()
     )
     mistakes = (
         Mistake(
-            file=each.file[-_MAX_NAME_CHARS:],
-            label=each.label,
-            answer=each.answer,
-            sketch=None if data.is_table else sketch(shorten(each.readings)),
-            row=_describe_row(each.readings[0], data.axes) if data.is_table else "",
+            file=answer.file[-_MAX_NAME_CHARS:],
+            label=answer.label,
+            answer=answer.answer,
+            sketch=None if data.is_table else sketch(shorten(answer.readings)),
+            row=_describe_row(answer.readings[0], data.axes) if data.is_table else "",
         )
-        for each in sorted(wrong, key=lambda each: -each.lead)[:_MAX_MISTAKES]
+        for answer in sorted(wrong, key=lambda wrong_answer: -wrong_answer.lead)[:_MAX_MISTAKES]
     )
     return DataPreview(classes=tuple(classes), mistakes=tuple(mistakes))
 

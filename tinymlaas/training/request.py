@@ -104,7 +104,7 @@ class Request:
     @property
     def has_test(self) -> bool:
         """Whether the user has set recordings apart for the test."""
-        return any(map(is_for_testing, {each.split for each in self.data.recordings}))
+        return any(map(is_for_testing, {recording.split for recording in self.data.recordings}))
 
 
 @dataclass(frozen=True)

@@ -55,7 +55,7 @@ def train(
     def relay(output: bytes) -> None:
         # What follows the last line end stays in `unfinished` until more output comes.
         *lines, unfinished[:] = (unfinished + output).split(b"\n")
-        for line in (each for each in lines if each.startswith(_STAGE)):
+        for line in (output_line for output_line in lines if output_line.startswith(_STAGE)):
             progress.stage(WHO, one_line(line[len(_STAGE) :][:100].decode(errors="replace")))
 
     step = sandbox.WorkKind.COMPRESS
@@ -77,13 +77,13 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
     Raises:
         UsageError: the design that is to be kept is unknown to this version, or options conflict.
     """
-    asked = goal.asked
-    if asked.stream and (data.is_table or data.has_values):
+    training = goal.asked
+    if training.stream and (data.is_table or data.has_values):
         raise UsageError("--stream detects events, so it does not go with --table or --regression")
-    if asked.background and not asked.stream:
+    if training.background and not training.stream:
         raise UsageError("--background is for a detector of events: add --stream")
     try:
-        design = None if asked.design is None else Design.model_validate(asked.design)
+        design = None if training.design is None else Design.model_validate(training.design)
     except ValidationError:
         raise UsageError("the module was trained by a newer tinymlaas: upgrade tinymlaas") from None
     return Request(
@@ -93,13 +93,13 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
         max_flash_bytes=goal.flash_bytes,
         max_ram_bytes=goal.ram_bytes,
         max_cycles=goal.cycles,
-        window=asked.window,
-        normal=asked.normal,
+        window=training.window,
+        normal=training.normal,
         design=design,
-        effort=asked.effort,
-        seed=asked.seed,
-        stream=asked.stream,
-        background=asked.background,
+        effort=training.effort,
+        seed=training.seed,
+        stream=training.stream,
+        background=training.background,
         max_cycles_per_second=goal.cycles_per_second,
         capacity=goal.capacity,
     )
@@ -118,12 +118,12 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     from tinymlaas.training.streams.search import train_detector
 
     data = unpack_data_set(packed)
-    shown = [-1]  # the last step that was printed, in a list so that `show` can change it
+    last_step = [-1]  # the last step that was printed, in a list so that `show` can change it
 
-    def show(what: str, share: float) -> None:
-        if int(share * _PROGRESS_STEPS) > shown[0]:
-            shown[0] = int(share * _PROGRESS_STEPS)
-            print(f"{_STAGE.decode()}{share:.0%}, {what}", flush=True)
+    def show(activity: str, share: float) -> None:
+        if int(share * _PROGRESS_STEPS) > last_step[0]:
+            last_step[0] = int(share * _PROGRESS_STEPS)
+            print(f"{_STAGE.decode()}{share:.0%}, {activity}", flush=True)
 
     search = train_detector if goal.asked.stream else train_model
     try:
@@ -166,7 +166,7 @@ def _with_names(result: Result, data: DataSet) -> bytes:
     readings = Readings(
         axes=result.design.axes,
         count=result.design.window,
-        names=tuple(each[:MAX_HEADING_CHARS] for each in data.axes[:MAX_COLUMNS]),
+        names=tuple(heading[:MAX_HEADING_CHARS] for heading in data.axes[:MAX_COLUMNS]),
         rate=data.rate,
         means=() if data.is_table else measure_means(data)[:MAX_COLUMNS],
     )
@@ -179,8 +179,8 @@ def _with_names(result: Result, data: DataSet) -> bytes:
         graph = onnx.load_from_string(result.model)
         graph.doc_string = names
         if columns:
-            (given,) = graph.graph.input
-            rename_in_graph(graph.graph, {given.name: columns})
+            (graph_input,) = graph.graph.input
+            rename_in_graph(graph.graph, {graph_input.name: columns})
         return bytes(graph.SerializeToString(deterministic=True))
     from tinymlaas.models.tflite import editing
 

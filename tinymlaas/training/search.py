@@ -182,17 +182,17 @@ class _Search:
         self._needs: dict[tuple[str, int], Needs] = {} if final is None else final._needs
         self.trials: list[_Trial] = []
 
-    def cut_pool(self, length: int, most: int | None = None, copies: int = 1) -> Pool:
-        """Cut the training data into windows of `length` readings; keep about `most` windows."""
+    def cut_pool(self, length: int, max_windows: int | None = None, copies: int = 1) -> Pool:
+        """Cut the training data into windows of `length` readings; keep about `max_windows`."""
         parts = self._parts
         cut = cut_training_windows(
             parts.training, length, hides_lengths=parts.hides_lengths, copies=copies
         )
         pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values, parts.by_time)
-        if most is None:
+        if max_windows is None:
             return pool
         return pool.subsample(
-            max(min(most, _MAX_SEARCH_VALUES // cut.x[0].size), 8 * self._outputs)
+            max(min(max_windows, _MAX_SEARCH_VALUES // cut.x[0].size), 8 * self._outputs)
         )
 
     def rank_designs(self) -> list[_Trial]:
@@ -203,21 +203,23 @@ class _Search:
         """
         request = self._request
         data = self._parts.training
-        if (kept := request.design) is not None:
-            if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FAMILIES):
+        if (fixed_design := request.design) is not None:
+            if fixed_design.family not in (
+                detectors.FAMILIES if self._parts.is_detector else _FAMILIES
+            ):
                 raise UsageError(
                     "the architecture to keep comes from another version of tinymlaas: train a new "
                     "module"
                 )
-            pool = self.cut_pool(kept.window, _SEARCH_WINDOWS)
+            pool = self.cut_pool(fixed_design.window, _SEARCH_WINDOWS)
             if not self._is_final and not self._parts.is_detector:
-                return [_Trial(kept, pool)]
-            return self._compare([_Trial(kept, pool)], 0.0, 0.7)
+                return [_Trial(fixed_design, pool)]
+            return self._compare([_Trial(fixed_design, pool)], 0.0, 0.7)
         lengths = [request.window] if request.window else propose_lengths(self._parts)
         length = lengths[0] if len(lengths) == 1 else self._choose_length(lengths)
         while True:
             pool = self.cut_pool(length, _SEARCH_WINDOWS)
-            trials = [_Trial(each, pool) for each in list_designs(data, pool.x, self._outputs)]
+            trials = [_Trial(design, pool) for design in list_designs(data, pool.x, self._outputs)]
             ranked = self._compare(trials, 0.15, 0.7, repeat=self._is_final)
             length //= 2
             if ranked or request.window or data.window or length < 16:
@@ -226,12 +228,12 @@ class _Search:
     def _choose_length(self, lengths: Sequence[int]) -> int:
         """Return the window length on which a few quick designs do best in cross-validation."""
         probes = []
-        for at, length in enumerate(lengths):
+        for index, length in enumerate(lengths):
             pool = self.cut_pool(length, _PROBE_WINDOWS)
             designs = list_designs(self._parts.training, pool.x, self._outputs, probing=True)
             share = 0.15 / len(lengths)
             probes += self._compare(
-                [_Trial(x, pool) for x in designs], at * share, (at + 1) * share
+                [_Trial(x, pool) for x in designs], index * share, (index + 1) * share
             )
         # Long windows are few, so their score is less certain.
         best = max(
@@ -240,7 +242,7 @@ class _Search:
             default=None,
         )
         length = best.design.window if best else lengths[0]
-        self.trials = [each for each in self.trials if each.design.window != length]
+        self.trials = [trial for trial in self.trials if trial.design.window != length]
         return length
 
     def _compare(
@@ -260,38 +262,42 @@ class _Search:
             trials = self._drop_needless(trials, folds)
         dropped = list[_Trial]()
         for number in range(len(folds)):
-            for at, trial in enumerate(trials):
-                done = (number + at / len(trials)) / len(folds)
-                what = f"trying {trial.design.description}"
+            for index, trial in enumerate(trials):
+                done = (number + index / len(trials)) / len(folds)
+                activity = f"trying {trial.design.description}"
                 if trial.design.window > 1:
-                    what += f" on windows of {trial.design.window:,} readings"
-                self._progress(what, start + (end - start) * done)
+                    activity += f" on windows of {trial.design.window:,} readings"
+                self._progress(activity, start + (end - start) * done)
                 self._run_folds(trial, folds[: number + 1])
-            if not (trials := [each for each in trials if each.fits]):
+            if not (trials := [candidate for candidate in trials if candidate.fits]):
                 return []
-            leader = max(trials, key=lambda each: each.score)
+            leader = max(trials, key=lambda candidate: candidate.score)
             # Discount a lead that varies between groups: it may not hold for new groups.
-            errors = {each: each.estimate_errors(leader) for each in trials}
+            errors = {candidate: candidate.estimate_errors(leader) for candidate in trials}
             excess = [
                 sqrt(max(by_group**2 - by_window**2, 0)) for by_window, by_group in errors.values()
             ]
             doubling = _SCORE_PER_DOUBLING + float(np.median(excess)) / 3
             if pool.values is not None:  # near an R² of 1, a point is most of the error
                 doubling = _SCORE_PER_DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
-            trials.sort(key=lambda each: -each.rate(doubling))
+            trials.sort(key=lambda candidate: -candidate.rate(doubling))
             best = trials[0]
             share = (number + 1) / len(folds)
             behind = [
-                each
-                for each in trials
-                if best.rate(doubling) - each.rate(doubling)
-                > _MAX_SCORE_GAP + 3 * sqrt(1 - share) * max(*each.estimate_errors(best), 0.01)
+                candidate
+                for candidate in trials
+                if best.rate(doubling) - candidate.rate(doubling)
+                > _MAX_SCORE_GAP + 3 * sqrt(1 - share) * max(*candidate.estimate_errors(best), 0.01)
             ]
             if (
                 best.is_flawless and share >= _MIN_FLAWLESS_SHARE
             ):  # slower equals wait until it errs
-                behind += [each for each in trials[1:] if each.is_flawless and each not in behind]
-            trials = [each for each in trials if each not in behind]
+                behind += [
+                    candidate
+                    for candidate in trials[1:]
+                    if candidate.is_flawless and candidate not in behind
+                ]
+            trials = [candidate for candidate in trials if candidate not in behind]
             dropped = behind + dropped
         finalists = 1
         if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
@@ -299,13 +305,20 @@ class _Search:
             count = len(folds)
             has_other_folds = len(np.unique(pool.groups)) > count
             repeats = range(1, _REPEATS if has_other_folds else 1)
-            folds = [*folds, *(x for each in repeats for x in pool.make_folds(count, each))]
+            folds = [
+                *folds,
+                *(x for repetition in repeats for x in pool.make_folds(count, repetition)),
+            ]
         # A dropped design may lead after all, and a leader may fall back in the further folds.
         trials += dropped
         while True:
-            trials.sort(key=lambda each: -each.rate(doubling))
+            trials.sort(key=lambda candidate: -candidate.rate(doubling))
             leaders = trials[: 1 if trials[0].is_flawless else finalists]
-            if not (unfinished := [each for each in leaders if each.folds_done < len(folds)]):
+            if not (
+                unfinished := [
+                    candidate for candidate in leaders if candidate.folds_done < len(folds)
+                ]
+            ):
                 return self._break_tie(trials, folds, doubling) if len(leaders) > 1 else trials
             self._run_folds(unfinished[0], folds)
 
@@ -317,20 +330,20 @@ class _Search:
         Confidence is the true class's lead over the next one. `doubling` is the score that a model
         loses for twice the cycles.
         """
-        leader, *others = ranked
+        leader, *runners_up = ranked
         rivals = [
-            each
-            for each in others
-            if len(each.margins) >= len(each.pool.x)
-            and each.cycles <= _MAX_MARGIN_COST * leader.cycles
+            trial
+            for trial in runners_up
+            if len(trial.margins) >= len(trial.pool.x)
+            and trial.cycles <= _MAX_MARGIN_COST * leader.cycles
         ]
         if not rivals:
             return ranked
-        rival = max(rivals, key=lambda each: each.rate_by_margins(doubling))
+        rival = max(rivals, key=lambda trial: trial.rate_by_margins(doubling))
         self._run_folds(rival, folds)
         is_tied = rival.score >= leader.score - 1 / len(leader.pool.x)
         if is_tied and rival.rate_by_margins(doubling) > leader.rate_by_margins(doubling):
-            return [rival, *(each for each in ranked if each is not rival)]
+            return [rival, *(trial for trial in ranked if trial is not rival)]
         return ranked
 
     def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
@@ -338,25 +351,28 @@ class _Search:
 
         To find that one, they are run on the `folds`, fastest first, each until its first mistake.
         """
-        for each in trials:
-            if needs := self._needs.get((each.design.name, each.design.window)):
-                self._set_needs(each, needs)
-        trials = sorted((each for each in trials if each.fits), key=lambda each: each.cycles)
-        for at, each in enumerate(trials):
-            while each.is_flawless and each.folds_done < len(folds):
-                self._run_folds(each, folds[: each.folds_done + 1])
-            if each.is_flawless and each.fits:
-                return trials[: at + 1]
+        for trial in trials:
+            if needs := self._needs.get((trial.design.name, trial.design.window)):
+                self._set_needs(trial, needs)
+        trials = sorted(
+            (candidate for candidate in trials if candidate.fits),
+            key=lambda candidate: candidate.cycles,
+        )
+        for index, trial in enumerate(trials):
+            while trial.is_flawless and trial.folds_done < len(folds):
+                self._run_folds(trial, folds[: trial.folds_done + 1])
+            if trial.is_flawless and trial.fits:
+                return trials[: index + 1]
         return trials
 
     def _run_folds(self, trial: _Trial, folds: Sequence[Fold]) -> None:
         """Train and score a candidate model on the `folds` that it has not yet been run on."""
-        for fit, held in folds[trial.folds_done :]:
-            self._run_fold(trial, fit, held)
+        for fit, test_rows in folds[trial.folds_done :]:
+            self._run_fold(trial, fit, test_rows)
             trial.folds_done += 1
 
-    def _run_fold(self, trial: _Trial, fit: Array, held: Array) -> None:
-        """Train on the rows `fit`, and add the results on the rows `held` to the `trial`."""
+    def _run_fold(self, trial: _Trial, fit: Array, test_rows: Array) -> None:
+        """Train on the rows `fit`, and add the results on the `test_rows` to the `trial`."""
         design = trial.design
         pool = trial.pool
         if self._parts.is_detector:
@@ -364,23 +380,25 @@ class _Search:
             faulty = pool.compute_once(
                 "distorted", lambda: replace(pool, x=detectors.distort(pool.x, pool.seed))
             )
-            normal, others = (detector.measure(x.inputs(design)[held]) for x in (pool, faulty))
-            results = intervals.delong_placements(normal, others)[0]
+            normal, faulty_distances = (
+                detector.measure(x.inputs(design)[test_rows]) for x in (pool, faulty)
+            )
+            results = intervals.delong_placements(normal, faulty_distances)[0]
             trial.distances = np.concatenate([trial.distances, normal])
             write: Callable[[], ModelFile] = partial(detector.write, 1.0)
         else:
             fitted = self._fit_model(design, pool, fit, _TRIAL_EFFORT * self._request.effort)
             write = fitted.write
             if pool.values is None:
-                outputs = fitted.score(held)
-                results = outputs.argmax(axis=1) == pool.labels[held]
-                is_true = np.eye(design.outputs, dtype=bool)[pool.labels[held]]
+                outputs = fitted.score(test_rows)
+                results = outputs.argmax(axis=1) == pool.labels[test_rows]
+                is_true = np.eye(design.outputs, dtype=bool)[pool.labels[test_rows]]
                 margins = outputs[is_true] - np.where(is_true, -np.inf, outputs).max(axis=1)
                 trial.margins = np.concatenate([trial.margins, margins])
             else:
-                errors = fitted.score(held)[:, 0] - pool.values[held]
+                errors = fitted.score(test_rows)[:, 0] - pool.values[test_rows]
                 results = 1 - errors**2 / (pool.values.var(dtype=np.float64) or 1)
-        trial.rows = np.concatenate([trial.rows, held])
+        trial.rows = np.concatenate([trial.rows, test_rows])
         trial.results = np.concatenate([trial.results, results])
         if trial.needs is None:
             self._estimate(trial, write())
@@ -424,7 +442,7 @@ class _Search:
         return file, pool
 
 
-def train_model(request: Request, progress: Progress = lambda what, share: None) -> Result:
+def train_model(request: Request, progress: Progress = lambda activity, share: None) -> Result:
     """Search for a window, features and a model within the limits; then train and test it.
 
     Of models that score about equally, the fastest wins. With too few people or recordings for a
@@ -440,11 +458,11 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
     parts, folds = split_into_folds(parts, request.seed) if parts.pooled else (parts, [])
     share = _FINAL_SHARE if folds else 1.0
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
-        search = _Search(request, parts, lambda what, done: progress(what, share * done))
+        search = _Search(request, parts, lambda activity, done: progress(activity, share * done))
         # Full training may make a design outgrow a limit. The next best is then taken.
-        for chosen in search.rank_designs():
-            file, pool = search.train_fully(chosen)
-            if chosen.fits:
+        for winner in search.rank_designs():
+            file, pool = search.train_fully(winner)
+            if winner.fits:
                 break
         else:
             misses = {x: list_excesses(x.needs or _UNBUILDABLE, request) for x in search.trials}
@@ -454,11 +472,13 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
                 f"{' and '.join(text for _, text in misses[nearest])}; raise them, or give "
                 "shorter windows, fewer axes or a lower rate"
             )
-        design = chosen.design
+        design = winner.design
         tests = []
-        for at, fold in enumerate(folds):
-            done = share + (1 - share) * at / len(folds)
-            report_progress = partial(progress, f"testing on fold {at + 1} of {len(folds)}", done)
+        for fold_index, fold in enumerate(folds):
+            done = share + (1 - share) * fold_index / len(folds)
+            report_progress = partial(
+                progress, f"testing on fold {fold_index + 1} of {len(folds)}", done
+            )
             tests.append(_test_fold(request, fold, search, design, report_progress))
         if not folds:
             progress("testing", 0.95)
@@ -467,30 +487,30 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         figures = measure_model(outputs, test)
         if not (parts.hides_lengths or parts.event_length or request.design):
             # Steady signals were padded, so the model may know nothing but their lengths.
-            hidden = [replace(each, hides_lengths=True) for each in folds or [parts]]
+            hidden = [replace(split, hides_lengths=True) for split in folds or [parts]]
             control = _test_design(request, hidden, search, design)
             figures = figures if control["learnt"] else control
         is_retrained = False
         if not folds and not request.has_test:
             progress("training on all recordings", 0.97)
             everything = _Search(request, add_test_to_training(parts), lambda *_: None)
-            retrained_trial = replace(chosen)
+            retrained_trial = replace(winner)
             retrained = everything.train_fully(retrained_trial)
             if is_retrained := retrained_trial.fits:  # a forest may have outgrown a limit
                 file, pool = retrained
-                chosen.needs = retrained_trial.needs
+                winner.needs = retrained_trial.needs
         known_group_accuracy = _test_known_groups(request, parts, search, design)
     samples = pool if folds else test
     candidates = (
         TrainingCandidate(
-            name=each.design.name,
-            window=each.design.window,
-            score=round(each.score, 4) if each.fits else None,
-            chosen=each is chosen,
-            too_slow=not each.fits and fits_in_memory(each.needs or _UNBUILDABLE, request),
-            **(each.needs or _UNBUILDABLE).to_report_fields(),
+            name=trial.design.name,
+            window=trial.design.window,
+            score=round(trial.score, 4) if trial.fits else None,
+            chosen=trial is winner,
+            too_slow=not trial.fits and fits_in_memory(trial.needs or _UNBUILDABLE, request),
+            **(trial.needs or _UNBUILDABLE).to_report_fields(),
         )
-        for each in sorted(search.trials, key=lambda each: each.cycles)
+        for trial in sorted(search.trials, key=lambda candidate: candidate.cycles)
     )
     report = TrainingReport(
         candidates=tuple(candidates),
@@ -517,9 +537,9 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         test=Samples(to_module_input(design.features, samples.x), samples.labels, samples.groups),
         notes=(*_list_notes(request, parts, design, report), *file.notes),
         wrong_answers=tuple(
-            each
+            wrong_answer
             for (scores, windows), split in zip(tests, folds or [parts], strict=True)
-            for each in find_wrong_answers(scores, windows, split.test)
+            for wrong_answer in find_wrong_answers(scores, windows, split.test)
         ),
     )
 
@@ -541,8 +561,8 @@ def _test_design(
     request: Request, splits: Sequence[Parts], final: _Search, design: Design
 ) -> dict[str, Any]:
     """Train `design` on each of the `splits`, and return the figures of all their tests."""
-    kept = replace(request, design=design)
-    tests = [_test_fold(kept, each, final, design, lambda: None) for each in splits]
+    fixed_request = replace(request, design=design)
+    tests = [_test_fold(fixed_request, split, final, design, lambda: None) for split in splits]
     return measure_model(*join_tests(tests))
 
 
@@ -580,7 +600,7 @@ def _list_notes(
     if parts.hides_lengths:
         notes += describe_unequal_takes(parts.training, design.window)
     if request.data.rate is None:
-        lengths = sorted({each.window for each in report.candidates})
+        lengths = sorted({candidate.window for candidate in report.candidates})
         if len(lengths) > 1:
             notes.append(Code.WINDOWS_WITHOUT_RATE(lengths=", ".join(map(str, lengths))))
         if design.features is not None:

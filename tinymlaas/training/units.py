@@ -23,15 +23,15 @@ _NOTED_FACTOR = 3
 def measure_rms(data: DataSet) -> tuple[float, ...]:
     """Return the root mean square of each sensor axis, rounded to three significant digits."""
     squares = sum(np.square(x.readings, dtype=np.float64).sum(axis=0) for x in data.recordings)
-    count = sum(len(each.readings) for each in data.recordings)
-    return tuple(float(f"{each:.3g}") for each in np.sqrt(np.atleast_1d(squares) / count))
+    count = sum(len(recording.readings) for recording in data.recordings)
+    return tuple(float(f"{axis_rms:.3g}") for axis_rms in np.sqrt(np.atleast_1d(squares) / count))
 
 
 def measure_means(data: DataSet) -> tuple[float, ...]:
     """Return the mean of each sensor axis, with the seven significant digits of a float."""
-    sums = sum(each.readings.sum(axis=0, dtype=np.float64) for each in data.recordings)
-    count = sum(len(each.readings) for each in data.recordings)
-    return tuple(float(f"{each:.7g}") for each in np.nan_to_num(np.atleast_1d(sums) / count))
+    sums = sum(recording.readings.sum(axis=0, dtype=np.float64) for recording in data.recordings)
+    count = sum(len(recording.readings) for recording in data.recordings)
+    return tuple(float(f"{mean:.7g}") for mean in np.nan_to_num(np.atleast_1d(sums) / count))
 
 
 def restore_counts(data: DataSet, first: TrainingReport) -> DataSet:
@@ -41,7 +41,9 @@ def restore_counts(data: DataSet, first: TrainingReport) -> DataSet:
     """
     if not data.is_audio or first.resolution != 1:
         return data
-    scaled = [replace(each, readings=each.readings * _STEPS) for each in data.recordings]
+    scaled = [
+        replace(recording, readings=recording.readings * _STEPS) for recording in data.recordings
+    ]
     return replace(data, recordings=scaled, is_audio=False, resolution=1.0)
 
 
@@ -53,15 +55,17 @@ def check_units(data: DataSet, first: TrainingReport) -> tuple[str, ...]:
     """
     rms = measure_rms(data)
     keys = first.design.get("features")
-    names = data.axes or [f"axis {at}" for at in range(len(rms))]
+    names = data.axes or [f"axis {axis}" for axis in range(len(rms))]
     if isinstance(keys, dict) and "resolution" in keys:
         ranges = np.broadcast_to(np.asarray(keys["resolution"], float) * _STEPS, len(rms))
         beyond = sum((np.abs(x.readings) > 1.001 * ranges).sum(axis=0) for x in data.recordings)
-        shares = np.atleast_1d(beyond) / sum(len(each.readings) for each in data.recordings)
-        at = int(shares.argmax())
-        share = float(shares[at])
-        limit = float(ranges[at])
-        clipped = Code.BEYOND_KEPT_RANGE(share=share, axis=names[at], limit=limit)
+        shares = np.atleast_1d(beyond) / sum(
+            len(recording.readings) for recording in data.recordings
+        )
+        worst_axis = int(shares.argmax())
+        share = float(shares[worst_axis])
+        limit = float(ranges[worst_axis])
+        clipped = Code.BEYOND_KEPT_RANGE(share=share, axis=names[worst_axis], limit=limit)
         if share > _REFUSED_SHARE:
             raise UsageError(clipped)
         if share > _NOTED_SHARE:

@@ -51,7 +51,7 @@ def add_verdict(
 
     `test_overlap` is that of its `DataSet`.
     """
-    fields = {each.code: each.fields for each in notes if isinstance(each, Message)}
+    fields = {note.code: note.fields for note in notes if isinstance(note, Message)}
     if report.known_groups is not None:  # the test on new groups has shown whether levels hold
         fields.pop(Code.LEVEL_TELLS_CLASS.code, None)
     advice_by_doubt = dict[str, str]()

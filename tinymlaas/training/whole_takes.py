@@ -30,11 +30,11 @@ def are_events(takes: Sequence[Array]) -> bool:
     Events share a course in time, or each has a burst. Noise and walking have neither.
     """
     takes = takes[:: -(-len(takes) // _MAX_SAMPLED_TAKES)]
-    if np.mean([_has_burst(each) for each in takes]) > 0.5:
+    if np.mean([_has_burst(take) for take in takes]) > 0.5:
         return True
     count = min(_PARTS_PER_TAKE, *map(len, takes))
     # [takes, parts, axes]: the mean of each successive part of each take.
-    courses = np.array([[x.mean(axis=0) for x in np.array_split(each, count)] for each in takes])
+    courses = np.array([[x.mean(axis=0) for x in np.array_split(take, count)] for take in takes])
     courses -= courses.mean(axis=1, keepdims=True)
     shared = courses.mean(axis=0).var(axis=0)
     return bool(
@@ -45,7 +45,7 @@ def are_events(takes: Sequence[Array]) -> bool:
 def _has_burst(take: Array) -> bool:
     changes = np.abs(np.diff(take, axis=0))
     count = int(np.clip(len(changes) // _BLOCK_READINGS, 1, _PARTS_PER_TAKE))
-    activity = np.array([each.mean(axis=0) for each in np.array_split(changes, count)])
+    activity = np.array([block.mean(axis=0) for block in np.array_split(changes, count)])
     # A coarse sensor at rest repeats its value, so a flicker of one step is no burst.
     steps = np.where(changes > 0, changes, changes.max(axis=0)).min(axis=0)
     only_flickers = np.ptp(take, axis=0) <= _MAX_FLICKER_STEPS * steps

@@ -71,7 +71,7 @@ def choose_padding(parts: Parts, window: int | None) -> Parts:
         and not is_background_name(data.classes[number])
         and are_events([x.readings for x in data.recordings if class_of(x) == number])
     ]
-    longest = max((lengths[each] for each in events), default=0)
+    longest = max((lengths[label] for label in events), default=0)
     if min(longest, window or longest) > max_similar_length:
         parts = replace(parts, event_length=longest)
     elif not window or not _describe_unfilled_window(data, window, events=()):
@@ -84,7 +84,7 @@ def _list_usual_lengths(data: DataSet) -> list[int]:
     if data.rate and (data.is_audio or data.rate <= _MAX_SLOW_RATE):
         seconds = _SOUND_SECONDS if data.is_audio else _SECONDS
         shortest = max(data.rate * seconds[0], 2 * _MIN_WINDOW)
-        return [round(shortest * each / seconds[0]) for each in seconds]
+        return [round(shortest * duration / seconds[0]) for duration in seconds]
     return list(_FAST_READINGS if data.rate else _UNTIMED_READINGS)
 
 
@@ -97,19 +97,24 @@ def propose_lengths(parts: Parts) -> list[int]:
     # A detector can only be tested with takes of anomalies that fill its window.
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
-    anomalies = [each for each in anomalies if 2 * len(each.readings) >= usual_take]
+    anomalies = [anomaly for anomaly in anomalies if 2 * len(anomaly.readings) >= usual_take]
     take_length = min(
         _measure_lengths([*data.recordings, *anomalies], _LONG_TAKE_QUANTILE).values()
     )
-    if all(each.is_window for each in data.recordings):
+    if all(recording.is_window for recording in data.recordings):
         return [take_length]
-    usual = _list_usual_lengths(data)
+    usual_lengths = _list_usual_lengths(data)
     # Padding would show where a stretch ends, which a device cannot know of a continuous signal.
-    if are_clips and take_length <= _MAX_CLIP_FACTOR * usual[-1]:
+    if are_clips and take_length <= _MAX_CLIP_FACTOR * usual_lengths[-1]:
         # Without a rate, nothing shows whether a recording is one gesture or a minute's walk.
-        return [*(each for each in usual if not data.rate and 2 * each <= take_length), take_length]
+        return [
+            *(length for length in usual_lengths if not data.rate and 2 * length <= take_length),
+            take_length,
+        ]
     max_length = min(_measure_lengths(data.recordings, _LONG_STRETCH_QUANTILE).values())
-    lengths = [each for each in usual if each <= max_length] or [max(max_length, _MIN_WINDOW)]
+    lengths = [length for length in usual_lengths if length <= max_length] or [
+        max(max_length, _MIN_WINDOW)
+    ]
     return lengths + (
         [take_length]
         if are_clips and take_length <= min(_MAX_WHOLE, _MAX_CLIP_FACTOR * max_length)
@@ -119,11 +124,11 @@ def propose_lengths(parts: Parts) -> list[int]:
 
 def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[int, int]:
     """Return, by class number, the `quantile` of its recordings' lengths in readings."""
-    sizes = np.array([len(each.readings) for each in recordings])
-    classes = np.array([class_of(each) for each in recordings])
+    sizes = np.array([len(recording.readings) for recording in recordings])
+    classes = np.array([class_of(recording) for recording in recordings])
     return {
-        each: int(np.quantile(sizes[classes == each], quantile, method="higher"))
-        for each in np.unique(classes).tolist()
+        label: int(np.quantile(sizes[classes == label], quantile, method="higher"))
+        for label in np.unique(classes).tolist()
     }
 
 
@@ -133,7 +138,7 @@ def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
     `cut_training_windows` then shortens the other classes' windows to match.
     """
     lengths = _measure_lengths(data.recordings, _LONG_TAKE_QUANTILE)
-    number, shortest = min(lengths.items(), key=lambda each: each[1])
+    number, shortest = min(lengths.items(), key=lambda class_and_length: class_and_length[1])
     if length < shortest or max(lengths.values()) <= _SIMILAR_LENGTH_FACTOR * shortest:
         return []
     return [Code.UNEQUAL_TAKES(name=data.classes[number], count=shortest)]
@@ -144,11 +149,13 @@ def _describe_unfilled_window(data: DataSet, length: int, events: Sequence[int])
     lengths = _measure_lengths(data.recordings, 1)
     filled = min(length, max(lengths.values()))
     short = sorted(
-        (x, at) for at, x in lengths.items() if at not in events and _MAX_CLIP_FACTOR * x < filled
+        (x, label)
+        for label, x in lengths.items()
+        if label not in events and _MAX_CLIP_FACTOR * x < filled
     )
     return [
-        Code.WINDOW_NOT_FILLED(length=length, name=data.classes[at], count=count)
-        for count, at in short[:1]
+        Code.WINDOW_NOT_FILLED(length=length, name=data.classes[label], count=count)
+        for count, label in short[:1]
     ]
 
 
@@ -165,8 +172,8 @@ def cut_training_windows(
     """
     # An aborted take would shorten some windows of every other class.
     min_readings = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
-    usable = [each for each in data.recordings if len(each.readings) >= min_readings]
-    usable = [each for each in usable for _ in range(copies)]
+    usable = [recording for recording in data.recordings if len(recording.readings) >= min_readings]
+    usable = [recording for recording in usable for _ in range(copies)]
     cut, sizes = _cut_windows(replace(data, recordings=usable), length, pad=not hides_lengths)
     if not hides_lengths:
         return _add_rest(_pad_windows(cut, sizes, data), sizes, data, every=2)
@@ -174,7 +181,7 @@ def cut_training_windows(
     # shortest length that any class has at that quantile.
     order = np.random.default_rng(0).permutation(len(sizes))
     order = order[np.argsort(sizes[order], kind="stable")]
-    by_class = [order[cut.labels[order] == each] for each in np.unique(cut.labels)]
+    by_class = [order[cut.labels[order] == label] for label in np.unique(cut.labels)]
     quantiles = np.zeros(len(sizes))
     for rows in by_class:
         quantiles[rows] = (np.arange(len(rows)) + 0.5) / len(rows)
@@ -208,14 +215,14 @@ def describe_untested_anomalies(parts: Parts, length: int) -> list[str]:
     """Return a note if some anomalies are too short to be tested with windows of `length`."""
     sizes = [len(x.readings) for x in parts.test.recordings if parts.is_detector and class_of(x)]
     least = _find_shortest_testable(parts, length)
-    count = sum(each < least for each in sizes)
+    count = sum(size < least for size in sizes)
     return [Code.ANOMALIES_NOT_TESTED(count=count, total=len(sizes), least=least)] if count else []
 
 
 def _pad_windows(cut: Windows, sizes: Array, data: DataSet) -> Windows:
     """Pad each window after its first `sizes[i]` readings, with silence or its last reading."""
-    for at in np.flatnonzero(sizes < cut.x.shape[1]):
-        cut.x[at, sizes[at] :] = 0 if data.is_audio else cut.x[at, sizes[at] - 1]
+    for index in np.flatnonzero(sizes < cut.x.shape[1]):
+        cut.x[index, sizes[index] :] = 0 if data.is_audio else cut.x[index, sizes[index] - 1]
     return cut
 
 
@@ -224,9 +231,9 @@ def _add_rest(cut: Windows, sizes: Array, data: DataSet, *, every: int) -> Windo
     random = np.random.default_rng(every)  # so that the test does not repeat the training's noise
     length = cut.x.shape[1]
     for label in np.unique(cut.labels):
-        for at in np.flatnonzero((sizes < length) & (cut.labels == label))[::every]:
-            take = cut.x[at, : sizes[at]]
-            cut.x[at] = surround_with_rest(take, length, random, is_audio=data.is_audio)
+        for index in np.flatnonzero((sizes < length) & (cut.labels == label))[::every]:
+            take = cut.x[index, : sizes[index]]
+            cut.x[index] = surround_with_rest(take, length, random, is_audio=data.is_audio)
     return cut
 
 
@@ -239,17 +246,20 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
     max_windows = max(
         min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1
     )
-    classes = np.array([class_of(each) for each in data.recordings])
+    classes = np.array([class_of(recording) for recording in data.recordings])
     drawn = draw_balanced(classes, max_windows, 0)
-    kept = [data.recordings[at] for at in drawn]
-    sizes = np.array([len(x.readings) for x in kept])
-    classes = np.array([*map(class_of, kept)])
-    pad |= any(np.quantile(sizes[classes == each], 0.75) < length for each in np.unique(classes))
+    drawn_recordings = [data.recordings[index] for index in drawn]
+    sizes = np.array([len(x.readings) for x in drawn_recordings])
+    classes = np.array([*map(class_of, drawn_recordings)])
+    pad |= any(np.quantile(sizes[classes == label], 0.75) < length for label in np.unique(classes))
     step = max(length // 2, int(sizes.sum()) // max_windows, 1)
-    if all(each.is_window for each in kept) or sizes.max() < _MAX_CLIP_FACTOR * length:
+    if (
+        all(recording.is_window for recording in drawn_recordings)
+        or sizes.max() < _MAX_CLIP_FACTOR * length
+    ):
         step = int(sizes.max())  # one window from each recording
-        pad = pad or kept[0].is_window or np.median(sizes) <= length
-    cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
+        pad = pad or drawn_recordings[0].is_window or np.median(sizes) <= length
+    cut = replace(data, recordings=drawn_recordings).cut_windows(length, step, pad=pad)
     return replace(cut, recordings=drawn[cut.recordings]), np.minimum(sizes[cut.recordings], length)
 
 

@@ -56,12 +56,12 @@ def find_repetitions(readings: Array, rate: float) -> list[tuple[int, int]]:
     is_pause = np.diff(active) > max(_MIN_PAUSE_SECONDS * rate / block, 3)
     bursts = np.split(active, np.flatnonzero(is_pause) + 1)
     min_burst_strength = _MIN_STRENGTH * np.quantile(
-        [envelope[each].sum() for each in bursts], 0.75
+        [envelope[burst].sum() for burst in bursts], 0.75
     )
     spans = [
-        (max(int(each[0]) - 1, 0) * block, (int(each[-1]) + 2) * block)
-        for each in bursts
-        if envelope[each].sum() >= min_burst_strength
+        (max(int(burst[0]) - 1, 0) * block, (int(burst[-1]) + 2) * block)
+        for burst in bursts
+        if envelope[burst].sum() >= min_burst_strength
     ]
     are_brief = all(end - start <= _MAX_EVENT_SECONDS * rate for start, end in spans)
     return spans if are_brief and len(spans) >= _MIN_REPETITIONS else []

@@ -55,13 +55,15 @@ def readings_per_hop(design: Design) -> int:
 def list_lasting_classes(events: Sequence[Event], window: int) -> list[int]:
     """Return the classes whose typical event is much longer than the window."""
     lengths = _group_lengths(events)
-    return [at for at in sorted(lengths) if np.median(lengths[at]) > LASTING_WINDOWS * window]
+    return [
+        label for label in sorted(lengths) if np.median(lengths[label]) > LASTING_WINDOWS * window
+    ]
 
 
 def _group_lengths(events: Sequence[Event]) -> dict[int, list[int]]:
     lengths = defaultdict[int, list[int]](list)
-    for each in events:
-        lengths[each.label].append(each.active_length)
+    for event in events:
+        lengths[event.label].append(event.active_length)
     return lengths
 
 
@@ -73,17 +75,17 @@ def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> li
     Raises:
         UsageError: the window, the hop or the design that the user asks for is not possible.
     """
-    if (kept := request.design) is not None:
-        if kept.family != FAMILY or kept.hop is None:
+    if (fixed_design := request.design) is not None:
+        if fixed_design.family != FAMILY or fixed_design.hop is None:
             raise UsageError("the architecture to keep is of another version: train a new one")
-        return [kept]
+        return [fixed_design]
     features = _propose_features(data)
     step = features["hop"] if features else 1
     if request.window:
         steps = request.window // step
     else:
-        wanted = _choose_window(events, data.rate or 1, is_sound=features is not None)
-        steps = int(np.clip(wanted / step, _MIN_STEPS, _MAX_CHOSEN_STEPS))
+        window_readings = _choose_window(events, data.rate or 1, is_sound=features is not None)
+        steps = int(np.clip(window_readings / step, _MIN_STEPS, _MAX_CHOSEN_STEPS))
     if not _MIN_STEPS <= steps <= _MAX_STEPS:
         raise UsageError(
             f"with --stream, --window is {_MIN_STEPS * step:,} to {_MAX_STEPS * step:,} readings"
@@ -114,13 +116,20 @@ def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> f
 
     Classes whose events typically exceed the longest allowed window are ignored.
     """
-    usual, longest = (rate * each for each in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS))
-    brief = [each for each in _group_lengths(events).values() if np.median(each) <= longest]
-    wanted = max(
-        (_WINDOW_PER_EVENT * float(np.quantile(each, 0.9)) for each in brief), default=usual
+    usual_length, longest = (
+        rate * seconds for seconds in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS)
+    )
+    brief = [
+        class_lengths
+        for class_lengths in _group_lengths(events).values()
+        if np.median(class_lengths) <= longest
+    ]
+    covering_length = max(
+        (_WINDOW_PER_EVENT * float(np.quantile(class_lengths, 0.9)) for class_lengths in brief),
+        default=usual_length,
     )
     # The soft start and end of a word lie outside its active part.
-    return min(max(wanted, usual if is_sound else 0), longest)
+    return min(max(covering_length, usual_length if is_sound else 0), longest)
 
 
 def _propose_features(data: DataSet) -> Keys | None:
@@ -164,7 +173,9 @@ def build_graph(design: Design, channels: int, random: np.random.Generator) -> G
         return graph.add("CONV_2D", x, weights, bias, shape=(1, length, 1, design.size), **options)
 
     max_stride = max(steps // _MIN_STEPS, 1)
-    stride = max(each for each in range(1, max_stride + 1) if (design.hop or 1) % each == 0)
+    stride = max(
+        divisor for divisor in range(1, max_stride + 1) if (design.hop or 1) % divisor == 0
+    )
     x = graph.reshape(graph.inputs[0], (1, steps, 1, channels))
     # With the remainder among the taps, the last result ends at the newest reading.
     x = add_convolution(x, max(2 * stride + steps % stride, 3), stride)

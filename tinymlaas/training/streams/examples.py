@@ -56,13 +56,13 @@ def label_windows(stream: Stream, design: Design) -> Array:
         start = event.active_start // step
         end = max(event.active_end // step, start + 1)
         firsts = np.arange(max(start - steps, 0), end)
-        seen = np.minimum(firsts + steps, end) - np.maximum(firsts, start)
-        share = seen / min(end - start, steps)
+        covered_steps = np.minimum(firsts + steps, end) - np.maximum(firsts, start)
+        share = covered_steps / min(end - start, steps)
         is_lasting = end - start > LASTING_WINDOWS * steps
-        part, whole = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
+        part, whole_share = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
         partial = event.label + design.outputs - 1
         labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = partial
-        labels[firsts[share >= whole]] = event.label
+        labels[firsts[share >= whole_share]] = event.label
     # Do not train on windows that lie mostly in the simulated margins.
     labels[: steps // 2] = _UNUSED
     labels[-(steps * 3 // 2) :] = _UNUSED
@@ -96,14 +96,14 @@ class Examples:
         self._are_brief = are_brief
         self._is_sound = design.features is not None
         self._steps = steps_per_window(design)
-        self._values = np.concatenate([each.values for each in streams])
-        labels = np.concatenate([label_windows(each, design) for each in streams])
+        self._values = np.concatenate([stream.values for stream in streams])
+        labels = np.concatenate([label_windows(stream, design) for stream in streams])
         # The labels of `label_windows`: the background, whole events, and partial events.
         counts = np.array([1, design.outputs - 1, design.outputs - 1])
-        self._starts = [np.flatnonzero(labels == each) for each in range(counts.sum())]
+        self._starts = [np.flatnonzero(labels == label) for label in range(counts.sum())]
         self._background = self._starts[BACKGROUND]
         shares = np.repeat(_DRAWN_SHARES / counts, counts)
-        shares *= [len(each) > 0 for each in self._starts]
+        shares *= [len(starts) > 0 for starts in self._starts]
         self._shares = shares / shares.sum()
         certain = np.eye(design.outputs, dtype=FLOAT)
         # A partial event may count as background, but never as another class.

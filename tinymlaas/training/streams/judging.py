@@ -62,8 +62,8 @@ class Tally:
     @property
     def f1(self) -> float:
         """The harmonic mean of the events' recall and the hits' precision."""
-        found = int(self.is_found.sum())
-        return 2 * found / max(found + len(self.is_found) + len(self.false_alarms), 1)
+        found_count = int(self.is_found.sum())
+        return 2 * found_count / max(found_count + len(self.is_found) + len(self.false_alarms), 1)
 
 
 def score_stream(run: Callable[[Array], Array], stream: Stream, design: Design) -> Stream:
@@ -87,18 +87,18 @@ class Playback:
         self._hop = design.hop or 1
         hop_readings = readings_per_hop(design)
         self._hops_per_window = design.window / hop_readings
-        scores = [each.values for each in streams]
+        scores = [scored_stream.values for scored_stream in streams]
         lasting = []
         clips = []
         for stream in streams:
-            events = [each.shift(-stream.margin) for each in stream.events]
+            events = [unshifted.shift(-stream.margin) for unshifted in stream.events]
             marks = [LabelledEvent(x.start / rate, x.end / rate, x.label) for x in events]
             clips.append(LabelledClip("", stream.length / rate, marks))
             lasting.append(np.zeros(stream.values.shape, bool))
-            for each in events:
-                if each.active_length > LASTING_WINDOWS * design.window:
-                    last = (each.end + design.window) // hop_readings
-                    lasting[-1][each.start // hop_readings : last, each.label] = True
+            for event in events:
+                if event.active_length > LASTING_WINDOWS * design.window:
+                    last = (event.end + design.window) // hop_readings
+                    lasting[-1][event.start // hop_readings : last, event.label] = True
         starts = np.cumsum([0, *map(len, scores[:-1])])
         self._scores = StreamScores(np.concatenate(scores), starts)
         self._is_lasting = np.concatenate(lasting)
@@ -113,9 +113,9 @@ class Playback:
     def _count(self, smoothed: SmoothedScores, threshold: float, pause: int) -> Tally:
         matches = self._matcher.match_hits(smoothed, smoothed.find_hits(threshold, pause))
         is_found = matches.found_by >= 0
-        others = np.delete(matches.hits, matches.found_by[is_found])
-        is_repeat = self._is_lasting[others, smoothed.best[others]]
-        false_hops = others[~is_repeat]
+        unmatched_hits = np.delete(matches.hits, matches.found_by[is_found])
+        is_repeat = self._is_lasting[unmatched_hits, smoothed.best[unmatched_hits]]
+        false_hops = unmatched_hits[~is_repeat]
         return Tally(is_found, smoothed.best[false_hops], false_hops, int(is_repeat.sum()))
 
     def count_with_best_settings(self) -> Tally:
@@ -130,8 +130,9 @@ class Playback:
         not displace the usual, strict settings. `plays` is how often the streams hold each take.
         """
         costs = {
-            each: cost / plays + abs(each.threshold - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
-            for each, cost in self._mistakes_by_settings.items()
+            detector: cost / plays
+            + abs(detector.threshold - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
+            for detector, cost in self._mistakes_by_settings.items()
         }
         lowest = min(costs.values())
         preferred = next((x.smooth, x.pause) for x in costs if costs[x] <= lowest + _TIED_MISTAKES)
@@ -147,8 +148,8 @@ class Playback:
         for smooth in self._to_hops(_SMOOTHINGS):
             smoothed = SmoothedScores(self._scores, min(smooth, MAX_SMOOTHED), [BACKGROUND])
             for pause in self._to_hops(_PAUSES):
-                counted = [self._count(smoothed, each, pause).cost for each in _THRESHOLDS]
-                padded = np.pad(counted, len(_AVERAGING_WEIGHTS) // 2, "edge")
+                mistake_counts = [self._count(smoothed, level, pause).cost for level in _THRESHOLDS]
+                padded = np.pad(mistake_counts, len(_AVERAGING_WEIGHTS) // 2, "edge")
                 averaged = np.convolve(padded, _AVERAGING_WEIGHTS, "valid")
                 for threshold, cost in zip(_THRESHOLDS, averaged, strict=True):
                     detector = HeaderDetector(
@@ -167,22 +168,22 @@ class Playback:
         """Report the events that `detector` finds and its false alarms, by class and in total."""
         tally = self.count(detector)
         streams = self._streams
-        labels = np.array([event.label for each in streams for event in each.events])
+        labels = np.array([event.label for stream in streams for event in stream.events])
         counts = tuple(
             EventCounts(
                 name=name,
-                events=int((labels == at).sum()),
-                found=int(tally.is_found[labels == at].sum()),
-                false_alarms=int((tally.false_alarms == at).sum()),
+                events=int((labels == label).sum()),
+                found=int(tally.is_found[labels == label].sum()),
+                false_alarms=int((tally.false_alarms == label).sum()),
             )
-            for at, name in enumerate(classes)
-            if at != BACKGROUND
+            for label, name in enumerate(classes)
+            if label != BACKGROUND
         )
-        simulated = sum(each.simulated for each in streams) / self._rate
+        simulated = sum(stream.simulated for stream in streams) / self._rate
         # Simulated rest is too easy to count: it would lower the rate of false alarms.
         background = max(round(self._matcher.background - simulated, 3), 0)
         hours = background / 3600 if background >= _MIN_BACKGROUND_SECONDS else None
-        groups = np.array([group for each in streams for group in each.groups])
+        groups = np.array([group for stream in streams for group in stream.groups])
         independent = Dependence(groups).count_independent(tally.is_found)
         return StreamReport(
             hop=self._hop,
@@ -204,12 +205,12 @@ def has_learnt(report: StreamReport, window_seconds: float) -> bool:
 
     Chance is the recall of a detector that has as many hits, but gives them to random events.
     """
-    found = sum(each.found for each in report.classes)
-    false_alarms = sum(each.false_alarms for each in report.classes)
-    if not found or intervals.wilson(found, found + false_alarms).low <= 0.5:
+    found_count = sum(counts.found for counts in report.classes)
+    false_alarms = sum(counts.false_alarms for counts in report.classes)
+    if not found_count or intervals.wilson(found_count, found_count + false_alarms).low <= 0.5:
         return False
     recalls = [(x.found / x.events, float(x.events)) for x in report.classes if x.events]
-    hits_per_event = (found + false_alarms) / sum(size for _, size in recalls)
+    hits_per_event = (found_count + false_alarms) / sum(size for _, size in recalls)
     chance = min(hits_per_event, 1) / len(recalls)
     if len(recalls) == 1:  # a single class has only the background to be told from
         windows = max((report.background_seconds + report.simulated_seconds) / window_seconds, 1)

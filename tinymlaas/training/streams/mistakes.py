@@ -39,25 +39,40 @@ def find_mistakes(
     # stream to the next.
     are_found = iter(tally.is_found)
     first_hop = 0
-    for stream, scores in zip(streams, (each.values for each in scored), strict=True):
+    for stream, scores in zip(
+        streams, (scored_stream.values for scored_stream in scored), strict=True
+    ):
         alarms = tally.false_hops - first_hop
         first_hop += len(scores)
         is_own = (alarms >= 0) & (alarms < len(scores))
         confused = set()
-        for at, answer in zip(alarms[is_own], tally.false_alarms[is_own], strict=True):
+        for alarm_hop, answer in zip(alarms[is_own], tally.false_alarms[is_own], strict=True):
             # The middle of the window that raised the alarm, in readings from the start of the
             # margin.
-            middle = (at + 1) * hop + design.window // 2
+            middle = (alarm_hop + 1) * hop + design.window // 2
             event = next((x for x in stream.events if x.start <= middle < x.end), None)
             label = BACKGROUND if event is None else event.label
             if answer != label:  # a second hit of the right class is no confusion
                 confused.add(event)
-                add(stream, middle, label, answer, float(scores[at, answer] - scores[at, label]))
-        for each in stream.events:
-            if not next(are_found) and each not in confused:
-                during = scores[(each.start - stream.margin) // hop : each.end // hop, each.label]
-                middle = (each.active_start + each.active_end) // 2
                 add(
-                    stream, middle, each.label, BACKGROUND, 1 - 2 * float(np.max(during, initial=0))
+                    stream,
+                    middle,
+                    label,
+                    answer,
+                    float(scores[alarm_hop, answer] - scores[alarm_hop, label]),
+                )
+        for true_event in stream.events:
+            if not next(are_found) and true_event not in confused:
+                during = scores[
+                    (true_event.start - stream.margin) // hop : true_event.end // hop,
+                    true_event.label,
+                ]
+                middle = (true_event.active_start + true_event.active_end) // 2
+                add(
+                    stream,
+                    middle,
+                    true_event.label,
+                    BACKGROUND,
+                    1 - 2 * float(np.max(during, initial=0)),
                 )
     return tuple(worst.values())

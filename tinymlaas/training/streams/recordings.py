@@ -85,7 +85,7 @@ def is_continuous(recording: Recording) -> bool:
 
 def list_classes(recordings: Iterable[Recording]) -> set[int]:
     """Return the numbers of the classes that occur in `recordings`."""
-    return {label for each in recordings for _, _, label in find_runs(each)}
+    return {label for recording in recordings for _, _, label in find_runs(recording)}
 
 
 def cut_recording(recording: Recording, start: int, end: int) -> Recording:
@@ -110,10 +110,10 @@ def split_for_stream(request: Request) -> StreamSplit:
         raise UsageError("--stream needs the sample rate of the recordings: give --rate HZ")
     data, notes = _merge_background(request)
     shape = (data.recordings[0].readings.shape[1], len(data.classes))
-    if (kept := request.design) and (kept.axes, kept.outputs) != shape:
+    if (design := request.design) and (design.axes, design.outputs) != shape:
         raise UsageError(
-            f"the module has {kept.axes} axes and {kept.outputs - 1} classes of events, but these "
-            f"recordings have {shape[0]} and {shape[1] - 1}: train a new module"
+            f"the module has {design.axes} axes and {design.outputs - 1} classes of events, but "
+            f"these recordings have {shape[0]} and {shape[1] - 1}: train a new module"
         )
     has_background = BACKGROUND in list_classes(data.recordings)
     split = hold_out(request, _label_repetitions(data, notes), may_fold=True)
@@ -124,7 +124,7 @@ def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
     """Relabel each recording that repeats its event, so that the pauses count as background."""
     recordings = list(data.recordings)
     counts = []
-    for at, take in enumerate(recordings):
+    for index, take in enumerate(recordings):
         label = labels_of(take)[-1]
         if label == BACKGROUND or take.is_window or is_continuous(take):
             continue
@@ -132,7 +132,7 @@ def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
             labels = np.full(len(take.readings), BACKGROUND, np.int32)
             for start, end in spans:
                 labels[start:end] = label
-            recordings[at] = replace(take, labels=labels)
+            recordings[index] = replace(take, labels=labels)
             counts.append(len(spans))
     if counts:
         notes.append(Code.REPETITIONS_FOUND(recordings=len(counts), events=sum(counts)))
@@ -165,7 +165,7 @@ def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
     classes = (BACKGROUND_NAME, *events)
     numbers = [classes.index(name) if name in events else BACKGROUND for name in data.classes]
     numbers.append(BACKGROUND)  # at the index UNLABELLED
-    recordings = [_renumber(each, numbers) for each in data.recordings]
+    recordings = [_renumber(recording, numbers) for recording in data.recordings]
     sources = [name_list(background)] if background else []
     if UNLABELLED in list_classes(data.recordings):
         sources.append("the readings without a label")
@@ -189,27 +189,27 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
     Raises:
         UsageError: the recordings are too few, or one side would lack events.
     """
-    takes = [each for each in data.recordings if not is_continuous(each)]
-    logs = [each for each in data.recordings if is_continuous(each)]
+    takes = [recording for recording in data.recordings if not is_continuous(recording)]
+    logs = [recording for recording in data.recordings if is_continuous(recording)]
     notes = []
     has_groups = has_named_groups(request.data)
-    has_split = len({each.split for each in data.recordings}) > 1
+    has_split = len({recording.split for recording in data.recordings}) > 1
     if not has_split and (of_one_group := _find_classes_of_one_group(data, logs)):
-        whole = [each for each in logs if of_one_group.isdisjoint(list_classes([each]))]
-        divided = [each for each in logs if not of_one_group.isdisjoint(list_classes([each]))]
-        logs = whole + [part for each in divided for part in _divide_log(each)]
-        names = name_list([data.classes[at] for at in sorted(of_one_group)])
+        undivided = [log for log in logs if of_one_group.isdisjoint(list_classes([log]))]
+        divided = [log for log in logs if not of_one_group.isdisjoint(list_classes([log]))]
+        logs = undivided + [part for log in divided for part in _divide_log(log)]
+        names = name_list([data.classes[label] for label in sorted(of_one_group)])
         notes.append(Code.CLASS_FROM_ONE_GROUP(classes=names))
     # The split returns stretches of one class. Their file's name leads back to their log.
-    logs = [replace(each, file=f"{each.file}, part {at + 1}") for at, each in enumerate(logs)]
+    logs = [replace(log, file=f"{log.file}, part {index + 1}") for index, log in enumerate(logs)]
     # The split numbers the classes that occur from 0. `restore` gives them their numbers back.
     present = sorted(list_classes(data.recordings))
     split_numbers = np.searchsorted(present, range(len(data.classes))).tolist()
-    classes = tuple(data.classes[at] for at in present)
-    given = replace(
+    classes = tuple(data.classes[label] for label in present)
+    renumbered = replace(
         data, recordings=[_renumber(x, split_numbers) for x in takes + logs], classes=classes
     )
-    parts = split_recordings(replace(request, data=given, design=None), has_groups=has_groups)
+    parts = split_recordings(replace(request, data=renumbered, design=None), has_groups=has_groups)
     if len(list_classes(parts.training.recordings)) < len(present):
         raise UsageError(
             f"a class has nothing to train on. Each class needs events of at least {MIN_READINGS} "
@@ -219,16 +219,22 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
     def restore(side: DataSet, other: Sequence[Recording]) -> DataSet:
         """Return `side` with each log whole again, unless `other` has a part or a copy of it."""
         files = {x.file for x in side.recordings} - {x.file for x in other}
-        other_events = _hash_events(_renumber(each, present) for each in other) if logs else set()
-        kept = {
+        other_events = (
+            _hash_events(_renumber(recording, present) for recording in other) if logs else set()
+        )
+        whole_logs = {
             x.file: x
             for x in logs
             if x.file in files and other_events.isdisjoint(_hash_events([x]))
         }
-        rest = [_renumber(each, present) for each in side.recordings if each.file not in kept]
-        return replace(side, recordings=[*kept.values(), *rest], classes=data.classes)
+        rest = [
+            _renumber(recording, present)
+            for recording in side.recordings
+            if recording.file not in whole_logs
+        ]
+        return replace(side, recordings=[*whole_logs.values(), *rest], classes=data.classes)
 
-    events = [each for each in parts.pooled if present[class_of(each)] != BACKGROUND]
+    events = [recording for recording in parts.pooled if present[class_of(recording)] != BACKGROUND]
     is_small = len(events) < _MANY_EVENTS or len({x.group for x in events}) < _MANY_GROUPS
     folds = [parts]
     everything = add_test_to_training(parts)
@@ -246,16 +252,20 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
 
 def _find_classes_of_one_group(data: DataSet, logs: Sequence[Recording]) -> set[int]:
     """Return the event classes in `logs` that `data` has from only one person, machine or file."""
-    pairs = {(label, each.group) for each in data.recordings for label in list_classes([each])}
+    pairs = {
+        (label, recording.group)
+        for recording in data.recordings
+        for label in list_classes([recording])
+    }
     counts = Counter(label for label, _ in pairs)
     return {label for label in list_classes(logs) - {BACKGROUND} if counts[label] == 1}
 
 
 def _hash_events(recordings: Iterable[Recording]) -> set[str]:
     return {
-        hash_samples([each.readings[None, start:end]])[0]
-        for each in recordings
-        for start, end, label in find_runs(each)
+        hash_samples([recording.readings[None, start:end]])[0]
+        for recording in recordings
+        for start, end, label in find_runs(recording)
         if label != BACKGROUND
     }
 
@@ -275,21 +285,25 @@ def draw_excerpts(data: DataSet, max_readings: int, window: int, seed: int) -> D
 
     Every class keeps at least one part. `window` is the model's, in readings.
     """
-    if sum(len(each.readings) for each in data.recordings) <= max_readings:
+    if sum(len(recording.readings) for recording in data.recordings) <= max_readings:
         return data
     length = max(max_readings // _EXCERPTS, _MIN_EXCERPT_WINDOWS * window)
-    parts = [part for each in data.recordings for part in _cut_excerpts(each, length)]
-    parts = [parts[at] for at in np.random.default_rng(seed).permutation(len(parts))]
-    one_of_class = {label: at for at, each in enumerate(parts) for label in list_classes([each])}
+    parts = [part for recording in data.recordings for part in _cut_excerpts(recording, length)]
+    parts = [parts[position] for position in np.random.default_rng(seed).permutation(len(parts))]
+    one_of_class = {
+        label: position
+        for position, excerpt in enumerate(parts)
+        for label in list_classes([excerpt])
+    }
     required = set(one_of_class.values())
-    room = max_readings - sum(len(parts[at].readings) for at in required)
-    kept = []
-    for at, part in enumerate(parts):
-        if at not in required:
+    room = max_readings - sum(len(parts[position].readings) for position in required)
+    excerpts = []
+    for index, part in enumerate(parts):
+        if index not in required:
             room -= len(part.readings)
-        if at in required or room >= 0:
-            kept.append(part)
-    return replace(data, recordings=kept)
+        if index in required or room >= 0:
+            excerpts.append(part)
+    return replace(data, recordings=excerpts)
 
 
 def _cut_excerpts(recording: Recording, length: int) -> list[Recording]:

@@ -92,7 +92,7 @@ class _Search:
         self._progress = progress
         self._rate = data.rate or 1.0
         self._random = np.random.default_rng(request.seed)
-        events = [event for each in data.recordings for event in find_events(each)]
+        events = [event for recording in data.recordings for event in find_events(recording)]
         self._designs: list[Design] = (
             final._designs if final else designs.list_designs(request, data, events)
         )
@@ -106,7 +106,7 @@ class _Search:
             sides = (data, data)
         progress("splicing streams", 0.0)
         orders = self._orders = self._count_orders(data)
-        fitted, self._validation = (self._splice(each, orders) for each in sides)
+        fitted, self._validation = (self._splice(side, orders) for side in sides)
         self.streams = [*fitted, *self._validation]
         played = _limit_hops(sides[1], first, _MAX_PLAYED_HOPS // orders, request.seed)
         if played is not sides[1]:
@@ -117,7 +117,9 @@ class _Search:
         """Return in how many random orders the takes are spliced; a small data set gets more."""
         if all(map(is_continuous, data.recordings)):
             return 1
-        windows = sum(len(each.readings) for each in data.recordings) / self._designs[0].window
+        windows = (
+            sum(len(recording.readings) for recording in data.recordings) / self._designs[0].window
+        )
         return int(np.clip(_MIN_SPLICED_WINDOWS / windows, 1, _MAX_ORDERS))
 
     def _splice(self, data: DataSet, orders: int) -> list[Stream]:
@@ -139,8 +141,8 @@ class _Search:
             DoesNotFit: even the narrowest breaks a limit.
         """
         trials: list[_Trial] = []
-        for at, design in enumerate(self._designs):
-            self._progress(f"trying {design.description}", 0.15 + 0.25 * at / len(self._designs))
+        for index, design in enumerate(self._designs):
+            self._progress(f"trying {design.description}", 0.15 + 0.25 * index / len(self._designs))
             model = self._initialise(design)
             needs = estimate_needs(self.quantise(model), design, self._request)
             excesses = self._list_excesses(design, needs)
@@ -166,8 +168,8 @@ class _Search:
             )
             if excesses or not trials[-1].tally.cost:  # no wider network can win
                 break
-        lowest = min(each.tally.cost for each in trials)
-        return next(each for each in trials if each.tally.cost <= lowest + sqrt(lowest))
+        lowest = min(trial.tally.cost for trial in trials)
+        return next(trial for trial in trials if trial.tally.cost <= lowest + sqrt(lowest))
 
     def train_fully(self, trial: _Trial) -> _Trial:
         """Train the network of `trial` further; return it with its detector's settings.
@@ -279,7 +281,7 @@ def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
 
 
 def _count_hops(streams: Sequence[Stream], design: Design) -> int:
-    return sum(each.length for each in streams) // designs.readings_per_hop(design)
+    return sum(stream.length for stream in streams) // designs.readings_per_hop(design)
 
 
 def _hold_out_known_groups(
@@ -288,14 +290,14 @@ def _hold_out_known_groups(
     """Take each named group's latest takes out of the first fold; return the folds and those."""
     if request.design or request.has_test or not has_named_groups(request.data):
         return split.folds, None
-    (training, test), *others = split.folds
+    (training, test), *later_folds = split.folds
     earlier, latest = hold_out_latest(training)
     if not any(map(find_events, latest.recordings)):
         return split.folds, None
-    return [(earlier, test), *others], latest
+    return [(earlier, test), *later_folds], latest
 
 
-def train_detector(request: Request, progress: Progress = lambda what, share: None) -> Result:
+def train_detector(request: Request, progress: Progress = lambda activity, share: None) -> Result:
     """Train a streaming event detector, choose its threshold, and test it on held-out streams.
 
     Raises:
@@ -325,23 +327,25 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         rests = search.are_brief
         spliced = list(make_streams(data, design.window, random, rests=rests, for_training=False))
         featured = _compute_features(spliced, _with_board_arithmetic(design, request))
-        return spliced, [score_stream(file.run, each, design) for each in featured]
+        return spliced, [score_stream(file.run, stream, design) for stream in featured]
 
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         first_training = split.training if has_folds else folds[0][0]
-        search = _Search(request, first_training, lambda what, done: progress(what, share * done))
-        chosen = search.train_fully(search.choose())
-        design = chosen.design
-        detector = chosen.detector
-        file = search.quantise(chosen.model)
+        search = _Search(
+            request, first_training, lambda activity, done: progress(activity, share * done)
+        )
+        winner = search.train_fully(search.choose())
+        design = winner.design
+        detector = winner.detector
+        file = search.quantise(winner.model)
         hops_per_fold = _MAX_PLAYED_HOPS // len(folds)
         for number, (training, held_out) in enumerate(folds, 1):
             test = _limit_hops(held_out, design, hops_per_fold, request.seed)
-            test_groups |= {each.group for each in test.recordings}
+            test_groups |= {recording.group for recording in test.recordings}
             tested = file
             if has_folds:
                 progress(f"testing on fold {number} of {len(folds)}", share * number)
-                fold = _Search(request, training, lambda what, done: None, search)
+                fold = _Search(request, training, lambda activity, done: None, search)
                 tested = fold.quantise(fold.train_fully(fold.choose()).model)
             else:
                 progress("testing", 0.9 * share)
@@ -353,13 +357,13 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
                 known_group_recall = Playback(scores, design, rate).report(detector, classes).found
         if is_retrained:
             progress("training on all recordings", share)
-            file = search.quantise(search.continue_training(chosen, split.training).model)
+            file = search.quantise(search.continue_training(winner, split.training).model)
     played = Playback(scored, design, rate)
     figures = played.report(detector, classes)
     report = TrainingReport(
         candidates=tuple(
-            each.model_copy(update={"chosen": each.name == design.name})
-            for each in search.candidates
+            candidate.model_copy(update={"chosen": candidate.name == design.name})
+            for candidate in search.candidates
         ),
         training_windows=_count_hops(search.streams, design),
         training_groups=len(split.training.groups),
@@ -391,7 +395,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
 
 def _list_notes(split: StreamSplit, search: _Search) -> tuple[str, ...]:
     notes = list(split.notes)
-    if lasting := [split.training.classes[each] for each in search.lasting]:
+    if lasting := [split.training.classes[label] for label in search.lasting]:
         notes.append(Code.LASTING_CLASSES(classes=name_list(lasting)))
     if not split.has_background:
         outcome = _SILENT_AT_REST if search.are_brief else _REPORTS_AT_REST

@@ -93,16 +93,16 @@ def make_streams(
     events. `window` is the model's, in readings; that much rest is added at both ends of a signal.
     """
     takes = []
-    for each in data.recordings:
-        if is_continuous(each):
-            yield _join([each], [0], window, is_audio=data.is_audio)
-        elif _is_event(each):
-            takes.append(each)
+    for recording in data.recordings:
+        if is_continuous(recording):
+            yield _join([recording], [0], window, is_audio=data.is_audio)
+        elif _is_event(recording):
+            takes.append(recording)
         else:
-            count = -(-len(each.readings) // (_MAX_BACKGROUND_WINDOWS * window))
-            edges = np.linspace(0, len(each.readings), count + 1).astype(int).tolist()
-            takes += [cut_recording(each, start, end) for start, end in pairwise(edges)]
-    takes = [takes[at] for at in random.permutation(len(takes))]
+            count = -(-len(recording.readings) // (_MAX_BACKGROUND_WINDOWS * window))
+            edges = np.linspace(0, len(recording.readings), count + 1).astype(int).tolist()
+            takes += [cut_recording(recording, start, end) for start, end in pairwise(edges)]
+    takes = [takes[index] for index in random.permutation(len(takes))]
     for first in range(0, len(takes), _TAKES_PER_STREAM):
         batch = takes[first : first + _TAKES_PER_STREAM]
         gap_chances = [
@@ -141,8 +141,8 @@ def _join(
     position = margin
     for take, gap in zip(takes, gaps, strict=True):
         pieces += [make_rest(last, take.readings[:_EDGE_READINGS], gap), take.readings]
-        for each in find_events(take):
-            events.append(each.shift(position + gap))
+        for event in find_events(take):
+            events.append(event.shift(position + gap))
             groups.append(take.group or "")
         files.append((position + gap, position + gap + len(take.readings), take.file))
         position += gap + len(take.readings)
