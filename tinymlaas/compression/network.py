@@ -42,11 +42,20 @@ _Content = tuple[str, Shape, bytes]
 class Node:
     """One TFLite operator of a network under compression.
 
-    A node with `weights` has its activation as its only input.
-
-    Weights that have been rounded are whole multiples of `steps`, one for each output channel. A
-    convolution may have `groups`, and a transposed one has the `size` of its result's images.
-    Nodes that share their weights all have the `output` of the first of them as their `owner`.
+    Attributes:
+        name: The operator's name in TFLite, such as CONV_2D.
+        inputs: The numbers of the tensors that it reads. With `weights`, its activation is the only
+            one.
+        outputs: The numbers of the tensors that it writes.
+        options: The operator's options, such as its strides.
+        origin: The operator of the user's file that it comes from.
+        weights: Its trainable weights, or None if it has none.
+        bias: One number for each output channel, if it has `weights`.
+        steps: The step of each output channel. Weights that have been rounded are whole multiples
+            of it.
+        groups: The number of a convolution's groups.
+        size: The height and width of a transposed convolution's result.
+        owner: If several nodes share their weights, the `output` of the first of them.
     """
 
     name: str
@@ -111,9 +120,17 @@ class ComparedOutput:
 class Network:
     """A float model under compression, with numbered tensors.
 
-    `nodes` compute the `heads`, at which it is compared with the original. The `tail` nodes, such
-    as a final softmax, turn the heads into the model's outputs. The nodes whose `output` is among
-    `floats` are not quantised. `is_student` says that it is a new network in an original's place.
+    Attributes:
+        shapes: The shape of each tensor, by its number.
+        dtypes: The element type of each tensor, by its number.
+        constants: The content of the constant tensors, by their numbers.
+        inputs: The numbers of the model's input tensors.
+        outputs: The numbers of the model's output tensors.
+        nodes: The nodes that compute the `heads`.
+        tail: The nodes that turn the heads into the model's outputs, such as a final softmax.
+        heads: The tensors at which the network is compared with the original.
+        floats: The `output` of each node that is not quantised.
+        is_student: Whether it is a new network in an original's place.
     """
 
     shapes: tuple[Shape, ...]

@@ -21,19 +21,39 @@ from tinymlaas.samples.user_files.excerpts import Excerpt
 class Request:
     """A request to compress a model: the model, its samples, and the limits to meet on `target`.
 
-    A `student` is a smaller model that learns from it, and is compressed in its place. `effort`
-    multiplies the length of training. With `smallest`, a model that fits already is made as small
-    as the goal's loss allows. `front` also makes smaller variants than needed. With `judge`,
-    an interpreter measures each variant's loss; a compile job measures the module instead.
-
-    If the module is a stream or computes `features`, `module` is the model's inspection with its
-    stream. The samples are then played through the module, and sizes include what it adds.
-
-    `classes` are the user's names for the model's classes, which replace its own.
-    With the board's `timing`, estimated cycles include the waits for its flash. `max_cycles` limits
-    them, beside the goal's limit on instructions.
-
-    A given student takes the original's tensor names and ending, unless it `keeps_interface`.
+    Attributes:
+        model: The content of the model's file.
+        model_name: The name of that file, for messages.
+        calibration: The file of samples to train and calibrate with, or the parts of it that are
+            needed.
+        calibration_name: The name of that file, for messages.
+        target: The core and memory that the module is for.
+        goal: The limits on size, time and loss, and what to optimise.
+        data: The file of samples that measure the loss. Without it, some of `calibration` are kept
+            apart.
+        data_name: The name of that file, for messages.
+        shapes: The shapes that the user gave to the model's inputs, by name.
+        signature: Which signature to take of a model that has several.
+        student: The file of a smaller model that learns from `model`, and is compressed in its
+            place.
+        student_name: The name of that file, for messages.
+        effort: A factor on the length of training.
+        smallest: Whether a model that fits already is made as small as the goal's loss allows.
+        front: Whether smaller variants than needed are made too.
+        judge: Whether an interpreter measures each variant's loss. A compile job measures the
+            module instead.
+        format: The file format of the variants.
+        module: The model's inspection with its stream, if the module is a stream or computes
+            `features`. The samples are then played through the module, and sizes include what it
+            adds.
+        features: The features that the module computes from a sensor's samples.
+        classes: The user's names for the model's classes, which replace its own.
+        criteria: The user's settings for evaluating the model.
+        sensor: The columns of a table that the model takes, and their sample rate.
+        timing: The board's timing. With it, estimated cycles include the waits for its flash.
+        max_cycles: A limit on the estimated cycles, beside the goal's limit on instructions.
+        keeps_interface: Whether a given student keeps its own tensor names and ending. Otherwise it
+            takes the original's.
     """
 
     model: bytes

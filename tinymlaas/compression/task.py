@@ -59,10 +59,19 @@ _MAX_CLASSIFIED = 8192
 class Task:
     """The loaded inputs of one compression: the original network, any student, and the sample sets.
 
-    `written` defines the inputs and outputs of the compressed files. `checked` has all samples of
-    the file that `checking` selects from. `is_float` says that the original was not quantised
-    already. `meanings` are keyed by the positions of the model's outputs. `labels` and `raw` go
-    with the `fitting` samples; the labels are those of the first output.
+    Attributes:
+        original: The network to compress.
+        student: The user's smaller network, if there is one.
+        written: The model that defines the inputs and outputs of the compressed files.
+        fitting: The training samples.
+        choosing: The validation samples, by which variants are compared.
+        checked: All samples of the file that `checking` selects from.
+        checking: The held-out samples that measure the loss, with the original's outputs for them.
+        notes: What the user should know about the models and the samples.
+        is_float: Whether the original was not quantised already.
+        meanings: What the model's outputs mean, by their positions.
+        labels: The first output's label for each of the `fitting` samples, if labels are used.
+        raw: The sensor's signals behind the `fitting` samples, if those are features.
     """
 
     original: Network

@@ -81,12 +81,37 @@ _NUMBERS = (  # in the order of the header
 class Image:
     """A module image for a device's flash slot: the header's fields, and the `content` after it.
 
-    `signature` is empty and `version` 0 until the image is signed. `meaning` is a key of
-    `MEANINGS` and `task` one of `TASKS`, or 0. A `stateless` module is known to keep nothing from
-    one inference to the next. An image of weights has the `code_id` of the code that it belongs
-    to, with which its `content` begins; its self-test may take several `selftest_calls`.
-    A stream with a `short_hop` has no time to run two modules in one hop. A module that
-    `takes_frame` can read its only input, a camera's frame, from outside its arena.
+    Offsets are in bytes from the start of the image, which includes the header.
+
+    Attributes:
+        name: The module's name.
+        target: The core that the module was compiled for, with its extensions.
+        version: A device accepts only a higher one than it has run. It is 0 until the image is
+            signed.
+        address: Where the image must be placed, or `ANYWHERE`.
+        setup: The offset of the function that prepares the arena. In an image of weights, that of
+            the constants, or 0 if it has none.
+        run: The offset of the function that runs one inference; 0 in an image of weights.
+        arena_bytes: The size of the arena.
+        arena_alignment: The alignment of the arena in bytes, a power of two.
+        stack_bytes: The stack that a call needs.
+        tensors: The offset of the table of all inputs, and then all outputs.
+        inputs: The number of inputs.
+        outputs: The number of outputs.
+        selftest: The offset of the self-test.
+        model_digest: The SHA-256 of the model, in hexadecimal.
+        content: All bytes after the header.
+        signature: The header's signature. It is empty until the image is signed.
+        meaning: A key of `MEANINGS`, or 0.
+        task: A key of `TASKS`, or 0.
+        stateless: Whether the module is known to keep nothing from one inference to the next.
+        code_id: For an image of weights, the digest of the code that it belongs to, with which its
+            `content` begins.
+        selftest_calls: The number of inferences in the self-test. That of an image of weights may
+            take several.
+        short_hop: Whether a stream has no time to run two modules in one hop.
+        takes_frame: Whether the module can read its only input, a camera's frame, from outside its
+            arena.
     """
 
     name: str

@@ -36,10 +36,15 @@ class WorkKind(StrEnum):
 class Limits:
     """The resource limits of one sandbox job.
 
-    `memory` is the total of all its processes in bytes, including the files they have written.
-    `files` is the size of its tmpfs, `processes` the number at any time, `seconds` the wall clock
-    time, `cpu` the processor seconds of a single process, and `descriptors` the open files of a
-    single process. `answer` and `log` limit the bytes of its answer and its output.
+    Attributes:
+        memory: The bytes of all its processes together, including the files that they have written.
+        files: The bytes of its tmpfs.
+        seconds: Its wall clock time.
+        processes: The number of its processes at any time.
+        cpu: The processor seconds of a single process.
+        descriptors: The number of open files of a single process.
+        answer: The bytes of its answer.
+        log: The bytes of its printed output.
     """
 
     memory: int

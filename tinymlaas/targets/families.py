@@ -68,21 +68,37 @@ class Family(Model):
     is an assumption that is shown to the user.
     """
 
+    # The family's name.
     name: str
+    # The key of its `PartNumbering` in the table.
     numbering: str
+    # The key of its `SpecSource` in the table.
     source: str
+    # The CPU core of all its chips.
     core: Core
+    # The FPU of all its chips.
     fpu: Fpu = Fpu.NONE
+    # The float ABI, if it is not the one that the core and the FPU imply.
     float_abi: FloatAbi | None = None
+    # The highest clock in MHz, unless a group of `parts` has its own.
     mhz: int
+    # The address of the flash, if it is not that of the numbering.
     flash_origin: int | None = None
+    # The KiB of flash that are assumed if the part number gives no size.
     external_flash: int | None = None
+    # The most KiB of flash that the core can address.
     mapped_flash: int | None = None
+    # The KiB of flash that lie before the program on every board.
     boot_flash: int = 0
+    # The address of each RAM region, by its name.
     ram: dict[str, int] = {"ram": 0x2000_0000}
+    # The highest clock in MHz for 0, 1, 2 … wait states, which add to those of `timing`.
     wait_state_mhz: tuple[int, ...] = ()
+    # The caches and wait states of its memory, if they are known.
     timing: Timing | None = None
+    # An assumption that is shown to the user.
     note: str = ""
+    # Its chips, grouped by their RAM.
     parts: tuple[ChipGroup, ...]
 
     def usable_flash_bytes(self, size: int) -> int:

@@ -35,11 +35,19 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Instruction:
-    """A decoded machine instruction of `size` bytes, with the registers that it uses.
+    """A decoded machine instruction, with the registers that it uses.
 
-    `reads` are plain operands; `late` ones are accumulated or stored, `shifted` ones pass the
-    shifter first, and `address` ones form an address. `updates` is a base register that is written
-    back. `words` counts the transfers of a load or store.
+    Attributes:
+        name: Its mnemonic.
+        kind: Its class in the cycle model, such as a load or a branch.
+        size: Its length in bytes.
+        writes: The registers that get its results.
+        reads: The registers that are plain operands.
+        late: The registers that are accumulated or stored.
+        shifted: The registers that pass the shifter first.
+        address: The registers that form an address.
+        updates: The base register that is written back, or "".
+        words: The number of transfers of a load or store.
     """
 
     name: str

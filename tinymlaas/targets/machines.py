@@ -43,10 +43,20 @@ class InstructionClock:
 
 @dataclass(frozen=True)
 class Machine:
-    """One machine of an emulator. `arguments` follow the emulator's name. `weights` is the region
-    for constants, if not `flash`. The stack has `stack_bytes`, or less if there is less memory.
-    `support` names further source files that the harness needs on this machine.
-    `unicorn_cpu` is Unicorn's constant for its core, if Unicorn has that.
+    """One machine of an emulator.
+
+    Attributes:
+        name: The name by which a board profile chooses it.
+        emulator: The name of the emulator's program.
+        package: The Debian package that has the emulator.
+        arguments: What follows the emulator's name on its command line.
+        clock: The timers by which instructions are counted.
+        flash: The region for code.
+        ram: The region for data.
+        weights: The region for constants, if that is not `flash`.
+        stack_bytes: The size of the stack. It is smaller if there is less memory.
+        support: Further source files that the harness needs on this machine.
+        unicorn_cpu: Unicorn's constant for its core, if Unicorn has that.
     """
 
     name: str

@@ -20,8 +20,16 @@ class PublishedTime:
     """The cycles that `source` measured on a chip, and our modelled cycles for the same code.
 
     Attributes:
+        core: The chip's core.
+        chip: The chip's name.
+        mhz: The chip's clock in MHz, as the table has it.
         memory: Where code and data were.
+        workload: The program that was timed.
+        arithmetic: Whether it computes with integers or with `FLOATS`.
+        published_cycles: The cycles that were measured on the chip.
+        modelled_cycles: The cycles that our timing model gives.
         set_aside: Whether the row was kept out of sight while the model was corrected.
+        source: Where the measurement was published.
         not_counted: Why the two figures cannot be of the same work; usually empty.
     """
 

@@ -27,8 +27,20 @@ _MACHINES = sorted({name for record in RECORDS for name in record.machine_names}
 class ProfileValues:
     """The valid values of a board profile under validation; None where one is malformed.
 
-    `clock_given` says whether there is a clock at all. `regions` are those well formed, with their
-    position in the file; `complete` says whether these are all.
+    Attributes:
+        core: The CPU core.
+        cpu: The compiler's name for the chip or for a custom core.
+        fpu: The precision of the FPU.
+        dsp: Whether the core has the DSP extension.
+        mve: The kind of its vector extension, MVE.
+        float_abi: How floats are passed to functions.
+        clock_given: Whether there is a clock at all.
+        simulator: The name of the simulated machine.
+        regions: The memory regions that are well formed, each after its position in the file.
+        complete: Whether `regions` are all that the file has.
+        accelerator: The name of the board's accelerator.
+        chip_given: Whether the file has a table ``[chip]``.
+        counter: The chip's kind of cycle counter.
     """
 
     core: Core | None

@@ -109,7 +109,20 @@ _MAX_NOTE_CHARS = 4000
 
 @dataclass(frozen=True)
 class BuiltModule:
-    """A finished module. `remark` says what could not be verified; it is empty if all was."""
+    """A finished module, with the figures for its report.
+
+    Attributes:
+        manifest: The module's manifest.
+        archive: The content of the module's ZIP archive.
+        remark: What could not be verified; it is empty if all was.
+        work: The cycles and flash reads of one inference, on the first test vector.
+        coverage: On which inputs and against which references it was verified.
+        own_memory: The bytes that it needs of an accelerator's own memory.
+        threshold: Its anomaly threshold, if it has one.
+        own_arithmetic: Set if it is judged by its loss in the model's task, and not verified.
+        sample_work: Its mean and worst work over several inputs.
+        movable_weights: The arrays that the option ``weights=ram`` could copy into the arena.
+    """
 
     manifest: ModuleManifest
     archive: bytes

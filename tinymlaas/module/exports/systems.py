@@ -27,13 +27,23 @@ _SOURCE = frozenset(source_only_cores())
 class BuildSystem:
     """The layout of an exported package for one firmware build system, such as Zephyr.
 
-    `files` maps paths in the package to templates. Paths may contain ``{package}`` and
-    ``{version}``. `result` is the folder that is written or, with `zipped_below`, the ZIP file.
-    `cores` are the cores that the system builds for, and `board` is an example board for messages.
-    For the cores in `links`, the system can use a module's compiled library in place of sources;
-    with `takes_library` it gets both. With `uses_esp_idf`, its firmware for an ESP32 runs on
-    ESP-IDF, which takes a share of the memory, and saves the S3's vector unit at a task switch.
-    `partitions` is the path of its example's partition table, if that needs one.
+    Attributes:
+        name: The name by which the user chooses it.
+        files: The template for each path in the package. Paths may contain ``{package}`` and
+            ``{version}``.
+        install: What the user is told to do with the package.
+        headers: The package's folder for headers.
+        sources: The package's folder for C sources.
+        result: The name of the folder that is written or, with `zipped_below`, of the ZIP file.
+        zipped_below: The prefix of all paths in the ZIP file; None if a folder is written.
+        cores: The cores that the system builds for.
+        board: An example board, for messages.
+        links: The cores for which the system can use a module's compiled library in place of
+            sources.
+        takes_library: Whether it gets both the library and the sources.
+        uses_esp_idf: Whether its firmware for an ESP32 runs on ESP-IDF, which takes a share of the
+            memory, and saves the S3's vector unit at a task switch.
+        partitions: The path of its example's partition table, if that needs one.
     """
 
     name: str

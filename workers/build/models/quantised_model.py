@@ -102,15 +102,31 @@ _SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
 class Request:
     """A quantisation request: the float model, the calibration samples and the options.
 
-    The files' names are for error messages.
-
-    The samples may be a file that is read in parts; in the sandbox they are the parts needed.
-    `classes` are the user's names for the model's classes, which replace its own.
-    The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
-    `precisions` prescribe the type of each layer. An empty tuple gives all layers the plain type.
-    `options` are those of the `QUANTISER_OPTIONS` that are set.
-    For `input_factors` and `keeps_operators`, see `QuantiseTask`.
-    If `calibration_is_test_data`, those samples only measure the loss, and do not shape the model.
+    Attributes:
+        model: The content of the float model's file.
+        model_name: The name of that file, for error messages.
+        calibration: The calibration samples. They may be a file that is read in parts; in the
+            sandbox they are the parts needed.
+        calibration_name: The name of that file, for error messages.
+        activations: The integer type of the activations.
+        shapes: The shapes that the user gave to the model's inputs, by name.
+        signature: Which signature to take of a model that has several.
+        features: The features that the module computes from a sensor's samples.
+        stream: How the module streams and which state it keeps.
+        classes: The user's names for the model's classes, which replace its own.
+        criteria: The user's settings for evaluating the model.
+        data: The samples on which the result is evaluated. Without them, the calibration samples
+            are used.
+        data_name: The name of that file, for error messages.
+        sensor: The columns of a table that the model takes, and their sample rate.
+        precisions: The prescribed type of each layer. An empty tuple gives all layers the plain
+            type.
+        options: Those of the `QUANTISER_OPTIONS` that are set.
+        input_factors: Whether layers may get a factor for each input; see `QuantiseTask`.
+        keeps_operators: Whether normalisations that earlier releases kept stay unfolded; see
+            `QuantiseTask`.
+        calibration_is_test_data: Whether the calibration samples only measure the loss, and do not
+            shape the model.
     """
 
     model: bytes

@@ -60,14 +60,23 @@ _TFLITE_MODULES = (
 class ReferenceInfo(Model):
     """Describes the reference runtime that checked a model, and whether bits must match."""
 
+    # The runtime whose outputs the module is held to.
     name: _Name
+    # Whether a module that promises exact results must give this runtime's bits.
     exact: bool = False
+    # The other runtime that ran the first few inputs, if there was one.
     second: _Name | None = None
+    # Whether the first runtime ran the user's file itself.
     as_given: bool = True
+    # How many inputs it takes to reach all leaves of trees and rows of tables.
     needed: int = 0
+    # Where the two runtimes disagree; usually empty.
     remark: _Line = ""
+    # How many calls of the reference it took to find the inputs.
     searched: Annotated[int, Field(ge=0, lt=1 << 32)] = 0
+    # The layer and the output's position of each recorded intermediate tensor.
     inner_places: tuple[tuple[int, int], ...] = ()
+    # The indices of the inputs after which those tensors were recorded.
     inner_samples: tuple[int, ...] = ()
 
 

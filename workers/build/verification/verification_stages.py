@@ -88,7 +88,23 @@ _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakVal
 
 @dataclass(frozen=True)
 class Evidence:
-    """The results of linking and running a module: its footprint, and its verification if any."""
+    """The results of linking and running a module: its footprint, and its verification if any.
+
+    Attributes:
+        footprint: The module's flash, RAM and stack.
+        verification: How its outputs compare with the reference; None if they were not compared.
+        golden: The test vectors to store in the module.
+        remark: What could not be verified; it is empty if all was.
+        work: The cycles and flash reads of one inference, on the first test vector.
+        coverage: On which inputs and against which references it was verified.
+        by_vendor: The report of the compiler's own simulator, if that ran the module.
+        own_arithmetic: Set if it is judged by its loss in the model's task, and not verified.
+        sample_work: Its mean and worst work over several inputs.
+        view: The intermediate tensors that its arena shows, if arenas were dumped.
+        stack_is_bound: True if the stack is computed from the code, and false if it is the deepest
+            of all generated inputs. None if our simulator has not measured it.
+        input_costs: How the time of an inference varies over the generated inputs.
+    """
 
     footprint: Footprint
     verification: Verification | None = None

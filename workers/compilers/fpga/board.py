@@ -68,15 +68,25 @@ class Board(Model):
     clock.
     """
 
+    # The FPGA, as a key of `DEVICES`.
     device: str
+    # The FPGA's package, as nextpnr names it.
     package: _Name
+    # The speed grade of an ECP5.
     speed: Literal[6, 7, 8] = 6
+    # The frequency of the board's oscillator.
     oscillator_hz: _Hertz
+    # The highest clock that an ECP5's PLL may generate.
     clock_hz: _Hertz | None = None
+    # The pin that the oscillator drives.
     oscillator_pin: _Name | int
+    # The pin on which the FPGA's UART receives.
     rx_pin: _Name | int
+    # The pin on which it sends.
     tx_pin: _Name | int
+    # A pin that the board needs driven high.
     high_pin: _Name | int | None = None
+    # The UART's bits per second.
     baud: Literal[9600, 19_200, 38_400, 57_600, 115_200, 230_400, 460_800, 921_600] = 115_200
 
     @property

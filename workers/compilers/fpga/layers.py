@@ -95,13 +95,26 @@ class ScaleMode(IntEnum):
 
 @dataclass(frozen=True, eq=False)
 class Layer:
-    """One FPGA engine layer: a window that slides over the [H, W, C] image `source`.
+    """One FPGA engine layer: a window that slides over an image. Pairs are vertical, horizontal.
 
-    Outside the image, all bytes are `pad_value`.
-
-    `weights` are [channels, KH, KW, taps]; with one row all channels share them. With `other`, the
-    window's two rows are the same place in `source` and in that. `flat` layers read all of a buffer
-    as one pixel.
+    Attributes:
+        title: The layer's name, for readers of the design.
+        kind: The operation that the engine performs.
+        source: The image that it reads, as [H, W, C].
+        target: The buffer that it writes, if it has one.
+        output: The rows, columns and channels of its result.
+        weights: Its weights, as [channels, KH, KW, taps]. With one row, all channels share them.
+        scales: The biases, multipliers and shifts that requantise its sums.
+        pick: How the engine selects one of the `scales` for each result.
+        stride: The pixels from one window to the next.
+        dilation: The pixels between a window's taps.
+        before: The pixels of padding above and to the left of the image.
+        pad_value: The value of all bytes outside the image.
+        zero: The zero point of its result.
+        limits: The lowest and the highest value of its result.
+        other: A second image. The window's two rows are then the same place in `source` and in
+            that.
+        flat: Whether it reads all of a buffer as one pixel.
     """
 
     title: str

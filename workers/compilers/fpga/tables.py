@@ -27,7 +27,24 @@ class AddressCounter:
 
 @dataclass(frozen=True)
 class LayerRow:
-    """One layer's entry in the FPGA engine's layer table; the Verilog explains each field."""
+    """One layer's entry in the FPGA engine's layer table.
+
+    Attributes:
+        layer: The layer that the entry describes.
+        counts: The iterations of each of the engine's loops.
+        source: The address of the input byte.
+        weight: The address of the word of weights.
+        y: The row in the input image, if the layer is padded.
+        x: The column in the input image, if the layer is padded.
+        height: The rows of the image. Outside them, all bytes are padding.
+        width: The columns of the image, likewise.
+        lanes: The number of results in a group of channels.
+        last_lanes: The number of results in a pixel's last group.
+        pause: The cycles to wait after a group, so that the requantiser keeps up.
+        scale: The address of the layer's first scale.
+        target: The address of its first result, in bytes.
+        run: The number of results after which the next word of memory begins.
+    """
 
     layer: Layer
     counts: Loops

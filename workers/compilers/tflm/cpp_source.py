@@ -34,10 +34,19 @@ class FiniteChecks:
 class Module:
     """The data for a TFLite Micro module's C++ source: model, operators and arena layout.
 
-    `variables` counts the model's resource variables.
+    The arena holds the inputs and outputs, then TFLM's resolver and interpreter, then its tensors.
 
-    The arena holds the inputs and outputs, then ``runtime_bytes`` for resolver and interpreter at
-    `runtime_offset`, then ``tensor_arena`` bytes at `tensors_offset`, which TFLM itself divides.
+    Attributes:
+        name: The module's name, with which its C symbols begin.
+        model: The content of the TFLite file.
+        methods: The resolver's methods that register the model's operators.
+        inputs: The model's inputs, with their places in the arena.
+        outputs: The model's outputs, with their places in the arena.
+        variables: The number of the model's resource variables.
+        runtime_offset: Where the resolver and the interpreter begin in the arena, in bytes.
+        tensors_offset: Where TFLM's tensors begin in the arena, in bytes.
+        tensor_arena: The bytes for those tensors, which TFLM itself divides.
+        finite_checks: The inputs and states that are tested for NaN and infinity.
     """
 
     name: str

@@ -66,10 +66,20 @@ class CallSite:
 
 @dataclass(frozen=True, eq=False)
 class Call:
-    """The C `statements` that call CMSIS-NN for one layer, and the constant `structs` they use.
+    """The C code that calls CMSIS-NN for one layer.
 
-    `buffers` maps the name of each ``cmsis_nn_context`` to its bytes, as a C expression over the
-    structs. If there are `sums`, the first buffer is these constants and not scratch.
+    Attributes:
+        statements: The C statements that make the call.
+        structs: The C definitions of the constant structs that they use.
+        buffers: The bytes of each ``cmsis_nn_context`` by its name, as a C expression over the
+            structs.
+        arrays: The layer's constant arrays, such as its weights, by the ends of their C names.
+        sums: If there are any, the first buffer is these constants and not scratch.
+        inputs: The number of the layer's input tensors.
+        outputs: The number of its output tensors.
+        in_place: Whether the output may overwrite an input.
+        includes: The headers that it needs besides CMSIS-NN's.
+        snippets: The helper code that the statements use.
     """
 
     statements: Sequence[str]

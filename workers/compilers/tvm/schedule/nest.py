@@ -49,8 +49,18 @@ class LoopNest:
     """A reduction, such as a convolution, as a loop nest that can be tiled.
 
     For each point of `spatial`: acc = `init`; for each point of `reduce`, in order, where the
-    `guards` hold: acc = `update`; then ``out[indices] = result``. `update` and `result` read the
-    accumulator as the variable `acc`.
+    `guards` hold: acc = `update`; then ``out[indices] = result``.
+
+    Attributes:
+        spatial: The loop axes that run over the results.
+        reduce: The loop axes that run over the terms of one result.
+        acc: The variable by which `update` and `result` read the accumulator.
+        init: The accumulator's first value.
+        update: The accumulator's next value.
+        guards: The conditions for an update, which fail in the padding.
+        out: The buffer that is written.
+        indices: The place in `out`, over the variables of `spatial`.
+        result: The value that is stored after the last update.
     """
 
     spatial: tuple[Axis, ...]

@@ -42,10 +42,16 @@ class Access:
 class NestProfile:
     """What the tiling cost model needs to know about a loop nest: its loads and operations.
 
-    Axes are numbered with the spatial ones first, then the reduction axes.
-
-    `operation` is the number of instructions of one update, and `result_work` that of one
-    write-back, both without loads.
+    Attributes:
+        nest: The loop nest.
+        guards: The nest's guards, by the axes that they belong to.
+        axes: All loop axes as they are numbered: the spatial ones first, then the reduction axes.
+        operands: The loads of one update.
+        operation: The instructions of one update, without loads.
+        result_loads: The loads of one write-back.
+        result_work: The instructions of one write-back, without loads.
+        on_fpu: Whether the accumulators are in the FPU's registers.
+        _shares: The cached results of `unpadded_fraction`.
     """
 
     nest: LoopNest

@@ -13,11 +13,19 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import Axis, Expr, const, fi
 
 @dataclass(frozen=True)
 class Stage:
-    """One top-level loop nest of a TVM function; `statement` is its original TIR.
+    """One top-level loop nest of a TVM function.
 
-    A stage that stores one value into one buffer has `out`, the `axes` it loops over in order,
-    `indices` and `value` over the variables of those axes; for a reduction `init` is the value
-    `out` starts from, `reduce` are the reduction axes and `value` reads ``out[indices]``.
+    Only a stage that stores one value into one buffer has `out` and the attributes after it.
+
+    Attributes:
+        statement: Its original TIR.
+        reads: The buffers that it loads from.
+        out: The buffer that it stores into.
+        axes: The axes that it loops over, in order.
+        reduce: The reduction axes, if it is a reduction.
+        indices: The place in `out`, over the variables of the axes.
+        value: What is stored, over those variables. In a reduction it reads ``out[indices]``.
+        init: The value that `out` starts from, if it is a reduction.
     """
 
     statement: Any
