@@ -1,5 +1,12 @@
 """Divides the flash budget among the layers' weights, so that rounding changes the
 outputs least.
+
+This is rate-distortion optimisation by Lagrangian relaxation (Shoham and Gersho, "Efficient bit
+allocation for an arbitrary set of quantizers", 1988). Each layer takes the level that minimises
+
+    divergence(level) + price × bytes(level)
+
+and bisection finds the lowest price at which all layers together fit the budget.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Measures how much an error in each channel matters: the Fisher information, layer by layer."""
+"""Measures how much an error in each channel matters: the Fisher information, layer by layer.
+
+It is a Monte Carlo estimate, F = mean(g gᵀ) over the samples. Each g is backpropagated from a
+random gradient at the outputs, whose covariance is the divergence's curvature.
+"""
 
 from __future__ import annotations
 

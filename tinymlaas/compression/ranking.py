@@ -36,6 +36,10 @@ class _PruningErrorTracker:
     """Tracks the error that pruning a group's channels causes in one layer that reads them.
 
     A pruned channel is replaced by its linear prediction from the remaining ones.
+
+    Pruning the layer's input column j costs F[j, j] / inverse(C)[j, j]. F is the Fisher information
+    at the input, and C its covariance, so 1 / inverse(C)[j, j] is the variance that the other
+    columns cannot predict. A channel costs the sum over its columns.
     """
 
     def __init__(self, key: int, places: Array, statistics: curvature.Curvature) -> None:

@@ -2,6 +2,10 @@
 
 Each layer is a ridge regression about its present weights. Its bias is fitted last, which corrects
 what pruning and rounding have shifted.
+
+With the centred inputs X and the remaining errors R, a block of weights changes by
+
+    inverse(XᵀX + ridge × mean(diagonal(XᵀX)) × I) XᵀR
 """
 
 from __future__ import annotations

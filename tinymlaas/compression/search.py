@@ -357,6 +357,9 @@ class _VariantSearch:
 
         It starts at the share `first` of the best time so far. Without `persists` it ends at the
         first failure. Times are without that of a front end, which no variant changes.
+
+        This is bisection on a logarithmic scale. After a failure, the next time is the geometric
+        mean of the last time that failed and the best one that passed.
         """
         plain = self.plain.form
         limits = _tighten_limits(self._limits, *_SIZE_TARGETS[0])

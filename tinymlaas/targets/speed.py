@@ -1,4 +1,16 @@
-"""Converts an inference's traced work into cycles, time and energy on a specific board."""
+"""Converts an inference's traced work into cycles, time and energy on a specific board.
+
+The timing model adds the waits for memory to the cycles of the core's pipeline:
+
+    cycles = correction × (core's cycles + accelerator's cycles at the core's clock + waits)
+    waits = missed lines of the arena × RAM wait states
+          + missed jump targets × flash wait states
+          + missed lines of code × cycles for a line of code, less what prefetching hides
+          + missed lines of constants × cycles for a line of constants
+
+The trace has the misses for several sizes of cache. Those of flash are interpolated linearly
+between them.
+"""
 
 from __future__ import annotations
 

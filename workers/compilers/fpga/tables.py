@@ -125,7 +125,11 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
 
 
 def _allocate_buffers(layers: Sequence[Layer], lanes: int) -> tuple[dict[Buffer, int], int]:
-    """Allocate FPGA memory to buffers, largest first; return their addresses and total words."""
+    """Allocate FPGA memory to buffers, largest first; return their addresses and total words.
+
+    This is greedy first fit by size: each buffer gets the lowest address at which it overlaps no
+    placed buffer that is live at the same time.
+    """
     # The first and the last layer that uses each buffer.
     lifetimes: dict[Buffer, tuple[int, int]] = {}
     for time, layer in enumerate(layers):

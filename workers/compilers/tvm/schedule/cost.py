@@ -2,6 +2,11 @@
 
 The counts are those of simple code for an in-order core: one instruction for a load with a constant
 offset, one for a multiply-add, one to advance each pointer, two to close a loop.
+
+Over all kinds of tile, the cost is
+
+    sum(runs × (instructions once + unpadded share × instructions in the loop))
+    + code price × instructions of code
 """
 
 from __future__ import annotations
