@@ -496,15 +496,17 @@ class ControlGroupComparison:
         expected, control_expected = self._split_controls(
             shares.then[:, number] * count, shares.usable
         )
-        observed, control_seen = self._split_controls(shares.now[:, number] * count, shares.usable)
+        observed, control_observed = self._split_controls(
+            shares.now[:, number] * count, shares.usable
+        )
         if (occurrences := max(expected.sum(), observed.sum())) < _MIN_INFERENCES_PER_CLASS:
             return None
         # If single devices see this class too rarely, pool several devices into each sample.
         group_size = math.ceil(_MIN_INFERENCES_PER_CLASS * len(observed) / occurrences - 1e-9)
-        group_size = min(group_size, len(control_seen) // MIN_CONTROL_DEVICES or group_size)
+        group_size = min(group_size, len(control_observed) // MIN_CONTROL_DEVICES or group_size)
         new = _log_ratio(_sum_runs(observed, group_size), _sum_runs(expected, group_size))
         control = _log_ratio(
-            _sum_runs(control_seen, group_size), _sum_runs(control_expected, group_size)
+            _sum_runs(control_observed, group_size), _sum_runs(control_expected, group_size)
         )
         control_change = float(np.median(control)) if len(control) else 0.0
         # Exchanged classes rise at some sites and fall at others, so the sign must not count.
@@ -543,8 +545,8 @@ def explain_shares(then: Floats, now: Floats, expected: ExpectedChange | None) -
     """Return the former shares of the classes, moved towards the new as far as is `expected`."""
     if expected is None:
         return then
-    former_recall = np.array(expected.known)
-    max_shares = np.where(former_recall > 0, then / np.maximum(former_recall, 1e-9), 1)
+    recall_ratios = np.array(expected.known)
+    max_shares = np.where(recall_ratios > 0, then / np.maximum(recall_ratios, 1e-9), 1)
     return np.clip(now, then - np.array(expected.dropped), max_shares)
 
 

@@ -198,7 +198,7 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     samples = counts[0].sum(1)
     former, new = counts / np.maximum(samples, 1)[:, None]
     new_recall = new.diagonal()
-    former_recall = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
+    recall_ratios = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
     # A count of false alarms is uncertain, so a class that the new module is shown to find may lose
     # two standard errors more, and one that is too rare to be among the samples.
     repaired = (counts[0] - counts[1]).clip(0).sum(0)
@@ -206,7 +206,7 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     unseen *= samples * new_recall >= _MIN_OF_A_CLASS
     return ExpectedChange(
         changed=float((former_answers != new_answers).mean()),
-        known=former_recall.clip(0, 1).round(6).tolist(),
+        known=recall_ratios.clip(0, 1).round(6).tolist(),
         dropped=((former - new).max(0).clip(0) + unseen).clip(0, 1).round(6).tolist(),
     )
 
