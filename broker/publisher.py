@@ -32,12 +32,21 @@ _numbers = itertools.count()
 
 @dataclass(frozen=True)
 class Message:
-    """A message to publish under the routing key `key`.
+    """A message to publish to RabbitMQ.
 
-    It survives a restart of the broker unless `lasting` is False. A repeated message has the same
-    `id`. `is_for_quorum` says that only a quorum queue of the farm takes it, so that its confirm
-    shows whether the connection is healthy. The confirm of another message shows nothing: it may
-    wait for a listener, or not need the majority of the cluster.
+    Attributes:
+        exchange: The name of the exchange that routes it.
+        key: Its routing key.
+        body: Its content.
+        lasting: Whether it survives a restart of the broker.
+        content_type: The media type of the body.
+        reply_to: The queue to which an answer should go.
+        correlation_id: The id by which a client matches an answer with its request.
+        headers: Further AMQP headers.
+        is_for_quorum: Whether only a quorum queue of the farm takes it, so that its confirm shows
+            whether the connection is healthy. The confirm of another message shows nothing: it may
+            wait for a listener, or not need the majority of the cluster.
+        id: Identifies the message. A repeated message has the same id.
     """
 
     exchange: str

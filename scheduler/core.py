@@ -90,7 +90,22 @@ _BEFORE_BUILDS = (Phase.STORING_FILES, Phase.WAITING_FOR_POOL)
 
 @dataclass(kw_only=True)
 class Term:
-    """All that a scheduler rebuilds when it becomes active, and drops when it loses the lock."""
+    """All that a scheduler rebuilds when it becomes active, and drops when it loses the lock.
+
+    Attributes:
+        began_at: When the scheduler became active, in seconds of its clock.
+        jobs: The unfinished jobs, by tenant and job id.
+        intake: Decides on clients' requests and cancellations.
+        turns: The jobs that wait to be planned.
+        lifecycle: Passes each event to the present phase of its job.
+        actions: The work that jobs wait for, and its dispatch to workers.
+        ending: Ends jobs.
+        deadlines: The jobs' deadlines.
+        outages: Records which outage or fault blocks each job.
+        unfinished: Counts and lists the `jobs`.
+        heard_workers: The time of each worker's last heartbeat.
+        silent_workers: The workers whose heartbeats had stopped at the last check.
+    """
 
     began_at: float
     jobs: dict[JobKey, FarmJob]

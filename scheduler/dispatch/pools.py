@@ -33,12 +33,19 @@ _OVERDUE_SHARE = 2 / 3
 
 @dataclass(slots=True)
 class LiveWorker:
-    """One worker: its last heartbeat's time, and the task that it has reported since `since`.
+    """One worker, as its last heartbeat describes it.
 
-    `service` is its version of tinymlaas, and `compiler` its compiler's version and build.
-    `kill_sent` is True once the worker was told to give up its task. `waits_for` is a service that
-    is away for it. `board` is the one that it owns. `is_doubling` says that its task was counted
-    as a second copy.
+    Attributes:
+        seen: When that heartbeat arrived, in seconds of the scheduler's clock.
+        action: The digest of the work that it does; None if it is idle.
+        task: The id of the task that it has reported; empty if there was none.
+        since: When it first reported that task, in seconds of the scheduler's clock.
+        service: Its version of tinymlaas.
+        compiler: Its compiler's version and build; None if it has no compiler.
+        waits_for: A service that is away for it.
+        board: The board that it owns.
+        is_doubling: Whether its task was counted as a second copy.
+        kill_sent: Whether it was told to give up its task.
     """
 
     seen: float

@@ -47,7 +47,25 @@ class ListedCandidates(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class SharedState:
-    """The scheduler's state that all phases share. Phases request I/O by appending to `effects`."""
+    """The scheduler's state that all phases share.
+
+    Attributes:
+        jobs: The unfinished jobs, by tenant and job id.
+        effects: Phases request I/O by appending to this list.
+        clock: The source of time.
+        turns: The jobs that wait to be planned.
+        actions: The work that jobs wait for, and its dispatch to workers.
+        pools: The compilers of all pools.
+        status: Publishes the status of jobs.
+        ending: Ends jobs.
+        meter: Receives events for metrics.
+        observer: Receives each job's events for logs and traces.
+        current: The jobs that are being processed at this moment.
+        policy: The operator's limits and shares.
+        boards: Finds the profile of a board.
+        board_pools: The pools that have real boards.
+        listed: The candidates of recent jobs.
+    """
 
     jobs: dict[JobKey, FarmJob]
     effects: list[Effect]

@@ -96,7 +96,25 @@ def make_job(
 
 @dataclass(frozen=True)
 class BuildSettings:
-    """The settings shared by all of a job's candidates, for any variant of the model."""
+    """The settings shared by all of a job's candidates, for any variant of the model.
+
+    Attributes:
+        target: The capabilities of the board to build for.
+        name: The prefix of the module's C symbols.
+        objective: What the compilers minimise.
+        options: The compiler options that the order asks for.
+        shapes: The shapes that the order gives to the model's inputs, by name.
+        race: Whether each compiler's variants are candidates too.
+        module: What the order asks of every module.
+        flash_matters: Whether flash is scarce, so that packed weights may be worth their cycles.
+        ram_matters: Whether RAM is scarce, so that the schedule for the least RAM may be worth a
+            build.
+        ram: The order's limit on RAM, in bytes.
+        capable_compilers: The compilers that can build the model's features, stream and state. The
+            others' rejections name them.
+        board_options: The compiler options that the board implies.
+        calibration: The digest of the order's calibration samples.
+    """
 
     target: CapabilityClass
     name: str = "model"
@@ -105,12 +123,12 @@ class BuildSettings:
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     race: bool = False
     module: ModuleSettings = _NO_SETTINGS
-    flash_matters: bool = False  # so that packed weights may be worth their cycles
-    ram_matters: bool = False  # so that the schedule for the least RAM may be worth a build
+    flash_matters: bool = False
+    ram_matters: bool = False
     ram: int | None = None
-    capable_compilers: tuple[str, ...] = ()  # named in the rejections of those that are not
-    board_options: Mapping[str, str] = field(default_factory=dict)  # that the board implies
-    calibration: str | None = None  # the digest of the order's samples
+    capable_compilers: tuple[str, ...] = ()
+    board_options: Mapping[str, str] = field(default_factory=dict)
+    calibration: str | None = None
 
 
 def make_candidate_jobs(

@@ -65,10 +65,18 @@ class QueueRole(Enum):
 class Ports:
     """Everything outside the scheduler.
 
-    `roles` maps the names of queues to their roles. Messages are trusted by their queue, so no
-    client can pass for a worker. `memory` is a store that answers only from memory: see
-    `CacheMiss`. `away` tells which services are away. `read_usage` makes a tenant's usage known to
-    the core's quota; it may wait for the store. `purge_pool` empties a pool's queue.
+    Attributes:
+        source: The queues that the scheduler consumes.
+        roles: The role of each queue, by its name. Messages are trusted by their queue, so no
+            client can pass for a worker.
+        pools: Sends tasks to worker pools.
+        events: Publishes events for clients.
+        store: The object store.
+        clock: The source of time.
+        memory: A store that answers only from memory: see `CacheMiss`.
+        away: Tells which services are away.
+        read_usage: Makes a tenant's usage known to the core's quota. It may wait for the store.
+        purge_pool: Empties a pool's queue.
     """
 
     source: MessageSource

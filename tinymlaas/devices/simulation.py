@@ -35,10 +35,29 @@ _SWITCHES = (
 
 @dataclass(frozen=True)
 class Devices:
-    """Devices to simulate. They lose the share `loss` of their datagrams, each way.
+    """Devices to simulate, as the options of ``tinymlaas devices simulate`` describe them.
 
-    The fields after `lifetime` are the options of ``tinymlaas devices simulate``. With a `root`,
-    the devices take key lists that are newer than `keys_version`.
+    Attributes:
+        server: The address and UDP port of the device server.
+        count: The number of devices.
+        first: The number in the first device's name, ``sim-N``.
+        loss: The share of datagrams that are lost each way, from 0 to 1.
+        lifetime: How long a registration lasts, in seconds.
+        restart: Whether a crash resets only that device, so that the simulation goes on.
+        crash_on: The version of a module that is made to crash on real inputs; 0 for none.
+        reset_every: The seconds between cuts of each device's power; 0 for never.
+        rebind_every: The seconds after which each device gets a new UDP port; 0 for never.
+        sleeps: Whether devices listen only for 5 seconds after they send.
+        sensors: The numbers of the IPSO objects that each device has.
+        interface: The tensors that their firmware takes, such as ``int8[8]->int8[2]``.
+        stack_bytes: The stack that each device has for a module.
+        trial_inferences: The inferences that end a new module's trial; 65535 waits for a
+            confirmation.
+        noise: Whether the inputs are random, and not zeros.
+        bad_firmware: Whether every new firmware fails and is reverted.
+        commands: Whether commands such as ``sim-3 reset`` are read from standard input.
+        root: The key whose key lists the devices take.
+        keys_version: Devices take only key lists that are newer than this version.
     """
 
     server: tuple[str, int]

@@ -80,10 +80,15 @@ class PartialPackage:
 class Transfer:
     """Sends one device its package, in as many attempts as needed.
 
-    `progress` is called whenever bytes arrive. `inherited` is True if a previous server process
-    began the transfer, and `pushed` is the last position that it stored. `note` stores the current
-    position for the next server. `gains` counts the attempts that resumed at a higher offset than
-    any before; they do not count towards the retry limit.
+    Attributes:
+        server: The LwM2M server that talks to the device.
+        device: The receiver.
+        progress: Is called whenever bytes arrive.
+        inherited: Whether a previous server process began the transfer.
+        pushed: The last position that the previous server stored.
+        note: Stores the current position for the next server.
+        gains: The number of attempts that resumed at a higher offset than any before. They do not
+            count towards the retry limit.
     """
 
     server: Server

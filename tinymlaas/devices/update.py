@@ -95,10 +95,18 @@ def count_refusal(result: int) -> int:
 
 @dataclass
 class Update:
-    """Installs the module with `version` on one device, or rolls it back.
+    """Installs a module on one device, or rolls it back.
 
-    `progress` is called whenever the update advances, and `activating` before the device is told to
-    run the module. Either may raise an exception to end the update there.
+    `progress` and `activating` may raise an exception to end the update there.
+
+    Attributes:
+        server: The LwM2M server that talks to the device.
+        device: The device to update.
+        version: The version of the module.
+        progress: Is called whenever the update advances.
+        activating: Is called before the device is told to run the module.
+        change_interface: Whether the module may have other inputs or outputs than the former one.
+        transfer: Sends the package.
     """
 
     server: Server

@@ -51,13 +51,24 @@ T = TypeVar("T")
 class Environment:
     """Settings of one process of the farm.
 
-    `pools` is None for the pools of all installed compilers. `policy` is a TOML file. `contained`
-    configures the sandbox. `drain_seconds` is how long a task may continue after SIGTERM (None:
-    until it ends). `http_port` 0 means any free port. `traces` says whether spans are exported.
-    `status` is who may see the status page (None: it is off), `api` who may use the HTTP API.
-    `boards` names the board of each pool that has real ones. `removed` are former tenants.
-    `http_prefix` is the path at which a proxy serves the pages and the API.
-    `answers_early` begins the answer to a long ``?wait=`` before a proxy would give up.
+    Attributes:
+        farm: Where the broker and the store are.
+        own: The settings that tinymlaas also has outside a farm, such as its folders.
+        pools: The worker pools; None for those of all installed compilers.
+        policy: The TOML file with the operator's limits and shares.
+        contained: Configures the sandbox.
+        drain_seconds: How long a task may continue after SIGTERM; None for until it ends.
+        http_host: The address on which the HTTP server listens.
+        http_port: Its port; 0 for any free port.
+        log: The level and format of the log.
+        traces: Whether spans are exported.
+        status: Who may see the status page; None if it is off.
+        api: Who may use the HTTP API.
+        webhooks: The hosts to which webhooks may go.
+        boards: The board of each pool that has real ones.
+        removed: The former tenants.
+        http_prefix: The path at which a proxy serves the pages and the API.
+        answers_early: Whether the answer to a long ``?wait=`` begins before a proxy would give up.
     """
 
     farm: FarmSettings

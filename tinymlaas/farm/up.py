@@ -100,9 +100,17 @@ _CLIENT_VARIABLES = (
 
 @dataclass(frozen=True)
 class FarmSpec:
-    """What `farm up` runs: `workers` is the number for each pool, `tenants` are the users of
-    private servers, `listen` is host and port of the status page and the HTTP API.
-    The tenants `without` are removed first, and those in `renew` get new credentials.
+    """What `farm up` runs.
+
+    Attributes:
+        state: The folder for the farm's logs, environment files and private servers.
+        private: Whether the farm starts its own RabbitMQ and S3 servers.
+        workers: The number of workers for each pool.
+        tenants: The users of the private servers.
+        listen: The host and port of the status page and the HTTP API.
+        print_tokens: Whether the access tokens are printed at the start.
+        without: The tenants to remove first.
+        renew: The tenants that get new credentials.
     """
 
     state: Path

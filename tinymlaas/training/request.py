@@ -70,19 +70,27 @@ class Design(Model):
 
 @dataclass(frozen=True)
 class Request:
-    """Recordings to learn from, and the limits that the module must meet on `target`.
+    """Recordings to learn from, and the limits that the module must meet.
 
     With fewer than two classes, the result is an anomaly detector.
 
     Attributes:
+        data: The recordings.
+        target: The capabilities of the board that runs the module.
+        timing: How fast that board's flash is.
+        max_flash_bytes: The limit on the module's flash.
+        max_ram_bytes: The limit on its RAM.
+        max_cycles: The limit on the cycles of one inference.
+        window: Fixes the number of readings in an inference.
         normal: The name of the normal class, which also asks for an anomaly detector. The other
             classes then only test it.
-        window: Fixes the number of readings in an inference.
         design: Fixes the whole architecture.
         effort: Multiplies the work of the search.
-        stream: See `Training`.
-        background: See `Training`.
-        capacity: See `TrainingGoal`.
+        seed: Seeds the random choices.
+        stream: A hop or ``auto``, to detect events in a stream.
+        background: The classes of a stream that are not events.
+        max_cycles_per_second: What a stream may take, if it is to keep up with its sensor.
+        capacity: The bytes that an updatable module has for a forest's trees.
     """
 
     data: DataSet
@@ -132,14 +140,21 @@ class WrongAnswer:
 
 @dataclass(frozen=True)
 class Result:
-    """A `model` in its final precision, with what `compile` needs to make its module.
+    """A trained model, with what `compile` needs to make its module.
 
     Attributes:
+        model: The model's file, in its final precision.
+        format: The format of that file.
+        features: The keys of the front end; None if the model takes the readings themselves.
+        classes: The names of the classes; empty for a regression.
+        meaning: What the output is: probabilities, a score or values.
+        threshold: The lowest score (0 to 1) that means an anomaly or, in a stream, an event.
+        design: The architecture, by which the model can be trained again.
+        report: The designs that were tried, and the figures of the test.
         test: Windows to verify the module on. They are training windows if the figures come from
             cross-validation.
-        threshold: For an anomaly detector, the lowest score (0 to 1) that means an anomaly.
         notes: Remarks for the user.
-        wrong_answers: A classifier's worst mistakes in the test.
+        wrong_answers: The model's worst mistakes in the test.
     """
 
     model: bytes
