@@ -162,7 +162,11 @@ def _cost(entry: PastCandidateResult, weights: Mapping[Objective, float]) -> flo
 
 
 def model_similarity(summary: ModelSummary, form: PastVariantResults) -> float:
-    """Return the similarity of two models from 0 to 1, by operators, MACs and element type."""
+    """Return the similarity of two models from 0 to 1, by operators, MACs and element type.
+
+    similarity = type factor × cosine / (1 + |log(ratio of MACs)|). The cosine is that between the
+    two vectors of log(1 + count), which have an element for each kind of operator.
+    """
     type_factor = (
         1.0 if (summary.format, summary.dtype) == (form.format, form.dtype) else _OTHER_DTYPE
     )

@@ -335,6 +335,9 @@ def _log_costs(
 ) -> dict[int, float]:
     """Return the logarithm of each candidate's cost.
 
+    This is the weighted product model. With x a candidate's time, flash or RAM, and best the lowest
+    x of all candidates, log(cost) = Σ weight × log(x / best), summed over the objectives.
+
     A number that is unknown makes the cost infinite, unless it is unknown for all candidates.
     """
     costs = dict.fromkeys(reports, 0.0)

@@ -553,7 +553,11 @@ def explain_shares(then: Floats, now: Floats, expected: ExpectedChange | None) -
 def _test_scores(
     signal: Signal, new: Floats, control: Floats, bound: float, words: str
 ) -> Regression:
-    """Test whether the `new` scores exceed the control's or, without a control, `bound`."""
+    """Test whether the `new` scores exceed the control's or, without a control, `bound`.
+
+    A score is a device's change from its own past, so with a control this is a difference in
+    differences: mean(new) − mean(control), judged by a one-sided t-test.
+    """
     if len(control):
         p = significance.t_test_greater(new, control)
         return Regression(signal, _mean(new) - _mean(control), p, words, (new, control))

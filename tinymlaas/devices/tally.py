@@ -169,7 +169,10 @@ def sum_comparisons(series: Sequence[AnswerComparison]) -> AnswerComparison:
 
 
 def pool_moments(parts: Sequence[tuple[Moments, float]]) -> Moments:
-    """Return the moments of several sets of values together, given each set's weight."""
+    """Return the moments of several sets of values together, given each set's weight.
+
+    By the law of total variance, pooled variance = mean of the variances + variance of the means.
+    """
     total = sum(weight for _, weight in parts)
     # Average all five fields, then add the variance between the sets' means.
     pooled = Moments(

@@ -1,4 +1,10 @@
-"""Chooses a window, features and a model by cross-validation, then trains and tests that model."""
+"""Chooses a window, features and a model by cross-validation, then trains and tests that model.
+
+The search is a racing algorithm: all designs run one fold at a time, and those that are too far
+behind the leader run no further folds. Designs are ranked by score − c × log2(cycles), where c is
+the price of twice the cycles. A design drops out when its rating trails the leader's by more than
+`_MAX_SCORE_GAP` + 3 × √(share of the folds still to run) × the standard error of the difference.
+"""
 
 from __future__ import annotations
 
