@@ -92,14 +92,23 @@ class CapabilityClass(Model):
     An empty `memory` means memory is not limited (Linux, WebAssembly).
     """
 
+    # The processor's kind, such as a Cortex-M4.
     core: Core
+    # The gcc -mmcu name (AVR, MSP430), a custom core's name or esp32p4; else empty.
     cpu: str = ""
+    # The floating-point unit.
     fpu: Fpu = Fpu.NONE
+    # Whether the core has Arm's DSP extension.
     dsp: bool = False
+    # Its vector extension (Helium).
     mve: Mve = Mve.NONE
+    # How floats are passed to functions.
     float_abi: FloatAbi = FloatAbi.SOFT
+    # The regions of flash and RAM; empty if memory is not limited.
     memory: tuple[MemoryRegion, ...] = ()
+    # The NPU or FPGA beside the core; empty if there is none.
     accelerator: _Accelerator = omittable("")
+    # Parameters of the chip, for its vendor's compiler.
     chip: _Parameters | None = omittable(None)
 
     def __hash__(self) -> int:
@@ -165,17 +174,29 @@ class Timing(Model):
     only for modules with the option ``memories=two``.
     """
 
+    # The further cycles that reading a line of flash takes, unless it is cached.
     wait_states: Annotated[int, Field(ge=0, le=100_000)] = 0
+    # The size of one read from flash.
     line_bytes: Literal[4, 8, 16, 32] = 8
+    # The size of the cache for code.
     code_cache_bytes: Annotated[int, Field(ge=0, le=1 << 32)] = 0
+    # The size of the cache for constants.
     data_cache_bytes: Annotated[int, Field(ge=0, le=1 << 32)] = 0
+    # Whether the next line of code is read ahead.
     prefetch: bool = False
+    # A factor on the modelled cycles.
     correction: Annotated[float, Field(ge=0.01, le=100)] = 1.0
+    # The power during an inference.
     milliwatts: Annotated[float, Field(gt=0, le=1_000_000)] | None = None
+    # Who has measured that power.
     milliwatts_source: Annotated[str, Field(max_length=300)] = ""
+    # The name of a small RAM region without wait states.
     fast_ram: Annotated[str, Field(pattern=r"^([a-z][a-z0-9_]*)?$", max_length=64)] = omittable("")
+    # The further cycles for 32 bytes of the largest RAM that are not cached.
     ram_wait_states: Annotated[int, Field(ge=0, le=100_000)] = omittable(0)
+    # Whether code and constants share one cache of `data_cache_bytes`.
     shared_cache: bool = omittable(False)
+    # If not 0, the cycles after which the core goes on while a line is read.
     first_word_wait_states: Annotated[int, Field(ge=0, le=100_000)] = omittable(0)
 
 
@@ -201,29 +222,51 @@ class DeviceProfile(Model):
     `counter`, the core and the `mcu` decide which one the chip has.
     """
 
+    # What `--board` takes.
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9-]*$")]
+    # The board's name for people.
     title: str
+    # Who makes the board.
     vendor: str
+    # The microcontroller on it.
     mcu: str
+    # The https:// address of its datasheet.
     datasheet: Annotated[
         str, AfterValidator(_require_https_url), Field(json_schema_extra={"pattern": "^https://"})
     ]
+    # The processor's kind; it and the next five fields are as in `CapabilityClass`.
     core: Core
+    # The gcc -mmcu name, or a custom core's name.
     cpu: str = ""
+    # The floating-point unit.
     fpu: Fpu = Fpu.NONE
+    # Whether the core has Arm's DSP extension.
     dsp: bool = False
+    # Its vector extension (Helium).
     mve: Mve = Mve.NONE
+    # How floats are passed to functions.
     float_abi: FloatAbi = FloatAbi.SOFT
+    # The core's highest clock on this board; None for the host.
     clock_hz: Annotated[int, Field(gt=0, le=_MAX_CLOCK_HZ)] | None = None
+    # The regions of flash and RAM.
     memory: tuple[MemoryRegion, ...] = ()
+    # The names of its peripherals.
     peripherals: tuple[str, ...] = ()
+    # The real-time operating systems that support it.
     rtoses: tuple[str, ...] = ()
+    # A QEMU machine that runs this core's code.
     simulator: str | None = None
+    # Wait states, caches and power; None for flash without wait states.
     timing: Timing | None = omittable(None)
+    # The NPU or FPGA beside the core; empty if there is none.
     accelerator: _Accelerator = omittable("")
+    # The NPU's clock; None if it is the core's.
     accelerator_clock_hz: Annotated[int, Field(gt=0, le=_MAX_CLOCK_HZ)] | None = omittable(None)
+    # The geometry of its flash.
     flash: FlashGeometry | None = omittable(None)
+    # The chip's cycle counter; None if it follows from `core` and `mcu`.
     counter: Counter | None = omittable(None)
+    # Parameters of the chip, for its vendor's compiler.
     chip: _Parameters | None = omittable(None)
 
     def __hash__(self) -> int:

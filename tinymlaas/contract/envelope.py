@@ -60,13 +60,21 @@ class Event(Model):
     model_config = ConfigDict(frozen=True, extra="ignore", protected_namespaces=())
     TYPE: ClassVar[str]
 
+    # The version of CloudEvents.
     specversion: Literal["1.0"] = "1.0"
+    # Identifies the event among those of its `source`.
     id: Annotated[str, Field(pattern=r"^[!-~]{1,128}$")]
+    # The program that has sent it.
     source: Annotated[str, Field(pattern=r"^[!-~]{1,200}$")]
+    # The kind of event, which decides the shape of its data.
     type: str
+    # When it was sent.
     time: AwareDatetime | None = None
+    # The media type of its data.
     datacontenttype: ContentType = "application/json"
+    # The W3C trace context; None if it was invalid.
     traceparent: Annotated[Traceparent | None, BeforeValidator(_normalise_traceparent)] = None
+    # The vendors' additions to that context.
     tracestate: Annotated[Tracestate | None, BeforeValidator(_validate_tracestate)] = None
 
     def to_json(self) -> bytes:

@@ -78,15 +78,25 @@ class WebhookDelivery(Model):
     the job or rollout, if your token may read those. `status` is the receiver's HTTP status.
     """
 
+    # The header webhook-id, which all attempts of an event share.
     id: str
+    # The kind of event.
     event: WebhookType
+    # The id of the job or rollout, if the token may read those.
     subject: str | None = None
+    # The number of this attempt.
     attempt: int
+    # When it began.
     time: AwareDatetime
+    # How long it took.
     seconds: float
+    # Whether the event has arrived, is sent again, or was given up.
     outcome: Literal["delivered", "retried", "abandoned"]
+    # The receiver's HTTP status.
     status: int | None = None
+    # Why the attempt has failed.
     problem: str = ""
+    # When the event is sent again.
     next_attempt: AwareDatetime | None = None
 
 
@@ -103,14 +113,23 @@ class EndedJob(Model):
     `labels` are those that the job was given; the field is left out if it has none.
     """
 
+    # Identifies the job among the tenant's.
     job_id: JobId
+    # How it has ended.
     state: JobState
+    # The board's name.
     board: str | None = None
+    # The winner's name.
     candidate: str | None = None
+    # The SHA-256 of the winner's archive.
     module: Sha256 | None = None
+    # How well the module was checked.
     verdict: str | None = omittable(None)
+    # Why the job has ended so.
     reasons: tuple[str, ...] = ()
+    # Lines for the user.
     notes: tuple[str, ...] = ()
+    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
 
 

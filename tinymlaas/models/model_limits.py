@@ -13,17 +13,23 @@ MAX_LOOP_STEPS = 1 << 15
 class ModelLimits:
     """Upper limits for a model. All are far beyond a microcontroller's flash.
 
-    `file_bytes` is the size of the file, `nodes` the number of operators in all (sub)graphs,
-    `tensor_bytes` the size of one tensor. `visited` is the number of flatbuffer tables and vector
-    elements that are followed while verifying, since a crafted file can refer to one table many
-    times. `activation_bytes` limits the estimated RAM and `macs` the work of one inference, since
-    the reference has to run it too. `summary_bytes` limits the summary as JSON: names in a model
-    may have any length, messages may not.
-
-    For an ONNX file's protobuf: `fields` in all messages, `packed` integers except raw bytes,
-    `depth` of nested messages (a branch of If takes three), `tensors` of constants, `functions`
-    defined in the model. For a TFLite file: `elements` of all shapes, names, quantisation
-    parameters and index lists. For a tensor: `rank`, its number of dimensions.
+    Attributes:
+        file_bytes: The size of the file.
+        nodes: The operators in all graphs and subgraphs.
+        tensor_bytes: The size of one tensor.
+        visited: The flatbuffer tables and vector elements that are followed while verifying. A
+            crafted file can refer to one table many times.
+        activation_bytes: The estimated RAM.
+        macs: The multiply-accumulates of one inference, which the reference has to run too.
+        summary_bytes: The summary as JSON. Names in a model may have any length; messages may not.
+        fields: In ONNX, the fields in all protobuf messages.
+        packed: In ONNX, the packed integers, except raw bytes.
+        depth: In ONNX, the depth of nested messages. A branch of If takes three.
+        tensors: In ONNX, the tensors of constants.
+        functions: In ONNX, the functions that the model defines.
+        elements: In TFLite, the elements of all shapes, names, quantisation parameters and index
+            lists.
+        rank: The dimensions of one tensor.
     """
 
     file_bytes: int = 64 * 1024 * 1024

@@ -19,13 +19,21 @@ _Facts = list[tuple[str, str]]
 class ImageSummary(Model):
     """The header of an image. Only an image of weights has the `code_id` of its module."""
 
+    # The module's name.
     name: str
+    # The image's version.
     version: int
+    # The processor's kind that it is for.
     core: str
+    # For an image of weights: the code that it belongs to.
     code_id: str | None
+    # The SHA-256 of the model.
     model_digest: str
+    # The input tensors, with their places in the arena.
     inputs: tuple[ArenaTensor, ...]
+    # The output tensors, with their places in the arena.
     outputs: tuple[ArenaTensor, ...]
+    # The RAM that the module works in.
     arena_bytes: int
 
 

@@ -19,7 +19,22 @@ _MAX_UNFOLDED_ROWS = 4  # of single classes or values; more get a table that can
 
 @dataclass(frozen=True)
 class CandidateRow:
-    """One candidate, as the table of `tinymlaas compile` has it. `right` is its accuracy."""
+    """One candidate, formatted as the table of `tinymlaas compile` has it.
+
+    Attributes:
+        name: The candidate's name.
+        status: How its build has ended.
+        chosen: Whether it is the winner.
+        pareto: Whether it is Pareto-optimal.
+        flash: Its flash in bytes.
+        ram: Its RAM in bytes.
+        instructions: The instructions of one inference.
+        cycles: The cycles of one inference.
+        milliseconds: The time of one inference.
+        microjoules: The energy of one inference.
+        error: The error of its outputs.
+        right: Its accuracy in percent.
+    """
 
     name: str
     status: str
@@ -37,9 +52,17 @@ class CandidateRow:
 
 @dataclass(frozen=True)
 class MemoryRow:
-    """A row of the memory table: the bytes of one section in a region.
+    """A row of the memory table: one section in a region, or the region's total.
 
-    If it is `whole`, it has the region's total instead, and `over` says that the region overflows.
+    Attributes:
+        region: The name of the memory region.
+        section: The name of the linker section, or "all".
+        bytes: The bytes that are used.
+        length: In a total, the region's size in bytes.
+        free: In a total, the bytes that are left.
+        percent: In a total, the share that is left.
+        whole: Whether the row is a total.
+        over: Whether the region overflows.
     """
 
     region: str

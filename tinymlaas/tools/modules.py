@@ -86,10 +86,15 @@ _OWN_KEY_UNLISTED = (
 class CheckedModule:
     """A module whose signatures and content have been verified.
 
-    `signer` is the SHA-256 of the first signer's key. `asked` holds the build parameters from the
-    provenance, and `builder` says who built it. `signed` pairs each accepted key with its envelope,
-    and `remarks` are notes for the user. `image_digest` and `image_layers` describe the loadable
-    image that a farm has signed.
+    Attributes:
+        archive: The module's files and manifest.
+        signer: The SHA-256 of the first signer's key.
+        asked: The build parameters from the provenance.
+        builder: Who has built it.
+        signed: Each accepted key, with its envelope.
+        remarks: Notes for the user.
+        image_digest: The digest of the loadable image that a farm has signed.
+        image_layers: The offsets at which the layers begin in that image, encoded.
     """
 
     archive: Archive

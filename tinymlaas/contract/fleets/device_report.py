@@ -61,16 +61,27 @@ class DeviceState:
     `counters` are not decoded, and `version` is that of the module that runs.
     """
 
+    # `TESTING` or `ON_TRIAL` for a new module.
     phase: int
+    # 1 if the device still has the former module.
     has_former: int
+    # The agent's number for why it last gave up a module.
     fault: int
+    # The LwM2M Update Result of the latest package.
     result: int
+    # The newest version that was ever active.
     floor: int
+    # The version that it last gave up.
     fault_version: int
+    # A bit for each tensor whose scale the firmware reads at run time.
     scaled: int
+    # The version of the key list in force.
     keys_version: int
+    # The version of the module that runs.
     version: int
+    # `struct tinymlaas_counters`, not decoded.
     counters: bytes
+    # How the new and the former module have answered, if both have run.
     comparison: AnswerComparison | None
 
     @property
@@ -89,24 +100,39 @@ class DeviceReport:
     empty unless its firmware has an updatable module.
     """
 
+    # The whole report, with its signature.
     data: bytes
     # The sequence number of the device's journal, and its count of reports.
     number: tuple[int, int]
     # The fields from here to `attempts` must stay in the order of `_HEADER`.
     arena_bytes: int
+    # The flash that the device has for a module; `arena_bytes` is the RAM.
     slot_bytes: int
+    # The stack that it has for a module.
     stack_bytes: int
+    # The seconds for which it counts as online after this report.
     lifetime: int
+    # The bytes that it holds of the image that it is fetching.
     received: int
+    # The version of that image.
     received_version: int
+    # The agent's number for the floating-point unit.
     fpu: int
+    # The agent's number for the vector extension.
     mve: int
+    # Not 0 if the core has the DSP extension.
     dsp: int
+    # The agent's number for the float ABI.
     float_abi: int
+    # The images that it has begun since its start, modulo 256.
     attempts: int
+    # What changes while the firmware runs.
     state: DeviceState
+    # The keys that it trusts; see `decode_trusted_keys`.
     keys: bytes
+    # The `TEXTS` by name, not decoded.
     texts: dict[str, bytes]
+    # Identifies the firmware's updatable module; empty if it has none.
     code_id: bytes = b""
 
     @property
@@ -160,13 +186,21 @@ class ReportAnswer(Model):
     back: return to the former module, if the one with `version` still runs.
     """
 
+    # The name of the device that has reported.
     device: str
+    # What it is to do.
     action: Action = Action.NONE
+    # The version to fetch, or to go back from.
     version: int = 0
+    # The SHA-256 of the image to fetch.
     image: str = ""
+    # The size of that image.
     bytes: int = 0
+    # The byte of the image at which to go on writing.
     offset: int = 0
+    # The argument with which to activate the image.
     changing: bool = False
+    # The key list to trust, in hexadecimal.
     key_list: str = ""
 
 

@@ -80,32 +80,50 @@ class DeviceFacts(Model):
         flash_overlap: Firmware or foreign data lies in the agent's flash, so it takes no image.
     """
 
+    # The name under which the device has registered.
     name: str
+    # Its manufacturer.
     maker: str = ""
+    # The product's model number; not a machine learning model.
     model: str = ""
+    # Its serial number.
     serial: str = ""
+    # The version of its firmware.
     firmware: str = ""
+    # The battery's level in percent.
     battery: int | None = None
+    # The name of its board.
     board: str = ""
+    # Its processor's kind.
     core: str = ""
+    # The floating-point unit.
     fpu: Fpu = Fpu.NONE
+    # The vector extension (Helium).
     mve: Mve = Mve.NONE
+    # Whether the core has Arm's DSP extension.
     dsp: bool = False
+    # How its firmware passes floats to functions.
     float_abi: FloatAbi = FloatAbi.SOFT
     arena_bytes: int = 0
+    # The number of places in flash for a module.
     slots: int = 0
     slot_bytes: int = 0
+    # Its operating system.
     system: str = ""
+    # Its peripherals, as it names them.
     peripherals: str = ""
     module: str = ""
     version: int = 0
     newest: int = 0
     built_for: str = omittable("")
     module_interface: str = omittable("")
+    # The stack that it has for a module.
     stack_bytes: int = omittable(0)
+    # Whether the running module is new, and not yet confirmed.
     on_trial: bool = omittable(False)
     module_fault: Fault = omittable(Fault.NONE)
     fault_version: int = omittable(0)
+    # The keys whose images it accepts.
     trusted_keys: DeviceKeys | None = omittable(None)
     revoked_version: int = omittable(0)
     module_scales: str = omittable("")
@@ -142,13 +160,21 @@ class Registration(Model):
     LwM2M: a gateway hands in its reports, and its lifetime counts from the last.
     """
 
+    # The last part of the registration's path, `/rd/<location>`.
     location: str
+    # The device's host and port.
     address: tuple[str, int]
+    # The seconds after which the registration ends, unless it is renewed.
     lifetime: int
+    # The ids of the LwM2M objects that the device has.
     objects: tuple[int, ...] = ()
+    # Whether the device sleeps, and listens only after it has sent.
     queue_mode: bool = False
+    # Whether the registration came over DTLS.
     secure: bool = False
+    # The alternate path below which the objects lie.
     root: str = omittable("")
+    # Whether a gateway hands in the device's reports, in place of LwM2M.
     relayed: bool = omittable(False)
 
 

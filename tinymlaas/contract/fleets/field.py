@@ -24,21 +24,37 @@ class Counters(Model):
     module too, and `obstacle` is the agent's number for why it does not do that.
     """
 
+    # The module version that is counted.
     version: int = 0
+    # All inferences.
     inferences: int = 0
+    # The inferences that returned an error.
     errors: int = 0
+    # The inferences with an input that was clipped or not finite.
     saturated: int = 0
+    # The mean time of an inference in microseconds; 0 without a clock.
     mean_us: int = 0
+    # The longest time of an inference in microseconds.
     max_us: int = 0
+    # The device's resets.
     resets: int = 0
+    # Those of the resets that a crash has caused.
     crashes: int = 0
+    # A histogram of the best output, modulo 16.
     classes: tuple[int, ...] = ()
+    # A histogram of its probability, in eighths.
     confidence: tuple[int, ...] = ()
+    # Identifies the stretch of counting that a single reading belongs to.
     series: int = omittable(0)
+    # What the device took the first output to be, for the histograms.
     meaning: Meaning | None = omittable(None)
+    # The Unix time of the module's activation; 0 if it is not known.
     since: float = omittable(0.0)
+    # The Unix time at which the totals last changed.
     until: float = omittable(0.0)
+    # The microseconds of `mean_us` that went into running the former module too.
     comparing_us: int = omittable(0)
+    # The agent's number for why it does not run the former module too.
     obstacle: int = omittable(0)
 
 
@@ -130,22 +146,39 @@ class AnswerComparison(Model):
     notes when it began (`since`), and when the counts last grew (`until`).
     """
 
+    # The new module's version.
     version: int = 0
+    # The former module's version.
     former: int = 0
+    # Identifies the stretch of counting; each begins at 0.
     series: int = 0
+    # Whether the device still runs both modules.
     running: bool = False
+    # Whether its arena is too small for both.
     no_room: bool = False
+    # The inputs that both have answered.
     compared: int = 0
+    # The inputs that repeated the last, or on which the former module failed.
     skipped: int = 0
+    # The inputs on which only the new module failed.
     failed: int = 0
+    # The inputs that the two have put into different classes.
     changed: int = 0
+    # The size of the first output; 255 stands for more.
     elements: int = 0
+    # The scale of the former module's output.
     step: float = 0.0
+    # A histogram of the former module's class where it was sure, modulo 16.
     former_classes: tuple[int, ...] = ()
+    # A histogram of the new module's class for the same inputs.
     classes: tuple[int, ...] = ()
+    # A histogram of those of these inputs on which both agree.
     kept: tuple[int, ...] = ()
+    # Four rows of moments; output element n counts in row n modulo 4.
     values: tuple[Moments, ...] = ()
+    # The Unix time at which the comparison began.
     since: float = 0.0
+    # The Unix time at which the counts last grew.
     until: float = 0.0
 
     @property
@@ -258,18 +291,31 @@ class Evidence(Model):
     that only `differ`. `events` are the rates of a detector's rare classes.
     """
 
+    # The outcome of the comparison.
     verdict: Verdict
+    # What is worse, or what is missing.
     why: str = ""
+    # The signals that were compared.
     signals: tuple[Signal, ...] = ()
+    # The devices that run the new module.
     devices: int = 0
+    # The devices that ran the previous module during the same hours.
     controls: int = 0
+    # The inferences of the `devices`.
     inferences: int = 0
+    # Whether the rollout waits for more evidence.
     waiting: bool = False
+    # The groups that passed without enough evidence.
     unjudged: int = 0
+    # The devices that have run both modules on the same inputs.
     paired_devices: int = omittable(0)
+    # The number of those inputs.
     paired_inputs: int = omittable(0)
+    # Whether the signal of that name was compared.
     values: bool = omittable(False)
+    # Whether the answers only differ, and nothing shows that they are worse.
     differ: bool = omittable(False)
+    # The rates of a detector's rare classes.
     events: tuple[EventRate, ...] = omittable(())
 
     @property

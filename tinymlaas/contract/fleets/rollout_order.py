@@ -32,15 +32,23 @@ class RolloutImage(Model):
     - `code_id`: for a weights image, the code that it belongs to.
     """
 
+    # The processor's kind that the image is for.
     core: str
+    # The floating-point unit that it needs.
     fpu: Fpu
+    # The vector extension that it needs.
     mve: Mve
+    # Whether it needs Arm's DSP extension.
     dsp: bool
+    # The size of the file.
     bytes: int
+    # The RAM that its module works in.
     arena_bytes: int
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    # Its inputs and outputs, as in `int8[8]->int8[2]`.
     interface: str = omittable("")
     scales: str = omittable("")
+    # The stack that an inference needs.
     stack_bytes: int = omittable(0)
     signers: tuple[str, ...] = omittable(())
     meaning: Meaning | None = omittable(None)

@@ -166,13 +166,21 @@ class RolloutSummary(Model):
     `reasons` counts devices by the reason why they failed or cannot go on.
     """
 
+    # Identifies the rollout.
     rollout_id: str
+    # The name of what is rolled out.
     model: str
+    # The version of its images.
     version: int
+    # How far it has come.
     state: RolloutState = RolloutState.RUNNING
+    # The reason for its rollback; empty if there is none.
     going_back: str = ""
+    # The number of devices at each step.
     devices: DeviceCounts = DeviceCounts()
+    # The number of devices for each reason why they failed or cannot go on.
     reasons: dict[str, int] = {}
+    # What it waits for, and its evidence.
     detail: RolloutDetail | None = omittable(None)
 
     @property

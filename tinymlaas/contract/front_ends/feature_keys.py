@@ -99,59 +99,113 @@ class Features(Model):
     `like`. As in the libraries, ``top_db=None`` and ``mel_norm=None`` mean ``False``.
     """
 
+    # Which features are computed.
     kind: Kind
+    # In hertz.
     sample_rate: _Positive
+    # The library that computed them in training, whose defaults apply.
     like: Library | None = omittable(None)
+    # The samples of a frame.
     window: _Length | None = omittable(None)
+    # The samples from one frame to the next.
     hop: _Samples | None = omittable(None)
+    # The size of the FFT, in samples.
     fft: _Length | None = omittable(None)
+    # The number of mel bands.
     bands: _Bands | None = omittable(None)
+    # The number of MFCC that are kept.
     coefficients: _Bands | None = omittable(None)
+    # The lowest frequency, in hertz.
     low: _Size | None = omittable(None)
+    # The highest frequency, in hertz.
     high: _Size | None = omittable(None)
+    # The weights of a frame's samples.
     window_function: Literal["hann", "hamming", "rectangular", "povey"] | None = omittable(None)
+    # False for a symmetric window function.
     periodic: bool | None = omittable(None)
+    # Whether frames are centred, by padding the clip.
     center: bool | None = omittable(None)
+    # How the clip is padded.
     pad: Literal["constant", "reflect", "symmetric"] | None = omittable(None)
+    # The share of the previous sample that is subtracted.
     preemphasis: Annotated[float, Field(ge=0, le=0.9999)] | None = omittable(None)
+    # The exponent of the spectrum's magnitude.
     power: Literal[1, 2] | None = omittable(None)
+    # The formula that converts hertz to mel.
     mel_scale: Literal["htk", "slaney"] | None = omittable(None)
+    # Whether the mel filters have equal areas.
     mel_norm: bool | None = omittable(None)
+    # The logarithm that is taken of max(energy + log_offset, log_floor).
     log: Literal["db", "ln", "log10", "none"] | None = omittable(None)
+    # The lowest energy that the logarithm gets.
     log_floor: _Size | None = omittable(None)
+    # Is added to the energy before the logarithm.
     log_offset: _Size | None = omittable(None)
+    # How many decibels below a clip's maximum values may lie.
     top_db: Literal[False] | Annotated[float, Field(gt=0, le=300)] | None = omittable(None)
+    # Whether the clip's maximum is subtracted.
     relative: bool | None = omittable(None)
+    # For motion: the values in one reading.
     axes: Annotated[int, WHOLE, Field(ge=1, le=64)] | None = omittable(None)
+    # For motion: one step of the sensor in the training data's unit, or one for each axis.
     resolution: _Positive | tuple[_Positive, ...] | None = omittable(None)
+    # For micro: the fraction bits of the noise estimate.
     smoothing_bits: Annotated[int, WHOLE, Field(ge=6, le=14)] | None = omittable(None)
+    # For micro: how fast the noise estimate of even bands follows the signal.
     even_smoothing: _Share | None = omittable(None)
+    # For micro: the same for odd bands.
     odd_smoothing: _Share | None = omittable(None)
+    # For micro: the share of the signal that noise reduction always leaves.
     min_signal_remaining: _Share | None = omittable(None)
+    # For micro: whether per-channel amplitude normalisation (PCAN) is on.
     pcan: bool | None = omittable(None)
+    # For micro: the exponent of PCAN's gain.
     pcan_strength: _Share | None = omittable(None)
+    # For micro: is added to the noise estimate in that gain.
     pcan_offset: _Positive | None = omittable(None)
+    # For micro: the fraction bits of that gain.
     gain_bits: Annotated[int, WHOLE, Field(ge=18, le=30)] | None = omittable(None)
+    # For micro: the logarithm is multiplied by 2 to this power.
     scale_shift: Annotated[int, WHOLE, Field(ge=0, le=10)] | None = omittable(None)
+    # For micro: whose tables are used.
     tables: Literal["tflm", "tensorflow"] | None = omittable(None)
+    # The last step is scale × value + offset.
     scale: _Number | None = omittable(None)
+    # See `scale`.
     offset: _Number | None = omittable(None)
+    # The minimum and maximum that the result is kept within.
     clip: tuple[_Number, _Number] | None = omittable(None)
+    # The order of the axes in the model's input.
     layout: Literal["frames-first", "bands-first"] | None = omittable(None)
+    # The length of a clip.
     samples: _Samples | None = omittable(None)
+    # Whether each call continues the one before.
     continuous: bool | None = omittable(None)
+    # Whether the module computes the features in float or in fixed point.
     arithmetic: Literal["float", "fixed"] | None = omittable(None)
+    # Divides the clip by its largest magnitude ("peak") or its largest sample ("max").
     normalize: Literal[False, "peak", "max"] | None = omittable(None)
+    # The size of the loudest sample in the training code, such as 1 or 32768.
     full_scale: Annotated[float, Field(ge=1e-3, le=1e6)] | None = omittable(None)
+    # For Kaldi: whether each frame's mean is removed.
     remove_dc: bool | None = omittable(None)
+    # The parameter of the MFCC's liftering.
     lifter: Annotated[float, Field(ge=0, le=1000)] | None = omittable(None)
+    # Whether the log energy replaces the first coefficient.
     energy: bool | None = omittable(None)
+    # For Kaldi: the lowest value of that energy.
     energy_floor: _Size | None = omittable(None)
+    # Whether each feature's mean over the clip is subtracted.
     subtract_mean: bool | None = omittable(None)
+    # How many orders of differences in time are appended to each frame.
     deltas: Annotated[int, WHOLE, Field(ge=0, le=2)] | None = omittable(None)
+    # The frames that a difference is computed from.
     delta_window: Annotated[int, WHOLE, Field(ge=3, le=31)] | None = omittable(None)
+    # Where the model's input has the differences.
     delta_axis: Literal["features", "first", "last"] | None = omittable(None)
+    # (value − mean) / std comes before `scale`; one number, or one for each feature of a frame.
     mean: _Number | tuple[_Number, ...] | None = omittable(None)
+    # See `mean`.
     std: _Positive | tuple[_Positive, ...] | None = omittable(None)
 
     @model_validator(mode="before")
@@ -264,15 +318,24 @@ class Definition:
     `bands` of a spectrogram are its bins.
     """
 
+    # Which features are computed. `Features` explains the fields that have no comment here.
     kind: Kind
+    # In hertz.
     sample_rate: float
+    # The samples of a frame.
     window: int
+    # The samples from one frame to the next.
     hop: int
+    # The size of the FFT, in samples.
     fft: int
+    # The highest frequency, in hertz.
     high: float
     like: Library | None = None
+    # The number of mel bands, or a spectrogram's bins.
     bands: int = 128
+    # The number of MFCC; 0 for none.
     coefficients: int = 0
+    # The lowest frequency, in hertz.
     low: float = 0.0
     window_function: str = "hann"
     periodic: bool = True
@@ -285,9 +348,11 @@ class Definition:
     log: str = "db"
     log_floor: float = 0.0
     log_offset: float = 0.0
+    # How many decibels below a clip's maximum values may lie; 0 for no limit.
     top_db: float = 0.0
     relative: bool = False
     axes: int = 1
+    # The scale of the module's input; 1 if the axes differ.
     resolution: float = 1 / 32768
     smoothing_bits: int = 10
     even_smoothing: float = 0.025
@@ -307,6 +372,7 @@ class Definition:
     normalize: str | bool = False
     full_scale: float = 1.0
     remove_dc: bool = False
+    # Kaldi's pre-emphasis, which stays within each frame.
     frame_preemphasis: float = 0.0
     lifter: float = 0.0
     energy: bool = False
@@ -316,6 +382,7 @@ class Definition:
     delta_window: int = 5
     mean: float | tuple[float, ...] = 0.0
     std: float | tuple[float, ...] = 1.0
+    # Each axis's resolution, if they differ.
     by_axis: tuple[float, ...] = ()
 
     @property

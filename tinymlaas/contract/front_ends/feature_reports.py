@@ -34,15 +34,25 @@ class FeatureCheck(CodedModel):
 
     DEFAULT_CODE = "features-note"
 
+    # Whether `error` is at most `tolerance`.
     matches: bool
+    # The largest difference, as a share of the range of theirs; None if the shapes differ.
     error: float | None
+    # The largest `error` that is a match.
     tolerance: float = TOLERANCE
+    # The same error in fixed point, if they match.
     fixed_error: float | None = None
+    # The shape of our features.
     shape: tuple[int, ...]
+    # The shape of the training code's features.
     their_shape: tuple[int, ...]
+    # The settings that came closest to theirs.
     changes: tuple[FeatureChange, ...] = ()
+    # The error with these settings.
     changed_error: float | None = None
+    # Whether the `changes` give a match, or the `notes` name a cause.
     explained: bool = False
+    # Lines for the user.
     notes: Sentences = ()
 
 

@@ -51,19 +51,33 @@ class ImageFeatures(Model):
     input, and are taken from its shape if they are left out.
     """
 
+    # Tells these features from those of a signal.
     kind: Literal["image"]
+    # How the frame's pixels are stored.
     format: PixelFormat
+    # The frame's width in pixels.
     width: _Side
+    # The frame's height in pixels.
     height: _Side
+    # The model gets (pixel − mean) ÷ deviation; one number, or one for each channel.
     deviation: tuple[_Deviation, ...]
+    # See `deviation`; pixels go from 0 to 255.
     mean: tuple[_Mean, ...] = omittable((0.0,))
+    # How a frame of other proportions is brought to the input's size.
     resize: Literal["crop", "fit", "letterbox"] = omittable("crop")
+    # How pixels are computed when resizing.
     interpolation: Literal["nearest", "bilinear"] = omittable("bilinear")
+    # The grey of a letterbox's borders, before `mean` and `deviation`.
     border: Annotated[int, WHOLE, Field(ge=0, le=255)] = omittable(0)
+    # "full" as in JPEG, or "limited" as in video.
     yuv_range: Literal["full", "limited"] = omittable("full")
+    # The width of the model's input in pixels; None takes it from the shape.
     input_width: _Side | None = omittable(None)
+    # The same for its height.
     input_height: _Side | None = omittable(None)
+    # The colours of the model's input, in their order.
     channels: Literal["rgb", "bgr", "grey"] | None = omittable(None)
+    # The order of the axes in the model's input.
     layout: Literal["channels-last", "channels-first"] | None = omittable(None)
 
     @model_validator(mode="before")

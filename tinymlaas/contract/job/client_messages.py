@@ -141,13 +141,21 @@ class CandidateStanding(Model):
     the progress of its task.
     """
 
+    # The candidate's name.
     name: str
+    # How it has ended; None until then.
     status: CandidateStatus | None = None
+    # Whether it is being built or measured.
     running: bool = False
+    # Its figures, once it is finished.
     report: CandidateReport | None = omittable(None)
+    # What its task is doing.
     stage: str | None = omittable(None)
+    # How far that has come, if it is known.
     percent: int | None = omittable(None)
+    # The last line of the task's log.
     line: str | None = omittable(None)
+    # The end of that log.
     tail: str | None = omittable(None)
 
 
@@ -176,22 +184,39 @@ class JobStanding(CodedModel):
     recordings of a training; only the answer to a query has it.
     """
 
+    # Who has sent the job.
     tenant: TenantName
+    # Identifies it among the tenant's jobs.
     job_id: JobId
+    # None if the scheduler does not know the job.
     state: JobState | None
+    # The number of jobs before it.
     position: int | None = None
+    # What it waits for, in words.
     waits_for: Sentences = ()
+    # A guess of when its present tasks end.
     estimate_seconds: float | None = None
+    # The worker pool that has reported the latest progress.
     pool: str | None = None
+    # The candidate that this progress is for; None if it is for all.
     candidate: str | None = None
+    # What that work is doing.
     stage: str | None = None
+    # How far it has come, if that is known.
     percent: int | None = None
+    # The last line of its log.
     line: OptionalSentence = None
+    # The candidates that are finished.
     candidates_done: int | None = None
+    # All candidates.
     candidates_total: int | None = None
+    # What has failed so far, or why the job was not accepted.
     reasons: Sentences = ()
+    # The order and the candidates, if they were asked for.
     details: JobDetails | None = None
+    # The labels of the order.
     labels: Labels | None = omittable(None)
+    # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
 
 
@@ -226,14 +251,23 @@ class JobEnd(CodedModel):
     `data_set` says how a worker has read the recordings of a training.
     """
 
+    # Who has sent the job.
     tenant: TenantName
+    # Identifies it among the tenant's jobs.
     job_id: JobId
+    # How it has ended.
     state: JobState
+    # Why it has ended so.
     reasons: Sentences = ()
+    # What `compile --json` prints.
     result: CompileResult | None = None
+    # The name of the board.
     board: str | None = None
+    # The digest of a failed build's log.
     log: Sha256 | None = None
+    # The order, with references to all files.
     order: CompileOrder | None = None
+    # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
 
     @property
@@ -276,14 +310,23 @@ class JobEnded(ExtendedEvent):
         "data_set": True,
     }
     type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
+    # The job's result.
     data: JobEnd
+    # The result's notes, as a JSON array in a string.
     notes: str | None = omittable(None)
+    # Their codes, in the same form.
     notecodes: str | None = omittable(None)
+    # In a refusal, the id in the request.
     subject: Annotated[str, Field(max_length=200)] | None = omittable(None)
+    # The seconds after which to send the request again; no job was made.
     retryafter: Annotated[int, Field(ge=0)] | None = omittable(None)
+    # The requests that the end of a repeatable job answers.
     sendings: str | None = omittable(None)
+    # The job's time since its request was read.
     milliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+    # The time that workers spent on it.
     buildmilliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+    # How well the module was checked.
     verdict: str | None = omittable(None)
 
     @model_validator(mode="after")

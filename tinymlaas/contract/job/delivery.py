@@ -50,14 +50,23 @@ class Delivery:
     letter; its `routing_key` is the one that it was sent with.
     """
 
+    # What the message is acknowledged with.
     token: AckToken
+    # Its content.
     body: bytes
+    # The queue that the sender wants the answer in; not checked.
     reply_to: str | None = None
+    # The key that it was sent with; None for a local message.
     routing_key: str | None = None
+    # The sender's mark for the answer; not checked.
     correlation_id: str | None = None
+    # The number of its previous, unacknowledged deliveries.
     earlier: int = 0
+    # Whether it came through another exchange or queue, so that its key is not checked.
     forwarded: bool = False
+    # Whether it has the AMQP property `expiration`.
     expires: bool = False
+    # Whether it is a dead letter, because that time has passed.
     expired: bool = False
 
     @property

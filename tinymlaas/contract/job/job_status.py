@@ -42,32 +42,59 @@ class JobStatus(CodedModel):
     the recordings of a training, from before the search on; its lists have up to 100 entries.
     """
 
+    # Identifies the job among the tenant's.
     job_id: JobId
+    # Who has sent it.
     tenant: TenantName
+    # Its state.
     status: JobState
+    # The number of jobs before it.
     position: int | None = None
+    # What it waits for, in words.
     waits_for: Sentences = ()
+    # The expected wait.
     estimate_seconds: float | None = None
+    # The worker pool that has reported the latest progress.
     pool: str | None = None
+    # The candidate that this progress is for.
     candidate: str | None = None
+    # What that task is doing.
     stage: str | None = None
+    # How far it has come, if that is known.
     percent: int | None = None
+    # The last line of its log.
     line: OptionalSentence = None
+    # The candidates that are finished.
     candidates_done: int | None = None
+    # All candidates.
     candidates_total: int | None = None
+    # The candidates that have failed so far; at the end, why it has ended so.
     reasons: Sentences = ()
+    # The name of the board.
     board: str | None = None
+    # The archive's key in the store.
     module: str | None = None
+    # The archive's address.
     location: str | None = None
+    # The digest of all that has gone into the module's build.
     action_digest: str | None = None
+    # The winner's index in `candidates`.
     chosen: int | None = None
+    # How well the module was checked.
     verdict: str | None = omittable(None)
+    # The report of each candidate.
     candidates: tuple[CandidateReport, ...] = ()
+    # Set if the job has quantised the model.
     quantisation: QuantisationReport | None = None
+    # The digest of a failed task's log.
     log: Sha256 | None = None
+    # Lines for the user, such as what was assumed.
     notes: Sentences = omittable(())
+    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
+    # How well a model does that the job has trained.
     training: TrainingReport | None = omittable(None)
+    # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
 
     @property

@@ -30,14 +30,23 @@ class Inspection(CodedModel):
     signature, by the tensors' own.
     """
 
+    # The SHA-256 of the given file.
     source_digest: Sha256
+    # The SHA-256 of the model with all dynamic dimensions fixed.
     static_digest: Sha256
+    # The model's tensors, operators and size.
     summary: ModelSummary
+    # What was assumed, and what that costs.
     notes: Sentences = omittable(())
+    # The TFLite signature that was asked for.
     signature: str | None = omittable(None)
+    # Whether packing the weights makes a module smaller.
     packable: bool | None = omittable(None)
+    # Whether the model names two classes, and has one score for both.
     binary: bool | None = omittable(None)
+    # Whether it was given as a model of Keras or TensorFlow.
     converted: bool | None = omittable(None)
+    # What the signature calls each input and output, by the tensor's own name.
     signature_names: dict[str, str] = omittable({})
 
     def with_features(
@@ -119,20 +128,35 @@ class CandidateJob(Model):
     the file of samples for a compiler that quantises the model itself.
     """
 
+    # The digest of everything that can change the result.
     action_digest: Sha256
+    # What the compiler is given.
     task: CompileTask
+    # The compiler's name.
     compiler: str
+    # The SHA-256 of the given model file.
     source_digest: Sha256
+    # The SHA-256 of the model with all dynamic dimensions fixed.
     static_digest: Sha256
+    # The input shapes that the user has fixed, by name.
     shapes: dict[str, tuple[int, ...]] = {}
+    # The TFLite signature to compile.
     signature: str | None = omittable(None)
+    # The names of the classes, for the header.
     classes: tuple[str, ...] = omittable(())
+    # The SHA-256 of the original, if the model is a compressed one.
     compressed_from: Sha256 | None = omittable(None)
+    # The settings of an anomaly score in the header.
     anomaly: AnomalyScore | None = omittable(None)
+    # The sensor's rate, and the columns of its tables.
     sensor: Sensor | None = omittable(None)
+    # The settings of a detector in the header.
     detector: HeaderDetector | None = omittable(None)
+    # Whether the header splits two classes at 0, and not at 0.5.
     logit: bool = omittable(False)
+    # The SHA-256 of the samples, for a compiler that quantises the model itself.
     calibration: Sha256 | None = omittable(None)
+    # As in `Inspection`.
     signature_names: dict[str, str] = omittable({})
 
 
@@ -152,13 +176,21 @@ class VariantEstimate(Model):
     Its sizes are given only if it has `extra_cycles`.
     """
 
+    # The variant's compiler options.
     options: dict[str, str]
+    # Whether it would have the code of the built candidate.
     same_code: bool = False
+    # A lower bound of its cycles for one inference.
     cycles_at_least: int = 0
+    # Whether it is too large to be run.
     too_large_to_run: bool = False
+    # The cycles that its kernels take more than the built candidate's, without waits.
     extra_cycles: int = omittable(0)
+    # Whether it has clearly less to read from flash.
     may_wait_less: bool = omittable(False)
+    # Its estimated flash; 0 without `extra_cycles`.
     flash_bytes: int = omittable(0)
+    # Its estimated RAM; 0 without `extra_cycles`.
     ram_bytes: int = omittable(0)
 
 

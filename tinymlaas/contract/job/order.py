@@ -231,40 +231,75 @@ class CompileOrder(OrderOptions):
     - `index` is the table that describes those recordings. Older schedulers refuse it.
     """
 
+    # Who sends the order.
     tenant: TenantName
+    # The prefix of the module's symbols.
     name: CIdentifier = "model"
+    # The model's file, or the recordings of a training.
     model: Payload
+    # The samples to quantise with, and how.
     calibration: Calibration | None = None
+    # Labelled samples, to measure the accuracy.
     data: Payload | None = None
+    # A board's name or part number; give this or `device`.
     board: BoardName | None = None
+    # A whole board profile.
     device: DeviceProfile | None = None
+    # "auto", a compiler's name, or NAME/KERNELS.
     compiler: CompilerChoice = "auto"
+    # What to minimise.
     objective: Objective = Objective.LATENCY
+    # Limits, and weights of several objectives.
     race: Race = Race()
+    # Whether the first verified candidate within the limits ends the job.
     first: bool = False
+    # The seconds from the first build to the job's end.
     budget: Budget | None = None
+    # The input shapes to fix, by name.
     shapes: Annotated[dict[TensorName, Shape], Field(max_length=64)] = {}
+    # The compilers' options.
     options: Annotated[dict[OptionName, OptionValue], Field(max_length=32)] = {}
+    # 9 goes first among the tenant's own jobs.
     priority: Priority = 4
+    # When the job fails, unless it is done.
     deadline: Deadline | None = None
+    # A queue that also gets the result.
     reply: ReplyQueue | None = None
+    # The TFLite signature to compile.
     signature: TensorName | None = omittable(None)
+    # Whether the samples of `data` continue each other.
     sequence: bool = omittable(False)
+    # The user's tags, to find the job by.
     labels: Labels | None = omittable(None)
+    # The names of the classes, for the header.
     classes: Annotated[tuple[str, ...], AfterValidator(read_classes)] | None = omittable(None)
+    # The new steps of time that a call of the module takes.
     stream: Annotated[Hop, WHOLE] | None = omittable(None)
+    # The input's axis of time.
     time_axis: Annotated[Axis, WHOLE] | None = omittable(None)
+    # Maps inputs to the outputs with their next values; empty to have them recognised.
     state: StatePairs | None = omittable(None)
+    # The steps of time in a second.
     rate: Rate | None = omittable(None)
+    # What the module computes before the model.
     features: GivenFeatures | None = omittable(None)
+    # What the outputs are, by name or for all (*).
     meanings: Meanings | None = omittable(None)
+    # Whether the header gets an autoencoder's score and threshold.
     anomaly_score: bool = omittable(False)
+    # The columns of a table that the model takes.
     columns: Columns | None = omittable(None)
+    # The settings of a detector, for the header.
     detector: HeaderDetector | None = omittable(None)
+    # Whether the best candidates are timed on a real board.
     measure: bool = omittable(False)
+    # A smaller model to train in the model's place.
     student: Payload | None = omittable(None)
+    # Facts about the files, for the module's record.
     prepared: Prepared | None = omittable(None)
+    # Set if `model` holds recordings to train on.
     training: Training | None = omittable(None)
+    # The table that describes those recordings.
     index: Payload | None = omittable(None)
 
     @model_validator(mode="after")

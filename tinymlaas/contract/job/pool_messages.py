@@ -70,14 +70,23 @@ class InspectTask(Model):
     `compare_features` are computed from samples that are a sensor's readings.
     """
 
+    # Tells this task from other work.
     kind: Literal["inspect"] = "inspect"
+    # The file to inspect.
     model: ModelFile
+    # The input shapes to fix, by name.
     shapes: dict[TensorName, Shape] = {}
+    # The TFLite signature to use.
     signature: TensorName | None = omittable(None)
+    # How the model is to be streamed.
     stream: StreamRequest | None = omittable(None)
+    # Files of samples on which to compare a model with its conversion.
     compare_on: tuple[ModelFile, ...] | None = omittable(None)
+    # Chooses the columns of these files.
     sensor: Sensor | None = omittable(None)
+    # Set if the file holds recordings to train on.
     training: TrainingGoal | None = omittable(None)
+    # What to compute from samples that are a sensor's readings.
     compare_features: GivenFeatures | None = omittable(None)
 
 
@@ -268,15 +277,25 @@ class PoolTask(Model):
     `is_new_model` marks the first task of its kind for a model, which looks up no stored steps.
     """
 
+    # Identifies this dispatch.
     task_id: TaskId
+    # Identifies the result.
     action: Sha256
+    # The worker pool that is to do it.
     pool: PoolName
+    # The version of tinymlaas's build steps that the worker must have.
     service: str
+    # The wall-clock limit.
     seconds: Annotated[float, Field(gt=0)]
+    # Whether workers have died while running it.
     suspect: bool = False
+    # What is to be done.
     work: Work
+    # The trace contexts of further jobs that wait for it.
     links: Annotated[tuple[Traceparent, ...], Field(max_length=MAX_LINKS)] = ()
+    # Whether a build leaves its module unsigned, and without an image.
     signs_winners_only: bool = omittable(False)
+    # Whether it is the first task of its kind for a model, so that nothing is stored.
     is_new_model: bool = omittable(False)
 
 
@@ -357,32 +376,59 @@ class TaskEnd(CodedModel):
     results of the other kinds.
     """
 
+    # Identifies the dispatch that is answered.
     task_id: TaskId
+    # Identifies the result.
     action: Sha256
+    # The worker's pool.
     pool: PoolName
+    # The worker's name.
     worker: WorkerName
+    # How the task has ended.
     status: TaskStatus
+    # Why it has ended so.
     reasons: Sentences = ()
+    # Whether a task other than a build has rejected its input.
     refused: bool = False
+    # Whether the model is valid, but cannot be brought into the requested form.
     unsupported: bool = False
+    # Whether the store had the outcome.
     cached: bool = False
+    # How long the task took.
     seconds: float = 0.0
+    # The digest of the blob with the tools' output.
     log: Sha256 | None = None
+    # The result of a build.
     outcome: Outcome | None = None
+    # The result of inspecting a model.
     inspection: Inspection | None = None
+    # The result of quantising a model.
     quantisation: QuantisationOutcome | None = None
+    # The share of labelled samples that a module gets right.
     accuracy: Annotated[float, Field(ge=0, le=1)] | None = None
+    # The result of timing modules.
     times: Times | None = omittable(None)
+    # The result of verifying a module on the user's samples.
     check: SampleCheck | None = omittable(None)
+    # The result of compressing a model.
     compression: CompressionOutcome | None = omittable(None)
+    # A compressed module's loss against the original.
     loss: MeasuredLoss | None = omittable(None)
+    # The service that was away, if the task is to be retried for that.
     waits_for: Awaited | None = omittable(None)
+    # What the operator has to mend first.
     fault: Fault | None = omittable(None)
+    # The fingerprint of the key that has signed the module.
     signer: Sha256 | None = omittable(None)
+    # A module's metrics on the user's samples, without the original.
     evaluation: Evaluation | None = omittable(None)
+    # The result of timing modules on a real board.
     board_times: BoardTimes | None = omittable(None)
+    # The samples on which a model was compared with its conversion.
     compared_samples: Annotated[int, Field(ge=0, le=1 << 32)] | None = omittable(None)
+    # The result of training a model.
     training: TrainingOutcome | None = omittable(None)
+    # The result of a `NamedTask`, as JSON.
     result: str | None = omittable(None)
 
     @property
@@ -433,14 +479,23 @@ class TaskStanding(Model):
     `attempt` counts the deliveries of this dispatch.
     """
 
+    # Identifies the dispatch.
     task_id: TaskId
+    # Identifies the result.
     action: Sha256
+    # The worker's pool.
     pool: PoolName
+    # The worker's name.
     worker: WorkerName
+    # The number of this dispatch's delivery, from 1.
     attempt: Annotated[int, Field(ge=1)]
+    # What the task is doing.
     stage: str
+    # How far it has come, if that is known.
     percent: Annotated[int, Field(ge=0, le=100)] | None = None
+    # The last line of its log.
     line: str | None = None
+    # The end of its log.
     tail: Annotated[str, Field(max_length=MAX_TAIL)] | None = None
 
 
@@ -467,21 +522,37 @@ class WorkerStanding(Model):
     `missing_extras` are the pip extras for training and for Keras that a worker of `prepare` lacks.
     """
 
+    # The worker's pool.
     pool: PoolName
+    # The worker's name.
     worker: WorkerName
+    # Its version of tinymlaas's build steps.
     service: str
+    # What its compiler can do.
     description: CompilerDescription | None = None
+    # Ignored; earlier workers sent it.
     native: CompilerDescription | None = omittable(None)
+    # The action that it runs; None if it is idle.
     action: Sha256 | None = None
+    # The dispatch of that action.
     task_id: TaskId | None = None
+    # Whether it takes no more tasks.
     leaving: bool = False
+    # A service that is away for it.
     waits_for: Awaited | None = omittable(None)
+    # Why it cannot start, or is paused.
     fault: Fault | None = omittable(None)
+    # The fingerprint of its signing key.
     signer: Sha256 | None = omittable(None)
+    # The real board that it owns.
     board: BoardOffer | None = omittable(None)
+    # Offers to leave `description` out; see `RollCall`.
     description_digest: Sha256 | None = omittable(None)
+    # False while it lacks the store.
     has_store: bool | None = omittable(None)
+    # Is stored as `PoolDescription.signature`.
     description_signature: DescriptionSignature | None = omittable(None)
+    # The pip extras for training and Keras that it lacks.
     missing_extras: ExtraNames = omittable(())
 
 
@@ -567,13 +638,23 @@ class PoolDescription(Model):
     `heard_at` is a time at which a worker still had this compiler.
     """
 
+    # The pool's name.
     pool: PoolName
+    # Its workers' version of tinymlaas's build steps.
     service: str
+    # What its compiler can do.
     description: CompilerDescription | None = None
+    # As in `WorkerStanding`.
     native: CompilerDescription | None = omittable(None)
+    # The real board that its worker owns.
     board: BoardOffer | None = omittable(None)
+    # The pool's signature over `service` and `description`.
     signature: DescriptionSignature | None = omittable(None)
+    # The source digest of the scheduler that has heard it from a live worker.
     confirmed_by: str | None = omittable(None)
+    # The source digest of a scheduler that has waited in vain for a worker.
     overdue_for: str | None = omittable(None)
+    # A time at which a worker still had this compiler.
     heard_at: AwareDatetime | None = omittable(None)
+    # The pip extras for training and Keras that its workers lack.
     missing_extras: ExtraNames = omittable(())

@@ -64,14 +64,23 @@ class PoolQueue(Model):
     workers that take no tasks because of a fault of their machine; they are not among `workers`.
     """
 
+    # The pool's name.
     pool: PoolName
+    # Its live workers, without the paused ones.
     workers: Count = 0
+    # Those that run a task.
     busy: Count = 0
+    # The tasks that run or are on their way to a worker.
     sent: Count = 0
+    # The jobs that wait for the pool.
     waiting: Count = 0
+    # The average time of a task.
     seconds: float | None = None
+    # The age of the oldest waiting job.
     oldest_seconds: float | None = None
+    # The reason for each kernel library that the pool cannot build with.
     missing_kernels: dict[str, str] = omittable({})
+    # The number of paused workers for each reason.
     paused: dict[str, Count] = omittable({})
 
     def describe_pauses(self) -> list[str]:
@@ -95,19 +104,33 @@ class JobLine(Model):
     A job that `is_training` trains its model while its state is `planning`.
     """
 
+    # Who has sent the job.
     tenant: TenantName
+    # Identifies it among the tenant's jobs.
     job_id: JobId
+    # How far it has come.
     state: JobState
+    # The module's name.
     name: str
+    # The board's name.
     board: str | None = None
+    # The job's age.
     seconds: float
+    # What it waits for, in words.
     waits_for: str = ""
+    # The candidate that the latest progress is for.
     candidate: str | None = None
+    # What that work is doing.
     stage: str | None = None
+    # How far it has come, if that is known.
     percent: int | None = None
+    # The candidates that are finished.
     candidates_done: int | None = None
+    # All candidates.
     candidates_total: int | None = None
+    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
+    # Whether the job trains its model.
     is_training: bool = omittable(False)
 
 
@@ -133,16 +156,27 @@ class EndLine(Model):
     In the records of earlier versions, `seconds` may be 0 and there are no `figures`.
     """
 
+    # Who has sent the job.
     tenant: TenantName
+    # Identifies it among the tenant's jobs.
     job_id: JobId
+    # How it has ended.
     state: JobState
+    # The module's name.
     name: str
+    # The board's name.
     board: str | None = None
+    # When it has ended.
     time: AwareDatetime
+    # The time from its request to its end.
     seconds: float
+    # The winner's name.
     candidate: str | None = None
+    # The beginning of the first reason.
     reason: str = ""
+    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
+    # The winner's time, memory and accuracy.
     figures: ModuleFigures | None = omittable(None)
 
 

@@ -82,13 +82,21 @@ class TrainingGoal(Model):
     `capacity` is the number of bytes that an updatable module has for a forest's trees.
     """
 
+    # The user's settings.
     asked: Training
+    # The core and memory to train for.
     target: CapabilityClass
+    # The board's wait states and caches.
     timing: Timing | None = None
+    # The limit on flash; None is no limit.
     flash_bytes: int | None = None
+    # The limit on RAM.
     ram_bytes: int | None = None
+    # The limit on the cycles of one inference.
     cycles: int | None = None
+    # What a stream may take, if it is to keep up with its sensor.
     cycles_per_second: int | None = omittable(None)
+    # The bytes that an updatable module has for a forest's trees.
     capacity: int | None = omittable(None)
 
 

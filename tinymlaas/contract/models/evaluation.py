@@ -177,17 +177,29 @@ class Metric(Model):
     a `loss`, it is the one in the module's header, if that has one.
     """
 
+    # Which metric it is.
     name: MetricName
+    # The name of the output that is measured.
     output: str
+    # The class or value that is measured; None for the whole output.
     part: str | None = None
+    # The number of a class that has a name.
     number: int | None = None
+    # The samples that the figures rest on.
     samples: int
+    # The original model's figure; None if it is itself the yardstick.
     original: Interval | None = None
+    # The module's figure.
     module: Interval
+    # How much worse the module is; None if there is no original.
     loss: Interval | None = None
+    # For an error: the original's maximum minus its minimum, in the value's unit.
     range: float | None = None
+    # For an error: the largest difference, divided by `range`.
     largest: float | None = None
+    # For an error: the RMS difference, divided by the original's standard deviation.
     noise: Interval | None = None
+    # For false alarms: the anomaly score above which an alarm is raised.
     threshold: float | None = None
 
     def answers_to(self, part: str) -> bool:

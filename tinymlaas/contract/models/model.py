@@ -114,23 +114,41 @@ class ModelSummary(Model):
     rounded the model's float weights, so that a module can store them as int8.
     """
 
+    # The SHA-256 of the model.
     digest: str
+    # The format of its file.
     format: ModelFormat
+    # The version of ONNX's operator set.
     opset: int | None
+    # The model's inputs, or its module's with a `stream` or a `front_end`.
     inputs: tuple[TensorSpec, ...]
+    # The same for its outputs.
     outputs: tuple[TensorSpec, ...]
+    # The operators that it uses, with their types and positions.
     operators: tuple[OperatorUse, ...]
+    # The dominant element type of the activations.
     dtype: DType
+    # The multiply-accumulates of one inference.
     macs: int
+    # The size of all constants, as the model stores them.
     weight_bytes: int
+    # The size of the constants that every compiler must keep.
     multiplied_bytes: int = 0
+    # The number of elements in its weights.
     parameters: int
+    # The flash, as estimated before compiling.
     estimated_flash_bytes: int
+    # The RAM, as estimated before compiling.
     estimated_ram_bytes: int
+    # The RAM for a compiler that fuses operators; None if not requested.
     estimated_fused_ram_bytes: int | None = None
+    # How the module's inputs and outputs relate to the model's.
     stream: Stream | None = omittable(None)
+    # The features that the module computes before the network.
     front_end: AnyFrontEnd | None = omittable(None)
+    # The size of its decision trees, if it has any.
     trees: TreeSummary | None = omittable(None)
+    # Whether tinymlaas has rounded its float weights, to be stored as int8.
     int8_weights: bool = omittable(False)
 
     @property

@@ -49,26 +49,47 @@ class Abilities(Model):
     are built again once it can.
     """
 
+    # It builds the front end (--features).
     features: bool = omittable(False)
+    # It builds the sliding window (--stream).
     streams: bool = omittable(False)
+    # It builds the fed-back state (--state).
     state: bool = omittable(False)
+    # Where it lacks one of these three, tinymlaas adds C around the bare network.
     wrapped: bool = omittable(False)
+    # It is not asked to compile a model without integer operators.
     integers_only: bool = omittable(False)
+    # It takes quantised ONNX models that were converted to int8 TFLite.
     converted_int8: bool = omittable(False)
+    # It takes the option max-ram, in bytes.
     ram_limit: bool = omittable(False)
+    # It takes the option packing=huffman.
     packed_weights: bool = omittable(False)
+    # A module may be much smaller than its model's weights.
     drops_weights: bool = omittable(False)
+    # The sizes that --max-loss predicts are those of its modules.
     sizes_compression: bool = omittable(False)
+    # Weights and tensors lie in the accelerator's own memory.
     own_memory: bool = omittable(False)
+    # It computes the layers of a quantised model in float.
     emulates_integers: bool = omittable(False)
+    # For each spare kernel library, the one whose refusal has it built.
     spare_kernels: Annotated[dict[str, str], Field(max_length=16)] = omittable({})
+    # Kernel libraries that give source code, which cannot be measured here.
     source_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = omittable(())
+    # Kernel libraries that only --compiler NAME/KERNELS selects.
     named_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = omittable(())
+    # Its builds start last.
     quick: bool = omittable(False)
+    # Its estimates let a race leave out variants that cannot win.
     compares_variants: bool = omittable(False)
+    # Its chip does not round as the model's format prescribes.
     own_arithmetic: bool = omittable(False)
+    # The most samples that it takes, if it quantises for itself.
     calibration_samples: Annotated[int, Field(ge=0, le=10_000)] = omittable(0)
+    # It stores the float weights of a summary with `int8_weights` as int8.
     int8_weights: bool = omittable(False)
+    # Its machine cannot run Xtensa code.
     lacks_xtensa_tools: bool = omittable(False)
 
     @model_validator(mode="after")

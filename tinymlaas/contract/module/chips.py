@@ -31,16 +31,27 @@ class RunTask(Model):
     set, and ``<name>_invoke``. Write the `outputs` in the same way to ``outputs.bin``.
     """
 
+    # The version of the plugin interface.
     interface: int = INTERFACE_VERSION
+    # The prefix of the module's symbols.
     name: CIdentifier
+    # The core and memory that it was built for.
     target: CapabilityClass
+    # The compiler options that it was built with.
     options: dict[str, str]
+    # The folder with include/, src/ and lib/.
     module: RelativePath = "module"
+    # The input tensors, with their places in the arena.
     inputs: tuple[ArenaTensor, ...]
+    # The output tensors, with their places in the arena.
     outputs: tuple[ArenaTensor, ...]
+    # The RAM that the module works in.
     arena: ArenaPlan
+    # The number of samples.
     samples: int
+    # The file with the inputs of all samples.
     samples_file: RelativePath = "inputs.bin"
+    # Whether to call <name>_reset before each sample.
     reset: bool = False
 
 
@@ -54,14 +65,23 @@ class Ran(Model):
     Their `size_level` is ``estimated`` if the compiler has not linked either.
     """
 
+    # The simulated chip.
     machine: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_.+-]*$", max_length=48)]
+    # The program, with its version.
     simulator: Annotated[str, Field(pattern=r"^[!-~][ -~]*$", max_length=80)]
+    # The cycles of one whole inference.
     cycles: Annotated[int, Field(gt=0, le=1 << 60)] | None = None
+    # How they were obtained.
     cycle_level: CycleLevel = "simulated"
+    # The clock of these cycles; None for the board's.
     clock_hz: _Hertz | None = None
+    # The stack that an inference has used.
     stack_bytes: _Count | None = None
+    # The flash of the linked firmware; only for a custom core.
     flash_bytes: _Count | None = None
+    # Its RAM, with the arena and without the stack.
     ram_bytes: _Count | None = None
+    # How these two sizes were obtained.
     size_level: Literal["linked", "estimated"] = "linked"
 
     @field_validator("machine")

@@ -112,26 +112,45 @@ class CompilerDescription(Model):
     `abilities` are what it can do besides; read them through `can`.
     """
 
+    # The version of the plugin interface.
     interface: int = INTERFACE_VERSION
+    # What --compiler takes.
     name: Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]*$", max_length=32)]
+    # The compiler's version.
     version: str
+    # Changes whenever the compiler may produce other bytes from the same task.
     build: str = ""
+    # The cores that it compiles for.
     cores: tuple[Core, ...]
+    # The operators that it takes, by format and type.
     operators: tuple[OperatorSupport, ...]
+    # The kernel libraries to choose from.
     kernels: tuple[str, ...] = ("generated",)
+    # If there are any, it is only for boards with one of them.
     accelerators: tuple[str, ...] = omittable(())
+    # The allowed values of each option, the default first.
     options: dict[str, tuple[str, ...]] = {}
+    # The sets of options that an automatic choice tries.
     variants: Annotated[tuple[dict[str, str], ...], Field(max_length=32)] = ()
+    # Further sets, each for certain models and cores.
     conditional_variants: Annotated[tuple[ConditionalVariant, ...], Field(max_length=32)] | None = (
         omittable(None)
     )
+    # The reason for each kernel library that this installation cannot use.
     unavailable: dict[str, str] = {}
+    # Whether it supports `estimate`.
     estimates: bool = False
+    # Whether it supports a `tapped` task.
     taps: bool = False
+    # Further cores, which older schedulers would refuse in `cores`.
     added_cores: tuple[str, ...] | None = omittable(None)
+    # The cases in which it is tried only if no other compiler takes the model.
     sits_out: Annotated[tuple[SitsOut, ...], Field(max_length=16)] | None = omittable(None)
+    # Its cores that tinymlaas does not know.
     custom_cores: tuple[str, ...] = omittable(())
+    # Whether it supports `run`.
     runs: bool = omittable(False)
+    # What it can do besides; read them through `can`.
     abilities: Abilities | None = omittable(None)
 
     @property
@@ -247,15 +266,25 @@ class CompileTask(BuildOptions):
     `calibration` is set for ``compile``, if the compiler's `Abilities` ask for samples.
     """
 
+    # The version of the plugin interface.
     interface: int = INTERFACE_VERSION
+    # The prefix of the module's symbols.
     name: CIdentifier
+    # The model's file, whose dynamic dimensions are fixed.
     model: RelativePath
+    # The format of that file.
     format: ModelFormat
+    # The model's tensors, operators and size.
     summary: ModelSummary
+    # The core and memory to compile for.
     target: CapabilityClass
+    # The kernel library to use.
     kernels: str = "generated"
+    # The compiler's options.
     options: dict[str, str] = {}
+    # Whether to keep copies of the tensors between the layers; see `Tap`.
     tapped: bool = False
+    # The samples, if the compiler's `Abilities` ask for them.
     calibration: CalibrationSamples | None = omittable(None)
 
 
@@ -473,43 +502,79 @@ class Compiled(Model):
     - `checks_state`: whether `entry` resets a state that has overflowed, and returns -1000.
     """
 
+    # The version of the plugin interface.
     interface: int = INTERFACE_VERSION
+    # The compiler's name.
     compiler: str
+    # The compiler's version.
     version: str
+    # The C function that runs one inference on the arena.
     entry: CIdentifier
+    # A C function that <name>_init runs once.
     init: CIdentifier | None = None
+    # The input tensors, with their places in the arena.
     inputs: tuple[ArenaTensor, ...]
+    # The output tensors, with their places in the arena.
     outputs: tuple[ArenaTensor, ...]
+    # The RAM that the module works in.
     arena: ArenaPlan
+    # The files of C11 or C++17.
     sources: tuple[RelativePath, ...] = ()
+    # The ELF files for the target.
     objects: tuple[RelativePath, ...] = ()
+    # The folders with headers.
     include_dirs: tuple[RelativePath, ...] = ()
+    # Further compiler flags, from the service's allow-list.
     cflags: tuple[str, ...] = ()
+    # The read-only data, as emitted.
     weight_bytes: int
+    # The compiler options that were used.
     options: dict[str, str] = {}
+    # Further files that belong beside the sources.
     extras: tuple[RelativePath, ...] = ()
+    # Set if the sources cannot be compiled here.
     unlinked: Unlinked | None = None
+    # For a tapped task: the kept tensors, in the order in which they are computed.
     taps: tuple[Tap, ...] = ()
+    # The layers that `compile --profile` lists.
     layers: tuple[CompiledLayer, ...] = omittable(())
+    # The work that an accelerator does.
     accelerator: AcceleratorWork | None = omittable(None)
+    # Whether an inference leaves something in the arena for the next.
     stateful: bool = omittable(False)
+    # Lines for the user about this module.
     notes: Annotated[tuple[str, ...], Field(max_length=32)] = omittable(())
+    # Admits writable data outside the arena.
     static_data: bool = omittable(False)
+    # The functions that the firmware gets from the chip's driver.
     driver_symbols: Annotated[tuple[_Symbol, ...], Field(max_length=256)] = omittable(())
+    # What the module uses of the chip, and what is available.
     resources: Annotated[tuple[Resource, ...], Field(max_length=16)] = omittable(())
+    # The version of kernels that are a work of their own.
     kernels_version: Annotated[str, Field(pattern=r"^[!-~]{0,100}$")] = omittable("")
+    # That of the task's summary.
     stream: Stream | None = omittable(None)
+    # That of the task's summary.
     front_end: AnyFrontEnd | None = omittable(None)
+    # What the module needs of the accelerator's own memory.
     own_memory: OwnMemory | None = omittable(None)
+    # The number of steps that an inference can be run in; 0 if it cannot.
     steps: Annotated[int, Field(ge=0, lt=1 << 32)] = omittable(0)
+    # The tensors in the arena that are compared with the reference's.
     visible: Annotated[tuple[VisibleTensor, ...], Field(max_length=MAX_VISIBLE_TENSORS)] = (
         omittable(())
     )
+    # For an updatable module: the file that describes its weights.
     weights_layout: RelativePath | None = omittable(None)
+    # For an updatable module: the file with its own constants.
     constants: RelativePath | None = omittable(None)
+    # Set if the option weights=ram could be added.
     movable_weights: MovableWeights | None = omittable(None)
+    # Where a stateful module has its state.
     state: StateRange | None = omittable(None)
+    # The inputs whose NaN or infinity makes `entry` return -1000 at once.
     checked_inputs: tuple[int, ...] = omittable(())
+    # Whether `entry` resets a state that has overflowed, and returns -1000.
     checks_state: bool = omittable(False)
 
 

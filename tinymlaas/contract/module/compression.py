@@ -29,14 +29,23 @@ class Goal(Model):
     `fastest` asks for the least time within `max_loss`, and not the least loss within the limits.
     """
 
+    # The limit on flash, or on an accelerator's own memory.
     flash_bytes: int | None = None
+    # The limit on RAM.
     ram_bytes: int | None = None
+    # The limit on the instructions of one inference.
     instructions: int | None = None
+    # The limit on the loss, as a share: 0.01 is one point of accuracy.
     max_loss: float | None = None
+    # What the module is compiled to minimise.
     objective: Literal["latency", "flash", "ram"] = "latency"
+    # The options of our compiler that the user has fixed.
     options: dict[str, str] = {}
+    # The instructions of the uncompressed int8 module; they correct the estimates.
     plain_instructions: int | None = None
+    # What the uncompressed int8 model needs of an accelerator's own memory.
     own_memory: OwnMemory | None = omittable(None)
+    # Whether to seek the least time within `max_loss`, and not the least loss.
     fastest: bool = omittable(False)
 
 
@@ -62,14 +71,23 @@ class Loss(Model):
     If the loss is that of a task's own `metric`, such as mAP, `measure` is the nearest of its kind.
     """
 
+    # What is lost.
     measure: Measure
+    # The loss, as a share.
     value: float
+    # The lower end of its 95% confidence interval.
     low: float
+    # The upper end.
     high: float
+    # The held-out samples that it was measured on.
     samples: int
+    # The original's accuracy, as a share; None without labels.
     original_accuracy: float | None = None
+    # The compressed model's accuracy.
     accuracy: float | None = None
+    # All metrics, of which the loss is one.
     evaluation: Evaluation | None = omittable(None)
+    # The task's own metric, such as mAP, if the loss is in that.
     metric: MetricName | None = omittable(None)
 
 
@@ -80,15 +98,25 @@ class LayerChange(Model):
     are packed. `whole` says why none of its channels could be removed.
     """
 
+    # The layer's place in the user's model file.
     layer: str
+    # Its kind.
     operator: str
+    # Its channels in the original.
     channels_before: int
+    # Its channels after compression.
     channels: int
+    # The number of its weights in the original.
     weights_before: int = 0
+    # The number of its weights after compression.
     weights: int = 0
+    # The width that holds any of its weights.
     bits: int | None = None
+    # The mean length of a weight in bits, if they are packed.
     coded_bits: float | None = None
+    # Whether it was trained on the original's outputs.
     distilled: bool = False
+    # Why none of its channels could be removed.
     whole: str | None = None
 
 
@@ -113,17 +141,29 @@ class Form(Model):
     variant has been evaluated. `feature_cycles` are the front end's part of the `cycles`.
     """
 
+    # The variant's name for people.
     name: str
+    # The compiler options that the estimates assume.
     options: dict[str, str]
+    # The estimated flash.
     flash_bytes: int
+    # The estimated RAM.
     ram_bytes: int
+    # The estimated instructions of one inference.
     instructions: int
+    # The estimated cycles of one inference.
     cycles: int
+    # Whether the estimates are within the limits.
     fits: bool
+    # The loss on the samples for choosing, as a share; it only ranks the variants.
     expected_loss: float
+    # How each layer was changed.
     layers: tuple[LayerChange, ...] = ()
+    # The measured loss, if the variant has been evaluated.
     loss: Loss | None = None
+    # Set if it is a new network.
     student: Student | None = omittable(None)
+    # The front end's part of the `cycles`.
     feature_cycles: int = omittable(0)
 
     @property
@@ -140,12 +180,21 @@ class CompressionReport(CodedModel):
     allowed; otherwise `reasons` say why not. `judge` is the interpreter that measured the losses.
     """
 
+    # The path of the file that was written.
     model: str
+    # The board that sizes and times are estimated for.
     board: str
+    # Whether `written` is estimated to fit, and loses no more than allowed.
     met: bool
+    # The variant in that file.
     written: Form
+    # The variant with all channels and 8 bits.
     plain: Form | None = None
+    # The remaining variants.
     others: tuple[Form, ...] = ()
+    # The interpreter that has measured the losses.
     judge: str | None = None
+    # Why the limits are not met.
     reasons: Sentences = ()
+    # Lines for the user.
     notes: Sentences = ()

@@ -27,14 +27,23 @@ class SampleCheck(Model):
     `won` are those of the build's `unseen_classes` that a sample has reached, and perhaps others.
     """
 
+    # The number of the user's samples that were run.
     samples: int = 0
+    # Those for which rounding or an overflow decides the outputs.
     inconclusive: int = 0
+    # The errors against the reference.
     numerics: Numerics | None = None
+    # The outputs that were the same for all samples.
     unvaried: tuple[str, ...] = ()
+    # Where the references disagree.
     remarks: tuple[str, ...] = ()
+    # The loss of a module that has its own arithmetic.
     loss: Loss | None = omittable(None)
+    # Set if the module's time depends on the sample.
     work: SampleWork | None = omittable(None)
+    # The classes that a sample has reached; at least those among `unseen_classes`.
     won: tuple[int, ...] = omittable(())
+    # As in `Coverage`.
     rms_error: float | None = omittable(None)
 
 
@@ -67,22 +76,39 @@ class Coverage(Model):
     set if the module is only near its reference, for the worse of the inputs and the samples.
     """
 
+    # The number of generated inputs.
     inputs: int
+    # The number of the user's samples.
     samples: int = 0
+    # Those of both for which rounding or an overflow decides the outputs.
     inconclusive: int = 0
+    # The runtimes that ran the model; the module is held to the first.
     references: tuple[str, ...]
+    # Whether the first ran the user's file itself.
     as_given: bool = True
+    # The outputs that were the same for all inputs.
     unvaried: tuple[str, ...] = ()
+    # Whether every leaf of the trees and every row of the tables was reached.
     exhaustive: bool = True
+    # Whether a wrong module could well pass the check.
     weak: bool = False
+    # Where the references disagree.
     remarks: tuple[str, ...] = ()
+    # Whether the graph was compared with the framework that trained it.
     export: ExportCheck | None = omittable(None)
+    # The intermediate tensors and states that were compared in the module's arena.
     tensors: int = omittable(0)
+    # Whether the layers were compared only in a second build for the host.
     layers_on_host: bool = omittable(False)
+    # The calls of a reference on the host, by which the inputs were chosen.
     searched: int = omittable(0)
+    # The classes that won for no input.
     unseen_classes: tuple[UnseenClass, ...] = omittable(())
+    # Whether the model has one score, so that class 1 means that it fires.
     detector: bool = omittable(False)
+    # Whether the model has integer and float layers, and the module shows none.
     outputs_only: bool = omittable(False)
+    # The worst output's RMS error, as a share of its range, if the module is only near.
     rms_error: float | None = omittable(None)
 
     def weighed(self) -> Coverage:

@@ -70,15 +70,25 @@ class Footprint(Model):
     run. `code_bytes`/`weight_bytes` split the module's own part of the flash.
     """
 
+    # How the sizes were obtained.
     level: Level
+    # The whole linked image.
     flash_bytes: int
+    # Arena, data, bss and stack.
     ram_bytes: int
+    # The module's own code.
     code_bytes: int
+    # The module's own constants.
     weight_bytes: int
+    # The RAM that the module works in.
     arena_bytes: int
+    # The writable data outside the arena.
     static_bytes: int
+    # The stack; None if the module was not run.
     stack_bytes: int | None
+    # The size of each linker section.
     sections: tuple[SectionUse, ...] = ()
+    # The use of each memory region.
     regions: tuple[RegionUse, ...] = ()
 
 
@@ -149,19 +159,33 @@ class Verification(Model):
     `timed_by` names the clock that measured the time. A debug probe adds a `measurement`.
     """
 
+    # How the figures were obtained.
     level: Level
+    # A simulated machine, "host", or the address of a user's board.
     machine: str
+    # The program that ran the module; empty for a board.
     simulator: str
+    # The runtime whose outputs it was compared with.
     reference: str
+    # The number of golden samples.
     samples: int
+    # The instructions of one inference; None if they cannot be counted.
     instructions: int | None
+    # The stack's watermark below the entry point.
     stack_bytes: int | None
+    # The errors against the reference, and their tolerance.
     numerics: Numerics
+    # Locates a difference that rounding does not explain.
     layers: Layers | None = None
+    # The time of one inference on a board.
     milliseconds: float | None = omittable(None)
+    # The cycles of one inference on a board, with warm caches.
     cycles: int | None = omittable(None)
+    # The clock of that board's core.
     clock_hz: int | None = omittable(None)
+    # The clock that has measured the time.
     timed_by: str = omittable("")
+    # The details of a run through a debug probe.
     measurement: Measurement | None = omittable(None)
 
 
@@ -198,21 +222,37 @@ class ModuleManifest(Model):
     `front_end` has the features that it computes before its network.
     """
 
+    # The version of the archive's format.
     format: int = MODULE_FORMAT
+    # The prefix of the module's symbols.
     name: CIdentifier
+    # The digest of all that has gone into the build.
     action_digest: str
+    # The SHA-256 of the model.
     model_digest: str
+    # The core and memory that it was built for.
     target: CapabilityClass
+    # The input tensors, with their places in the arena.
     inputs: tuple[ArenaTensor, ...]
+    # The output tensors, with their places in the arena.
     outputs: tuple[ArenaTensor, ...]
+    # The RAM that the module works in.
     arena: ArenaPlan
+    # The compiler, with its kernels and options.
     compiler: CompilerUsed
+    # The flash and RAM that it uses.
     footprint: Footprint
+    # Where it ran, and with what result; None if it was not run.
     verification: Verification | None
+    # The digest of each file in the archive.
     files: tuple[FileDigest, ...]
+    # Whether it keeps state from one inference to the next.
     stateful: bool = omittable(False)
+    # Set for a vendor's accelerator or core.
     chip: Chip | None = omittable(None)
+    # How its inputs and outputs relate to the model's, if they are not the same.
     stream: Stream | None = omittable(None)
+    # The features that it computes before its network.
     front_end: AnyFrontEnd | None = omittable(None)
 
     @property

@@ -40,13 +40,23 @@ class Measurement(Model):
     `unsteady` means that repeated runs gave different counts; the first remark has the details.
     """
 
+    # The memory that the code ran from.
     place: CodePlace
+    # Where the image was loaded.
     address: int | None = None
+    # What has counted the cycles; None if the core has no counter.
     counter: CycleCounter | None = None
+    # The fewest cycles of a timed sample.
     min_cycles: int | None = None
+    # The most cycles of a timed sample.
     max_cycles: int | None = None
+    # The cycles of the first sample, with cold caches.
     first_run_cycles: int | None = None
+    # The prediction for this `place`, if the board is known.
     modelled_cycles: int | None = omittable(None)
+    # The cycles of each layer, with --profile.
     layers: tuple[MeasuredLayer, ...] = omittable(())
+    # Lines for the user.
     remarks: tuple[str, ...] = omittable(())
+    # Whether repeated runs gave different counts.
     unsteady: bool = omittable(False)

@@ -78,15 +78,25 @@ class UpdatableCode(Model):
       for older modules.
     """
 
+    # Identifies the code; an image of weights names it.
     code_id: Sha256
+    # A digest of the model's operators and their positions.
     operators: Sha256
+    # The input shapes that the user has fixed.
     shapes: dict[str, tuple[int, ...]] = omittable({})
+    # The TFLite signature that the user has named.
     signature: str | None = omittable(None)
+    # The class names that the user has given.
     classes: tuple[str, ...] = omittable(())
+    # The class index of a decision that is built into the model.
     decided_class: int | None = omittable(None)
+    # The threshold of that decision.
     decision_threshold: float | None = omittable(None)
+    # Whether the code uses floating point.
     has_floats: bool = omittable(False)
+    # Whether its images of weights hold a test sequence.
     has_test_sequence: bool = omittable(False)
+    # Whether its floats stop at the largest one.
     saturates: bool = omittable(False)
 
 

@@ -67,14 +67,23 @@ class LayerWork(Model):
     `function` is the layer's C function, and `calls` says how often one inference calls it.
     """
 
+    # The layer's kind and index in the model.
     operator: str
+    # The name of its output there.
     name: str
+    # Its multiply-accumulates.
     macs: Count
+    # Its own code and constants, without shared kernels.
     flash_bytes: Count
+    # The part of the arena that is in use while it runs.
     ram_bytes: Count
+    # What it executes, from which its cycles on a board are computed.
     work: Work
+    # Its C function.
     function: str = omittable("")
+    # How often one inference calls that.
     calls: Count = omittable(1)
+    # Why it lacks the fast kernel that such layers usually get.
     why_slow: str = omittable("")
 
 
@@ -191,28 +200,46 @@ class LayerProfile(Model):
     that such layers usually get.
     """
 
+    # The layer's kind and index in the model.
     operator: str
+    # The name of its output there.
     name: str
+    # Its cycles in one inference.
     cycles: int
+    # Its instructions in one inference.
     instructions: int | None
+    # Its multiply-accumulates.
     macs: int
+    # `macs` divided by `cycles`.
     macs_per_cycle: float
+    # Its own code and constants, without shared kernels.
     flash_bytes: int
+    # The part of the arena that is in use while it runs.
     ram_bytes: int
+    # Why it lacks the fast kernel that such layers usually get.
     why_slow: str = omittable("")
 
 
 class ModuleProfile(Model):
     """The time and energy of one inference on `board`; `wait_cycles` are memory stalls."""
 
+    # The board's name.
     board: str
+    # How the cycles were obtained.
     level: Level
+    # All cycles of one inference.
     cycles: int
+    # Those in which the core waits for memory.
     wait_cycles: int
+    # The instructions of one inference.
     instructions: int | None
+    # Its time; None if the clock is not known.
     milliseconds: float | None
+    # Its energy; None if the power is not known.
     microjoules: float | None
+    # The same for each layer.
     layers: tuple[LayerProfile, ...] = ()
+    # How far to trust a time that was not measured.
     time_error: TimeError | None = omittable(None)
 
 

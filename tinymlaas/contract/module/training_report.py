@@ -27,13 +27,21 @@ class TrainingCandidate(Model):
     It is None if the candidate does not fit the limits. With `too_slow`, only its time does not.
     """
 
+    # The model's name for people.
     name: str
+    # The readings that one inference takes.
     window: int
+    # Its balanced accuracy, AUC, F1 or R²; None if it does not fit the limits.
     score: float | None
+    # The estimated cycles of one inference.
     cycles: int
+    # The estimated flash.
     flash_bytes: int
+    # The estimated RAM.
     ram_bytes: int
+    # Whether the search has chosen it.
     chosen: bool = False
+    # Whether only its time breaks the limits.
     too_slow: bool = omittable(False)
 
 

@@ -67,14 +67,23 @@ class Limits(Model):
     `seconds` is the longest time of an inference on the board. Older schedulers refuse it.
     """
 
+    # The most flash.
     flash_bytes: Bytes | None = None
+    # The most RAM.
     ram_bytes: Bytes | None = None
+    # The most instructions of one inference.
     instructions: Annotated[int, Field(ge=0, le=1 << 60)] | None = None
+    # The largest difference from the given model, as a share of the output's range.
     error: Annotated[float, Field(ge=0, allow_inf_nan=False)] | None = None
+    # The least share of labelled samples that are classified correctly.
     accuracy: Share | None = None
+    # The most accuracy that compressing may lose, as a share.
     loss: Share | None = omittable(None)
+    # Limits on single figures, such as the recall of one class.
     metrics: MetricLimits | None = omittable(None)
+    # Whether a candidate that quantising has damaged may win.
     accept_loss: bool = omittable(False)
+    # The longest time of an inference on the board.
     seconds: Annotated[float, Field(gt=0, le=4e9, allow_inf_nan=False)] | None = omittable(None)
 
 

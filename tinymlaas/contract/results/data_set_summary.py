@@ -43,17 +43,31 @@ class DataSetSummary(CodedModel):
 
     DEFAULT_CODE = "data-set-note"
 
+    # What the files hold.
     kind: Literal["sensor", "audio", "pictures"]
+    # The number of files.
     files: int
+    # The number of recordings or pictures in them.
     recordings: int
+    # The names of the splits, such as train and test.
     splits: tuple[str, ...]
+    # The names of the classes.
     classes: tuple[str, ...]
+    # The names of the people, machines or files that the data comes from.
     groups: tuple[str, ...]
+    # The readings in a second.
     rate: float | None = None
+    # The values in one reading.
     width: int | None = None
+    # The names of these values, if they have names.
     axes: tuple[str, ...] = ()
+    # The readings in the shortest, the median and the longest recording.
     lengths: tuple[int, int, int] | None = None
+    # The amount of data for each class and split.
     parts: tuple[DataSetPart, ...]
+    # How the data was read, and what was left out.
     notes: Sentences = ()
+    # The role of each column of its tables.
     columns: tuple[ColumnUse, ...] = omittable(())
+    # Sketches of the data; only a farm's job has them.
     preview: DataPreview | None = omittable(None)

@@ -91,23 +91,41 @@ class DetectionReport(CodedModel):
 
     DEFAULT_CODE = "run-note"
 
+    # The number of recordings.
     files: int
+    # The number of labelled events in them.
     events: int
+    # The length of all recordings.
     seconds: float
+    # The part of that outside the events.
     background_seconds: float
+    # The time from one inference to the next.
     hop_seconds: float
+    # The seconds after an event's end for which a hit is still right.
     tolerance: float
+    # What has computed the scores.
     machine: str
+    # The settings that were evaluated.
     detector: Detector
+    # Where these come from.
     origin: Origin
+    # The metrics with these settings.
     evaluation: Evaluation
+    # The misses, false accepts and delay with these settings.
     point: OperatingPoint
+    # The same for other thresholds.
     thresholds: tuple[OperatingPoint, ...]
+    # The first 10,000 false accepts.
     wrong_hits: tuple[Finding, ...]
+    # The first 10,000 missed events.
     missed: tuple[Finding, ...]
+    # A line for each limit that is not met.
     broken: Sentences = ()
+    # A line for each limit that the recordings are too short to confirm.
     doubts: Sentences = ()
+    # Lines for the user.
     remarks: Sentences = ()
+    # The path of the module with the settings in its header, if one was asked for.
     written: str | None = None
 
 

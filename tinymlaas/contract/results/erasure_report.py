@@ -20,11 +20,19 @@ class ErasureReport(Model):
     objects, and `compacted` that SeaweedFS has removed their bytes from its files.
     """
 
+    # The store's name.
     store: str
+    # Whose data it is.
     tenant: str
+    # Whether the data was deleted, and not only listed.
     erased: bool
+    # The number and size of the objects of each kind.
     parts: dict[str, ErasedPart]
+    # The shared objects that stay, because other tenants use them.
     kept: ErasedPart
+    # The keys of the objects.
     keys: tuple[str, ...]
+    # What the server still has of the deleted objects.
     remains: tuple[str, ...] = ()
+    # Whether SeaweedFS has removed their bytes from its files.
     compacted: bool = False

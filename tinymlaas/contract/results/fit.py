@@ -38,25 +38,45 @@ class BoardFit(CodedModel):
 
     DEFAULT_CODE = "board-note"
 
+    # The board's name.
     board: str
+    # Its microcontroller.
     mcu: str
+    # Its processor's kind.
     core: Core
+    # Its flash in bytes, over all regions; 0 if it is not limited.
     flash_capacity: int
+    # The same for its RAM.
     ram_capacity: int
+    # Whether the model fits.
     verdict: Verdict
+    # How the sizes were obtained.
     level: Level | None = None
+    # The compiler of the candidate that leaves most room.
     compiler: str | None = None
+    # That candidate's kernel library.
     kernels: str | None = None
+    # That candidate's compiler options.
     options: dict[str, str] = {}
+    # The flash that it needs.
     flash_bytes: int | None = None
+    # The RAM that it needs.
     ram_bytes: int | None = None
+    # The instructions of one inference.
     instructions: int | None = None
+    # The cycles of one inference.
     cycles: int | None = omittable(None)
+    # The time of one inference.
     milliseconds: float | None = omittable(None)
+    # The energy of one inference.
     microjoules: float | None = omittable(None)
+    # How the time was obtained.
     time_level: Level | None = omittable(None)
+    # How far to trust it.
     time_error: TimeError | None = omittable(None)
+    # What the verdict rests on.
     reasons: Sentences = ()
+    # Identifies the module that was verified.
     module_digest: str | None = None
 
 

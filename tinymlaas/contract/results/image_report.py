@@ -18,14 +18,25 @@ class ImageReport(CodedModel):
 
     DEFAULT_CODE = "module-note"
 
+    # The image's path.
     file: str
+    # The module's name.
     name: str
+    # The image's version; a device takes only a higher one than it has run.
     version: int
+    # The size of the file.
     bytes: int
+    # The SHA-256 of the file.
     digest: str
+    # Its SHA-256 with zeros for signature, version and task.
     unsigned_digest: str
+    # The simulated machine that has run it.
     machine: str
+    # The instructions of one inference; None if they cannot be counted.
     instructions: int | None
+    # Lines for the user.
     remarks: Sentences = ()
+    # For an image of weights: the code that it belongs to.
     code_id: str | None = omittable(None)
+    # The accuracy of new weights on labelled samples, as a share.
     accuracy: float | None = omittable(None)

@@ -158,65 +158,125 @@ class CandidateReport(CodedModel):
 
     model_config = ConfigDict(json_schema_extra=_add_verdict_to_schema)
 
+    # The compiler's name.
     compiler: str
+    # The kernel library.
     kernels: str
+    # The compiler's options.
     options: dict[str, str] = {}
+    # How the build has ended.
     status: CandidateStatus
+    # Why it has ended so, or remarks on the module.
     reasons: Sentences = ()
+    # The kind of the `reasons`.
     reason_code: ReasonCode | None = omittable(None)
+    # The digest of all that has gone into the build.
     action_digest: str | None = None
+    # The SHA-256 of the module's archive.
     module_digest: str | None = None
+    # The SHA-256 of the archive before the job added its facts.
     built_digest: str | None = omittable(None)
+    # The action that has added these, and has signed the module.
     finish_digest: str | None = omittable(None)
+    # Whether the store had the outcome.
     cached: bool = False
+    # What the compiler ran in: "bubblewrap" or "none".
     sandbox: str | None = None
+    # The whole linked image.
     flash_bytes: int | None = None
+    # Arena, data, bss and stack.
     ram_bytes: int | None = None
+    # The stack that an inference needs.
     stack_bytes: int | None = None
+    # The RAM that the module works in.
     arena_bytes: int | None = None
+    # The instructions of one inference.
     instructions: int | None = None
+    # The cycles of one inference on the job's board.
     cycles: int | None = omittable(None)
+    # The time of one inference there.
     milliseconds: float | None = omittable(None)
+    # The energy of one inference there.
     microjoules: float | None = omittable(None)
+    # How these three were obtained.
     cycle_level: Level | None = omittable(None)
+    # The real board on which the cycles were counted, and its clock.
     on_board: BoardTime | None = omittable(None)
+    # A stream's load, if the rate of its data is known.
     real_time: StreamTime | None = omittable(None)
+    # What an inference executes; the scheduler computes the cycles from it.
     work: Work | None = omittable(None)
+    # The same for the longest steps, if an inference can run in steps.
     long_steps: Annotated[tuple[Work, ...], Field(max_length=16)] = omittable(())
+    # The cycles of the longest step.
     longest_step_cycles: int | None = omittable(None)
+    # The work for the samples, if the time depends on the input.
     sample_work: SampleWork | None = omittable(None)
+    # The weights that could be copied to RAM.
     movable_weights: MovableWeights | None = omittable(None)
+    # The time of the slowest sample.
     worst_case: WorstCase | None = omittable(None)
+    # The time with empty caches.
     first_call: FirstCall | None = omittable(None)
+    # How far to trust a time that was not measured.
     time_error: TimeError | None = omittable(None)
+    # The largest difference from the model that was compiled.
     max_abs_error: float | None = None
+    # The same as a share of the output's range.
     max_rel_error: float | None = None
+    # Whether the outputs equal the reference's bit for bit.
     bit_exact: bool | None = None
+    # On how many inputs the errors were measured, and whether that check is weak.
     coverage: Coverage | None = omittable(None)
+    # Where the module was run.
     machine: str | None = None
+    # Set for a vendor's accelerator or core.
     chip: Chip | None = omittable(None)
+    # Set if weights and tensors lie in that chip.
     own_memory: OwnMemory | None = omittable(None)
+    # Whether the layers of a quantised model are computed in float.
     emulated: bool | None = omittable(None)
+    # Set if the module is judged by its loss in the task.
     own_arithmetic: OwnArithmetic | None = omittable(None)
+    # The threshold in the module's header.
     anomaly_threshold: AnomalyThreshold | None = omittable(None)
+    # How stack, instructions and errors were obtained.
     level: Level | None = None
+    # How flash, arena, sections and the rest of the RAM were obtained.
     size_level: Level | None = None
+    # The size of each linker section.
     sections: tuple[SectionUse, ...] = ()
+    # The use of each memory region.
     regions: tuple[RegionUse, ...] = ()
+    # Whether the job has quantised the model.
     quantised: bool = False
+    # Whether the quantised model keeps some layers in a wider type.
     mixed: bool = omittable(False)
+    # Whether the job has quantised only the weights.
     int8_weights: bool = omittable(False)
+    # The quantised model's largest error, as a share of the output's range.
     quantisation_error: float | None = None
+    # The share of labelled samples that the module gets right.
     accuracy: float | None = None
+    # Set if the job has compressed the model.
     compression: Compression | None = omittable(None)
+    # The loss against the original model.
     loss: Loss | None = omittable(None)
+    # The broken limits on metrics, and the damage, that keep it from winning.
     shortfalls: Sentences | None = omittable(None)
+    # What there are too few samples to tell.
     doubts: Sentences | None = omittable(None)
+    # The metrics of the module alone; only the winner has them.
     evaluation: Evaluation | None = omittable(None)
+    # The flash, as predicted before compiling.
     estimated_flash_bytes: int | None = None
+    # The RAM, as predicted before compiling.
     estimated_ram_bytes: int | None = None
+    # Whether it is Pareto-optimal in flash, RAM and speed.
     pareto: bool = False
+    # Why it was not chosen.
     lost: Sentence = ""
+    # Why it was chosen.
     won: Sentence = ""
     # Not data: it only lets a report that `--json` has printed with a `verdict` be read again.
     printed: Annotated[None, BeforeValidator(_drop_printed_verdict)] = Field(
@@ -401,18 +461,31 @@ class CompileResult(CodedModel):
     `training`, the path of the trained `model`, and that of an `image` of weights if it made one.
     """
 
+    # How the job has ended.
     status: ResultStatus
+    # Why it has ended so.
     reasons: Sentences = ()
+    # The archive's path.
     module: str | None = None
+    # The digest of all that has gone into the module's build.
     action_digest: str | None = None
+    # The winner's index in `candidates`.
     chosen: int | None = None
+    # The report of each candidate.
     candidates: tuple[CandidateReport, ...] = ()
+    # Set if the job has quantised the model, unless a compressed form was chosen.
     quantisation: QuantisationReport | None = None
+    # What was assumed in reading the model.
     notes: Sentences = omittable(())
+    # The cycles and memory of each layer, with --profile.
     profile: ModuleProfile | None = omittable(None)
+    # What to try if there is no module.
     hints: Sentences = omittable(())
+    # How well a trained model does.
     training: TrainingReport | None = omittable(None)
+    # The path of the trained model.
     model: str | None = omittable(None)
+    # The path of an image of its weights.
     image: str | None = omittable(None)
 
     @property
@@ -464,15 +537,25 @@ class VerifyReport(CodedModel):
 
     DEFAULT_CODE = "module-note"
 
+    # Always "ok".
     status: str = "ok"
+    # The first of the `signers`.
     signer: str
+    # The fingerprints of the distinct accepted keys.
     signers: tuple[str, ...] = ()
+    # The builder that they signed for.
     builder: str = ""
+    # Lines for the user.
     remarks: Sentences = ()
+    # Whether --rerun has run the golden inputs again.
     rerun: bool
+    # Where the module ran, and with what result; None if it never did.
     verification: Verification | None
+    # All tensors that --layers has compared.
     layers: tuple[LayerNumerics, ...] = ()
+    # Compares a board's time with the modelled one, with --serial.
     model_check: ModelCheck | None = omittable(None)
+    # The comparison with the model's framework, as the module records it.
     export: ExportCheck | None = omittable(None)
 
 
@@ -508,21 +591,39 @@ class RunReport(CodedModel):
     `Verification`.
     """
 
+    # The number of samples, or of a stream's hops.
     samples: int
+    # The share of samples whose class is the label.
     accuracy: float | None
+    # The most instructions of one sample.
     instructions: int | None
+    # The stack that was used.
     stack_bytes: int | None
+    # Where the module was run.
     machine: str
+    # How the figures were obtained.
     level: Level
+    # The values by sample and output, as the module stores them.
     outputs: tuple[tuple[tuple[float, ...], ...], ...]
+    # Lines for the user.
     remarks: Sentences = omittable(())
+    # What a detector has found, if one was given.
     hits: tuple[Hit, ...] | None = omittable(None)
+    # The clips or samples that `accuracy` is about, if they are fewer than `samples`.
     labelled: int | None = omittable(None)
+    # The result for each file of a folder.
     files: tuple[FileRun, ...] = omittable(())
+    # The scale and zero point of each output, if any is quantised.
     output_quantization: tuple[Quantization | None, ...] | None = omittable(None)
+    # Set if there are labels, an original model or stated meanings.
     evaluation: Evaluation | None = omittable(None)
+    # The time of one inference on a board.
     milliseconds: float | None = omittable(None)
+    # The cycles of one inference on a board.
     cycles: int | None = omittable(None)
+    # The clock of that board's core.
     clock_hz: int | None = omittable(None)
+    # The clock that has measured the time.
     timed_by: str = omittable("")
+    # The details of a run through a debug probe.
     measurement: Measurement | None = omittable(None)

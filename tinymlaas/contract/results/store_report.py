@@ -11,13 +11,21 @@ class StoreReport(Model):
     `keys` are the removed objects; `aborted_uploads` are multipart uploads of killed writers.
     """
 
+    # The store's name.
     store: str
+    # Whether the objects were only listed.
     dry_run: bool
+    # The number of removed objects.
     removed: int
+    # Their size.
     removed_bytes: int
+    # The number of objects that stay.
     kept: int
+    # Their size.
     kept_bytes: int
+    # The multipart uploads of killed writers that were aborted.
     aborted_uploads: int = 0
+    # The keys of the removed objects.
     keys: tuple[str, ...] = ()
 
 

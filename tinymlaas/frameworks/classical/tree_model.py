@@ -80,17 +80,26 @@ _OPERATORS = {
 
 @dataclass
 class TreeModel:
-    """Trees over `features` inputs, whose `width` predictions are ``link(scale * sums + base)``.
+    """Decision trees, whose predictions are ``link(scale * sums + base)``.
 
-    With `average` the sums are divided by the number of trees. With `linear`, each prediction has
-    one sum for a constant and then one for the coefficient of each feature. `missing` has, for each
-    feature, another value than NaN that also means that it is missing, give or take
-    `missing_margin`. With `zero_is_missing`, so does 0. `categories` has the values of
-    each categorical feature; those `from_pandas` are columns of that type in a DataFrame.
-    Where they are `texts`, the feature is a text's place among these.
-    `data_side` is +1 if training values may lie just above a threshold, and -1 if on it.
-    With `double` the library compares in float64. Of two classes, the second is predicted if its
-    probability is above `threshold`.
+    Attributes:
+        features: The number of inputs.
+        width: The number of predictions.
+        link: The function that is applied last.
+        scale: The factor on the sums of the trees.
+        base: What is added to each scaled sum.
+        average: Whether the sums are divided by the number of trees.
+        linear: Whether each prediction has one sum for a constant, and then one for the coefficient
+            of each feature.
+        missing: For each feature, another value than NaN that also means that it is missing.
+        missing_margin: How far a value may lie from that, and still be missing.
+        zero_is_missing: Whether 0 also means that a feature is missing.
+        categories: The values of each categorical feature.
+        texts: The texts of each feature that has them. The feature is a text's place among these.
+        from_pandas: Whether the categorical features are columns of that type in a DataFrame.
+        data_side: +1 if training values may lie just above a threshold, and -1 if on it.
+        double: Whether the library compares in float64.
+        threshold: Of two classes, the second is predicted if its probability is above this.
     """
 
     features: int

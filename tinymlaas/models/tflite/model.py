@@ -58,8 +58,18 @@ class TfliteSparsity:
 
 @dataclass(frozen=True)
 class TfliteTensor:
-    """One tensor. `shape` is what the interpreter allocates; `signature` has -1 where the shape may
-    change. `data_bytes` is None if the tensor is not a constant.
+    """One tensor of a TFLite model.
+
+    Attributes:
+        name: Its name in the file.
+        shape: What the interpreter allocates.
+        signature: The shape, with -1 where it may change.
+        type: The name of its element type, such as ``INT8``.
+        buffer: The index of its buffer in the model.
+        data_bytes: The size of its content; None if it is not a constant.
+        quantization: Its scales and zero points.
+        variable: Whether it keeps its value from one inference to the next.
+        sparsity: How it is stored, if it is sparse.
     """
 
     name: str
@@ -114,11 +124,18 @@ class TfliteGraph:
 
 @dataclass(frozen=True)
 class TfliteModel:
-    """All subgraphs (the first is the model) and the tensors of its signatures.
+    """A TFLite model's subgraphs, and the tensors of its signatures.
 
-    `signatures` are names with their subgraph; `bound` holds (subgraph, tensor) for all their
-    inputs and outputs, and `bound_names` what they call these. `external` says whether data lies
-    outside the flatbuffer. `constants` is the size of all buffers together, in bytes.
+    Attributes:
+        version: The version of TFLite's schema.
+        graphs: All subgraphs; the first is the model.
+        buffers: The number of buffers.
+        metadata_buffers: The indices of the buffers that hold metadata.
+        signatures: The name of each signature, with its subgraph.
+        bound: (subgraph, tensor) for all inputs and outputs of the signatures.
+        bound_names: What the signatures call these.
+        external: Whether data lies outside the flatbuffer.
+        constants: The size of all buffers together, in bytes.
     """
 
     version: int

@@ -45,20 +45,35 @@ class Module(Model):
     A module of an earlier version is `without_record` of them. `classes` are those in its header.
     """
 
+    # The SHA-256 of the module's file.
     digest: str
+    # Its key in the store.
     key: str
+    # The prefix of its symbols.
     name: str
+    # The SHA-256 of its model.
     model_digest: str
+    # The processor's kind that it is for.
     core: str
+    # The compiler that its manifest names.
     compiler: str
+    # The kernel library that its manifest names.
     kernels: str
+    # The compiler's version in its manifest.
     version: str
+    # The id of the compiler's build.
     build: str
+    # The tenants whose jobs have received it.
     tenants: tuple[str, ...]
+    # The compilers that really built it, or whose code is in it.
     made_by: tuple[Maker, ...] = omittable(())
+    # What an older manifest gets wrong.
     remark: str = omittable("")
+    # The SHA-256 of the user's other files, by their names in the provenance.
     sources: dict[str, str] = omittable({})
+    # Whether it is of an earlier version, which did not record these.
     without_record: bool = omittable(False)
+    # The class names in its header.
     classes: tuple[str, ...] = omittable(())
 
 

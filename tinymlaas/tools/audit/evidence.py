@@ -80,13 +80,21 @@ class Evidence(Model):
     `files` maps the path of each member to its SHA-256.
     """
 
+    # The version of the file's format.
     format: Literal[1] = 1
+    # The module's name.
     name: str
+    # When the file was made.
     made: datetime
+    # The version of tinymlaas that has made it.
     tinymlaas: str
+    # The fingerprint of the key that has signed it.
     signer: str
+    # The outcome of running the module's test vectors.
     tests: Check
+    # The outcome of rebuilding the module.
     rebuild: Check
+    # The SHA-256 of each member, by its path.
     files: dict[str, str]
 
 

@@ -67,8 +67,22 @@ _OTHER_CODE = (
 
 @dataclass(frozen=True)
 class Request:
-    """The recordings, limits and settings for evaluating an event detector; see
-    `evaluate_detector`.
+    """The recordings, limits and settings with which `evaluate_detector` evaluates a detector.
+
+    Attributes:
+        recordings: Files or folders, or logs in memory.
+        events: A table of the events in all recordings.
+        limits: The limits on misses, false accepts and delay.
+        threshold: The score from which the detector fires.
+        smooth: The hops over which the scores are averaged.
+        pause: The hops after a hit in which there is no other.
+        ignore: The classes that do not trigger the detector.
+        positive: The labels or folder names that mark events.
+        tolerance: The seconds after an event's end for which a hit is still right.
+        simulate: Whether the module has to run in the simulator.
+        columns: The columns of a log that the model takes.
+        known_headings: The column headings that the module's record has.
+        label_column: The column of a log with the labels.
     """
 
     recordings: Sequence[Path | UserFile]

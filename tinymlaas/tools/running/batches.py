@@ -65,11 +65,18 @@ class RunOutcome:
 class BatchRunner:
     """Runs a module on data in pieces that fit into memory and into a simulator's time limit.
 
-    `run` runs a list of samples. Its keyword `resets` lists the samples before which a stream is
-    reset, and its keyword `arena` continues a sequence from the memory that the previous piece
-    left; see `run_module`. `original`, if given, computes the original model's outputs for the same
-    samples. With `on_board` a whole file is run at once, since a board takes no arena and has no
-    time limit.
+    Attributes:
+        manifest: The module's manifest.
+        tensors: The inputs and outputs that the samples are read for.
+        run: Runs a list of samples; see `run_module`. Its keyword `resets` lists the samples before
+            which a stream is reset. Its keyword `arena` continues a sequence from the memory that
+            the previous piece left.
+        original: Computes the original model's outputs for the same samples.
+        sequence: Whether the samples continue each other, so that state is kept between them.
+        progress: Is told which piece runs.
+        on_board: Whether a whole file is run at once, since a board takes no arena and has no time
+            limit.
+        file_pattern: Selects and labels the files of a folder.
     """
 
     manifest: ModuleManifest

@@ -138,16 +138,27 @@ class OidcRule(Model):
     A rule without `audience` admits only tokens that have none, and must name their `client_id`.
     """
 
+    # The provider, as its tokens name it in `iss`.
     issuer: Annotated[str, AfterValidator(_validate_issuer)]
+    # What a token's `aud` must be; None admits only tokens without one.
     audience: Annotated[str, Field(min_length=1)] | None = None
+    # The most that a token is allowed.
     scopes: _Scopes
+    # What stands before our scopes in a token's own list.
     scope_prefix: str | None = None
+    # The tenant of all matching tokens; give this or `tenant_claim`.
     tenant: TenantName | None = None
+    # The claim that names a token's tenant.
     tenant_claim: str | None = None
+    # For each claim, the patterns of which it must match one.
     claims: Annotated[dict[str, tuple[str | bool | int, ...]], BeforeValidator(_flatten)] = {}
+    # The address of the provider's signing keys.
     jwks_uri: _Url | None = None
+    # A file with these keys.
     jwks_file: _File | None = None
+    # A file with the token that the keys are requested with.
     token_file: _File | None = None
+    # The certificates that vouch for the server of the keys.
     ca_file: _File | None = None
 
     @model_validator(mode="after")

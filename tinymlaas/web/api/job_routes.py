@@ -168,13 +168,21 @@ class Candidates(Model):
     training's figures may not hold on a device. `doubt` is the first of these.
     """
 
+    # The status of each candidate.
     candidates: tuple[CandidateStanding, ...]
+    # The module's name.
     name: str | None = omittable(None)
+    # The board's name.
     board: str | None = omittable(None)
+    # The board's profile, if the order had one.
     device: DeviceProfile | None = omittable(None)
+    # Whether the job trains its model.
     is_training: bool = omittable(False)
+    # Says in words whether the module fits and was verified.
     headline: str = omittable("")
+    # The first of the `doubts`.
     doubt: str = omittable("")
+    # Why a training's figures may not hold on a device.
     doubts: tuple[str, ...] = omittable(())
 
 

@@ -93,17 +93,28 @@ class RequestContext:
     once the server drains, and `recalled` once another tenant needs the space of the body.
     """
 
+    # The token's tenant and scopes.
     grant: Grant
+    # The request's headers.
     headers: Mapping[str, str]
+    # Whether the method is HEAD, which is routed as GET.
     head_only: bool
+    # What the routes reach the farm through.
     services: Services | None
+    # The farm's keyring file.
     keyring: Path | None
+    # Reads the request's body.
     bodies: BodyReader
+    # Limits the requests that the API serves at a time.
     limiter: RequestLimiter
+    # Checks the token again, and raises as the first check would.
     grant_now: Callable[[], Coroutine[Any, Any, Grant]]
+    # Is done once the server drains.
     stopping: Future[None]
+    # Whether the request shows signs of a proxy.
     is_proxied: bool = False
     answers_early: bool = False  # the operator's choice for long waits; see `waiting`
+    # Is done once another tenant needs the space of the body.
     recalled: Future[None] = field(default_factory=Future)
 
     def run_blocking(self, call: Callable[[], T]) -> T | None:

@@ -50,15 +50,25 @@ class Pages:
     the path `prefix`, which their links have.
     """
 
+    # Takes the Accept header, and returns the content type and body of /metrics.
     metrics: Callable[[str], tuple[str, bytes]]
+    # Answers /healthz; bad only if a restart would help.
     alive: Callable[[], Health]
+    # Answers /readyz.
     ready: Callable[[], Health]
+    # Serves all other paths.
     site: Site | None = None
+    # The answer to other paths if there is no `site`.
     otherwise: str = "only /metrics, /healthz and /readyz are served"
+    # Gets the HTTP status of each of the site's answers.
     answered: Callable[[int], None] = lambda status: None
+    # Serves everything below /v1/.
     api: ASGIApp | None = None
+    # Answers a scheduler's /backlog.
     backlog: Callable[[], HttpResponse] | None = None
+    # Serves the browser app; returns None for other requests.
     app: Callable[[Request], HttpResponse | None] = lambda request: None
+    # A further path below which the pages are served, and which their links have.
     prefix: str = ""
 
 
