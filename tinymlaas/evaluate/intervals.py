@@ -1,6 +1,7 @@
 """Computes 95% confidence intervals for shares, differences of shares, RMS errors, AUCs and rates.
 
 Counts may be fractions: samples whose errors go together count for less than one each.
+In the formulas, z is the normal distribution's quantile and t is Student's.
 """
 
 from __future__ import annotations
@@ -30,7 +31,11 @@ def clamped_interval(
 
 
 def wilson(hits: float, count: float) -> Interval:
-    """Return `hits` out of `count` with Wilson's score interval; 0 to 1 if there is no sample."""
+    """Return `hits` out of `count` with Wilson's score interval; 0 to 1 if there is no sample.
+
+    With p = hits / n, the ends are (hits + z²/2 ± z √(n p (1 − p) + z²/4)) / (n + z²).
+    See Wilson, Journal of the American Statistical Association 22, 1927.
+    """
     if count <= 0:
         return Interval(value=0.0, low=0.0, high=1.0)
     value = min(hits / count, 1.0)
@@ -44,6 +49,7 @@ def paired_drop_intervals(lost: Floats, won: Floats, count: Floats) -> list[Inte
 
     Of `count` samples, `lost` were hits only before and `won` only afterwards. The interval is the
     score interval of Tango (Statistics in Medicine 17, 1998), which holds for few samples too.
+    Its ends are the drops d at which (lost − won − n d) / √variance(d) is ±z, found by bisection.
     """
     n = np.maximum(count, 1e-9)
 
@@ -66,7 +72,11 @@ def paired_drop_intervals(lost: Floats, won: Floats, count: Floats) -> list[Inte
 
 
 def newcombe_difference(before: Interval, after: Interval) -> Interval:
-    """Return `before` minus `after` by Newcombe's method, which ignores that they are paired."""
+    """Return `before` minus `after` by Newcombe's method, which ignores that they are paired.
+
+    Each side's margin is √(a² + b²), where a and b are the margins of the two intervals that move
+    the difference to that side. See Newcombe, Statistics in Medicine 17, 1998.
+    """
     value = before.value - after.value
     below = sqrt((before.value - before.low) ** 2 + (after.high - after.value) ** 2)
     above = sqrt((before.high - before.value) ** 2 + (after.value - after.low) ** 2)
@@ -81,6 +91,9 @@ def rms_interval(
     The interval is one for the logarithm of the mean, since squares are skewed. No spread shows
     what is too rare to be among the samples, so the upper end allows for three more samples
     (the rule of three), each with the square `unseen`.
+
+    With f = exp(t × the mean's relative standard error / 2), for n independent samples:
+    low = RMS / f, and high = √((RMS × f)² + 3 × unseen / n).
     """
     count = max(dependence.count_independent(squares), 2.0)
     mean = float(squares.mean())
@@ -127,7 +140,8 @@ def rate(count: int, time: float) -> Interval:
     """Return `count` events per unit of `time`, with the one-sided bound of a Poisson process.
 
     No event in the time T gives 3/T. The bound is exact for few events. For many it is that of
-    Wilson and Hilferty, which is then within 0.01%.
+    Wilson and Hilferty, which is then within 0.01%:
+    n (1 − 1 / (9 n) + z / (3 √n))³ / T, with n = count + 1.
     """
     n = count + 1
     high = n * (1 - 1 / (9 * n) + _Z_ONE_SIDED / (3 * sqrt(n))) ** 3
@@ -142,6 +156,8 @@ def rate(count: int, time: float) -> Interval:
 def median_interval(values: Floats) -> Interval:
     """Return the median, between the two ranked values that enclose it with 95% confidence.
 
+    This is the interval of the sign test, by the normal approximation: of n values,
+    (n − 1 − z √n) / 2 lie outside it on each side.
     Of fewer than six values these are the extremes, which give less confidence.
     """
     ordered = np.sort(values)

@@ -124,7 +124,11 @@ class Replicates:
 
 
 def _jackknife_margin(replicates: Array) -> float:
-    """Return half the width of a 95% interval, from the `replicates` that each lack one fold."""
+    """Return half the width of a 95% interval, from the `replicates` that each lack one fold.
+
+    This is the delete-a-group jackknife. For k replicates x, with Student's t:
+    margin = t √((k − 1) / k × Σ (x − mean)²).
+    """
     measured = replicates[~np.isnan(replicates)]
     if len(measured) < 2:
         return 0.0

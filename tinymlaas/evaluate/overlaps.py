@@ -21,7 +21,10 @@ def count_per_class(classes: Array, mask: Array, width: int) -> Array:
 def overlap_share(
     name: MetricName, hits: Array, predicted_counts: Array, true_counts: Array, folds: Array
 ) -> Array:
-    """Return the IoU or F1 of each replicate and class, from counts for each sample and class."""
+    """Return the IoU or F1 of each replicate and class, from counts for each sample and class.
+
+    IoU = hits / (predicted + true − hits), and F1 = 2 × hits / (predicted + true).
+    """
     hits, predicted_counts, true_counts = (
         replicate_sums(counts, folds) for counts in (hits, predicted_counts, true_counts)
     )

@@ -18,7 +18,10 @@ _MIN_VARIATION = 1e-9  # of all samples' variation; less is what rounding leaves
 def regression_figures(
     truth: Array, original: Array | None, module: Array, folds: Array
 ) -> Iterator[Replicates]:
-    """Yield R² and the mean absolute error of each predicted value."""
+    """Yield R² and the mean absolute error of each predicted value.
+
+    R² = 1 − Σ (prediction − truth)² / Σ (truth − its mean)².
+    """
     columns = truth[0].size if truth[0].size <= _MAX_COLUMNS else 1
     expected = _finite(truth).reshape(len(truth), -1, columns)
     centred = expected - expected.mean(axis=(0, 1))

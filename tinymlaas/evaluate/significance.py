@@ -17,6 +17,8 @@ def t_test_greater(these: Floats, those: Floats) -> float:
     """Return the p-value of a one-sided t-test; a small one means `these` exceed `those`.
 
     The variance is pooled, so `these` may be a single value. There must be three values in all.
+    For m and n values, t = the difference of the means / √(variance × (1/m + 1/n)), with
+    m + n − 2 degrees of freedom.
     """
     freedom = len(these) + len(those) - 2
     variance = (these.var() * len(these) + those.var() * len(those)) / freedom
