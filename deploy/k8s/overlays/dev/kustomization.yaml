@@ -41,14 +41,6 @@ patches:
       metadata: {name: any}
   - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=worker}
     path: short.yaml
-  # On Docker Hub, the name tinymlaas is a stranger's.
-  - target: {kind: Deployment, labelSelector: app.kubernetes.io/component=worker}
-    patch: |-
-      - {op: add, path: /spec/template/spec/initContainers/0/imagePullPolicy, value: Never}
-      - {op: add, path: /spec/template/spec/initContainers/1/imagePullPolicy, value: Never}
-  - target: {kind: Deployment}
-    patch: |-
-      - {op: add, path: /spec/template/spec/containers/0/imagePullPolicy, value: Never}
 images:
   - {name: tinymlaas/scheduler, newTag: dev}
   - {name: tinymlaas/worker-tvm, newTag: dev}
