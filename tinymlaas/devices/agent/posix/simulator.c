@@ -404,17 +404,17 @@ static bool is_time(uint32_t *at, uint32_t every, uint32_t now)
 static void step(struct device *device, uint32_t now)
 {
     struct tinymlaas_agent *agent = &device->agent;
-    bool due = (int32_t)(now - device->due) >= 0, heard = false;
+    bool due = (int32_t)(now - device->due) >= 0, has_datagram = false;
     uint8_t datagram[2048];
     ssize_t bytes;
 
     while (device->line->revents != 0 && (bytes = recv(device->line->fd, datagram, sizeof datagram, 0)) > 0) {
         if (!is_lost() && !(switches.sleeps && seconds(0) - device->sent_at > AWAKE_SECONDS)) {
             tinymlaas_agent_receive(agent, datagram, (uint32_t)bytes);
-            heard = true;
+            has_datagram = true;
         }
     }
-    if (!due && !heard) {
+    if (!due && !has_datagram) {
         return;
     }
     device->due = due ? now + 1 : device->due;
