@@ -37,8 +37,8 @@ A model that is not supported is rejected with the reason given here.
 
 Each test is listed under the operator it is named for.
 
-| operator | pass without TVM | with TVM | of | why others need TVM or are rejected |
-| --- | ---: | ---: | ---: | --- |
+| operator | pass without TVM | with TVM | of |
+| --- | ---: | ---: | ---: |
 """
 
 
@@ -87,13 +87,18 @@ def render(results: list[Result]) -> str:
         groups[topic(result, known)].append(result)
     for name in sorted(groups, key=str.lower):
         group = groups[name]
-        reasons = sorted({escape(r.reason or r.needs_tvm) for r in group} - {""})
         alone = count_without_tvm(group)
         passed = sum(r.status == PASSED for r in group)
-        text += f"| {name} | {alone} | {passed} | {len(group)} | {'<br>'.join(reasons)} |\n"
+        text += f"| {name} | {alone} | {passed} | {len(group)} |\n"
     text += "\n## By test\n\nEvery test that is not listed here passes without TVM.\n"
-    text += "\n| test | result |\n| --- | --- |\n"
-    return text + "".join(f"| {r.name} | {outcome(r)} |\n" for r in results if outcome(r) != PASSED)
+    text += "\n| tests | result |\n| --- | --- |\n"
+    names_by_outcome: dict[str, list[str]] = defaultdict(list)
+    for result in results:
+        if outcome(result) != PASSED:
+            names_by_outcome[outcome(result)].append(result.name)
+    for cell, names in names_by_outcome.items():
+        text += f"| {', '.join(names)} | {cell} |\n"
+    return text
 
 
 def count_without_tvm(results: list[Result]) -> int:
@@ -104,7 +109,7 @@ def count_without_tvm(results: list[Result]) -> int:
 def outcome(result: Result) -> str:
     """Return the second column of a test's row."""
     if result.needs_tvm:
-        return f"{PASSED} with TVM"
+        return f"{PASSED} with TVM: {escape(result.needs_tvm)}"
     return f"{result.status}: {escape(result.reason)}" if result.reason else result.status
 
 

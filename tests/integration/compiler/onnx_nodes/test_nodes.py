@@ -13,7 +13,7 @@ from tests.integration.compiler.onnx_nodes.driver import PASSED, REJECTED, Drive
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase, collect
 
 CHUNKS = 240
-ROW = re.compile(r"^\| (test_\S+) \| (.+) \|$")
+ROW = re.compile(r"^\| (test_[^|]+) \| (.+) \|$")
 
 
 @pytest.fixture(scope="session")
@@ -25,7 +25,8 @@ def cases() -> list[NodeCase]:
 def documented(cases: list[NodeCase]) -> dict[str, str]:
     """The page says that every case without a row passes."""
     rows = (ROW.match(line) for line in TABLE.read_text().splitlines())
-    return {case.name: PASSED for case in cases} | {row[1]: row[2] for row in rows if row}
+    outcomes = {name: row[2] for row in rows if row for name in row[1].split(", ")}
+    return {case.name: PASSED for case in cases} | outcomes
 
 
 @pytest.fixture(scope="session")
