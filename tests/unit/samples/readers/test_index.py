@@ -231,6 +231,16 @@ def test_text_that_a_spreadsheet_would_change_stays_text(text):
     assert parse_index(IndexFile("index.csv", written)).rows[0].label == text
 
 
+@pytest.mark.parametrize("separator", [";", "\t"])
+@pytest.mark.parametrize("text", ["a;=1+1;.csv", "a\t@b", "a; -1", "a\n=1", "a;'=1", "=a;;+1"])
+def test_a_spreadsheet_with_another_separator_finds_no_formula(text, separator):
+    written = format_index([IndexRow(text, label=text)], in_seconds=False)
+    rows = csv.reader(io.StringIO(written.decode()), delimiter=separator)
+    assert not [cell for row in rows for cell in row if cell.strip().startswith((*"=+-@",))]
+    (row,) = parse_index(IndexFile("index.csv", written)).rows
+    assert (row.file, row.label) == (text, text)
+
+
 @pytest.mark.parametrize("text", ["walk", "12", "-1", 'a, "b"', "two\nlines", "走る", "2024/1.csv"])
 def test_other_text_is_written_as_it_is(text):
     written = format_index([IndexRow("a.csv", label=text)], in_seconds=False)

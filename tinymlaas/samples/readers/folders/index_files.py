@@ -55,6 +55,10 @@ _NEEDS_APOSTROPHE = re.compile(
     rf"[-=+@'#\s].*|.*\s|true|false|na|nan|(?=.*\d)(?:[\d\W]|{_MONTH}|e(?=[-+\d])|[ap]m$)+",
     re.IGNORECASE | re.DOTALL,
 )
+# A spreadsheet with another separator also begins cells within ours, whether or not these are in
+# quotes. So a formula that follows such a separator gets an apostrophe too.
+_INNER_FORMULA = re.compile(r"""([;|\t\r\n])(?=[ "]*[-=+@'])""")
+_INNER_APOSTROPHE = re.compile(r"""([;|\t\r\n])'(?=[ "]*[-=+@'])""")
 _PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,10}")
 _ROW_NUMBER = re.compile(r"([0-9]{1,3}(?:[,. '\u00a0\u202f][0-9]{3}){1,3}|[0-9]{1,12})(?:[.,]0+)?")
 _Value = TypeVar("_Value")
@@ -150,10 +154,12 @@ def format_index(rows: Sequence[IndexRow], *, in_seconds: bool) -> bytes:
 
 def _protect(text: str) -> str:
     is_safe = _PLAIN_INTEGER.fullmatch(text) or not _NEEDS_APOSTROPHE.fullmatch(text)
+    text = _INNER_FORMULA.sub(r"\1'", text)
     return text if is_safe else f"'{text}"
 
 
 def _unprotect(cell: str) -> str:
+    cell = _INNER_APOSTROPHE.sub(r"\1", cell)
     if cell.startswith("'"):
         return cell[1:]
     return "" if cell.strip() in _MISSING else cell.strip()
