@@ -143,3 +143,18 @@ def test_headings_name_printed_values(tmp_path):
 def test_a_table_with_numbers_in_its_text_stays_a_table(headings, style, tmp_path):
     data = read(write(tmp_path / "log.csv", *headings, *print_rows(style)))
     np.testing.assert_array_equal(data.recordings[0].readings, X)
+
+
+def test_a_number_in_a_leading_label_is_no_input(tmp_path):
+    for seed, label in enumerate(("idle 1.5", "wave 2.5")):
+        lines = print_rows(label + ",{:.3f},{:.3f},{:.3f}", noise(seed))
+        write(tmp_path / label[:4] / "1.csv", *lines)
+    data = read(tmp_path)
+    assert data.classes == ("idle", "wave")
+    np.testing.assert_array_equal(data.recordings[0].readings, X)
+
+
+def test_a_first_axis_at_rest_is_no_label():
+    text = "\n".join([*print_rows("Accel 0.000, {:.3f}, {:.3f}"), ""])
+    readings = read_log(text.encode(), "log", ColumnSelection(3))[0]
+    np.testing.assert_array_equal(readings, np.column_stack([np.zeros(len(X)), X[:, :2]]))

@@ -29,6 +29,7 @@ from tinymlaas.samples.readers.tables.table_text import HEAD_LINES
 
 _MAX_LINES_PER_ROW = 24
 _MAX_LINE_CHARS = 2000
+_MIN_LABELLED_ROWS = 10
 _MIN_CYCLE_SHARE = 0.6  # of the lines that are looked at
 _MAX_PLAIN_SHARE = 0.2  # lines of plain numbers, for each printed one
 _STAMP = (
@@ -58,6 +59,7 @@ _PREFIXED = re.compile(
     r"""[^,;|\t]{0,80}?[^\W\d][^:=,;|\t]{0,40}?(?:[:=][\s"'\[({<]*[-+]?[\d.]+| [-+]?\d+\.\d+)"""
     r"(?:[eE][-+]?\d+)?(?:[\s,;|]|$)"
 )
+_NUMBERED_LABEL = re.compile(r"[^\W\d][^:=]* [-+]?\d+\.(\d+)")
 _DECIMAL_WITH_UNIT = re.compile(r"[-+]?\d+\.\d+ ?([^\d\s._,][^\d\s]{0,7}[23]?)")
 _LONE_DIGIT = re.compile(r"(?<![\w.])\d|\d\.\d")
 _FILE_NAME = re.compile(r"\d_|_\d|\d\.[^\W\d]")
@@ -106,7 +108,7 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     filled_at = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
     cycle = _rotate_to_start(style.shapes, shapes, printed, filled_at)
     rows = _find_rows(cycle, shapes, filled_at)
-    if not rows:
+    if not rows or (len(cycle) == 1 and _begin_with_label([printed[row[0]] for row in rows])):
         return lines, ()
     first_row = "\n".join(printed[index] for index in rows[0])
     texts = [""]
@@ -124,6 +126,20 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
             return lines, ()  # a table with some columns of text
         names = above
     return _join_values(lines, parts, rows, first_row), names
+
+
+def _begin_with_label(lines: Sequence[str]) -> bool:
+    """Return whether `lines` are a table whose first cell is one label, such as ``idle 1.5``.
+
+    The x of ``Accel 0.00, 0.01, 0.98`` may be constant too, but it has the decimals of y and z.
+    """
+    label, *cells = _split_cells(lines[0]) or [""]
+    match = _NUMBERED_LABEL.fullmatch(label)
+    if not match or len(lines) < _MIN_LABELLED_ROWS or not all(map(is_number, cells)):
+        return False
+    if all(len(cell.partition(".")[2]) == len(match[1]) for cell in cells):
+        return False
+    return all(_split_cells(line)[0] == label for line in lines)
 
 
 def _list_probes(lines: Sequence[str]) -> list[str]:
