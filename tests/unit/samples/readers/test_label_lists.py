@@ -71,6 +71,13 @@ def test_numbered_logs_of_a_class_such_as_metal_are_no_lists(headings, form, tmp
     assert sorted(list_classes(read(tmp_path))) == ["metal", "metal", "wood", "wood"]
 
 
+def test_a_list_that_has_lost_its_leading_zeros_is_explained(tmp_path):
+    write_logs(tmp_path, ("left/001", "left/002", "right/003", "right/004"))
+    write(tmp_path / "labels.csv", "id,label", "1,up", "2,down", "3,up", "4,down")
+    reason = "there is no file '1'; if it is left/001.csv, write that name, with its zeros"
+    assert any("labels.csv" in note and reason in note for note in read(tmp_path).notes)
+
+
 def test_the_names_of_two_lists_are_splits(tmp_path):
     write_logs(tmp_path, [f"logs/{number}" for number in range(4)])
     write(tmp_path / "train.csv", "path,label", "logs/0.csv,a", "logs/1.csv,b")

@@ -40,6 +40,7 @@ RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
 _FILE_HEADING = re.compile(rb"f\0?i\0?l\0?e|p\0?a\0?t\0?h|\.(csv|wav|txt)", re.IGNORECASE)
 _PEEKED_BYTES = 200
+_MAX_PADDED_DIGITS = 8
 _MAX_LIST_DEPTH = 2  # folders above a list, as in train/meta/labels.csv
 # A table with more rows for a whole file has that file's readings, and is no list.
 _MAX_ROWS_PER_FILE = 4
@@ -72,6 +73,13 @@ class FileFinder:
         # An absolute path must not match the key of a whole path inside the data set.
         keys = keys[3:] if key.startswith("/") else keys
         return next(filter(None, map(self._by_ending.get, keys)), [])
+
+    def find_padded(self, written: str) -> str | None:
+        """Return a file such as ``001.csv``, if `written` is its number without the zeros."""
+        if not written.isdecimal():
+            return None
+        widths = range(len(written) + 1, _MAX_PADDED_DIGITS + 1)
+        return next((name for width in widths for name in self.find(written.zfill(width))), None)
 
     def _list_endings(self) -> dict[str, list[str]]:
         """Return the files by each end of their paths; a whole path begins with a slash."""
@@ -164,12 +172,16 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     data = read_input(path, "list of labels", MAX_INDEX_BYTES)
     folder = name.rpartition("/")[0]
     words = set(re.split(r'[\r\n,;|\t"]+', data.replace(b"\0", b"")[: 1 << 16].decode("latin-1")))
-    if not any(finder.find(x.strip(), folder) or finder.find(x.partition(" ")[0]) for x in words):
+    has_file = any(
+        finder.find(x.strip(), folder) or finder.find(x.partition(" ")[0]) for x in words
+    )
+    is_label_list = "label" in path.stem.casefold()
+    if not (has_file or (is_label_list and any(map(finder.find_padded, words)))):
         return []
     try:
         rows = parse_index(IndexFile(name, data), is_list=True).rows
     except UsageError as error:
-        if not isinstance(error, NotAnIndex) and "label" in name.casefold():
+        if has_file and not isinstance(error, NotAnIndex) and "label" in name.casefold():
             raise
         return []  # it is named as a file that is not used
     whole_files = Counter(row.file for row in rows if not (row.has_rows or row.has_times))
@@ -189,9 +201,12 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
             present.append(row._replace(file=matches[0], label=row.label or ""))
         else:
             missing.append(row)
-    if present and missing:
-        places = [row.place for row in missing]
-        notes.append(describe_left_out(places, f"there is no file {missing[0].file[:80]!r}"))
+    padded_name = finder.find_padded(missing[0].file) if missing else None
+    if missing and (present or padded_name):
+        reason = f"there is no file {missing[0].file[:80]!r}"
+        if padded_name:
+            reason += f"; if it is {path_text(padded_name)}, write that name, with its zeros"
+        notes.append(describe_left_out([row.place for row in missing], reason))
     return present
 
 
