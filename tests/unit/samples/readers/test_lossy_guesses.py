@@ -202,3 +202,11 @@ def test_a_column_of_marks_for_each_class_gives_the_labels(headings, yes, no, tm
     data = read(write(tmp_path / "log.csv", f"x,y,z,{headings}", *to_lines(noise(0), marks)))
     assert (data.classes, data.axes) == (("sit", "walk"), ("x", "y", "z"))
     assert data.recordings[0].labels.tolist() == [0] * 70 + [-1] * 10 + [1] * 20
+
+
+def test_folders_of_classes_win_over_columns_of_occasional_marks(tmp_path):
+    marks = [("", "")] * 50 + [("x", ""), ("", "x")] + [("", "")] * 48
+    for seed, label in enumerate(("idle", "wave")):
+        write(tmp_path / label / "1.csv", "x,y,z,button,led", *to_lines(noise(seed), marks))
+    data = read(tmp_path)
+    assert (data.classes, data.axes) == (("idle", "wave"), ("x", "y", "z"))

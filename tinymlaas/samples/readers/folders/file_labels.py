@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -52,6 +52,12 @@ def to_labels(names: Sequence[str]) -> Array:
     """Return the `names` of classes as an array, of integers if all are numbers."""
     numbered = all(name.isascii() and name.isdigit() and len(name) < 10 for name in names)
     return np.array([*map(int, names)] if numbered else names)
+
+
+def are_class_folders(files: Iterable[Path], labels: Iterable[object]) -> bool:
+    """Return whether the `files` lie in folders that are named by several of their `labels`."""
+    pairs = zip(files, map(str, labels), strict=False)
+    return len({label for file, label in pairs if label in file.parent.parts}) > 1
 
 
 def apply_pattern(

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from itertools import islice, pairwise
+from pathlib import Path
 
 import numpy as np
 
@@ -20,7 +21,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.folders.data_sets import BadFiles, FileNotes
-from tinymlaas.samples.readers.folders.file_labels import to_labels
+from tinymlaas.samples.readers.folders.file_labels import are_class_folders, to_labels
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.formats.edge_impulse import Period
@@ -142,6 +143,8 @@ def _iter_logs(
     signal = replace(
         tensors.log_signal(cut),
         guesses_labels=labels is None,
+        has_class_folders=labels is not None
+        and are_class_folders((Path(path) for path, _ in files), labels),
         finds_takes=not (cut.stream or cut.window),
     )
     bad_files = BadFiles([None] * len(files) if labels is None else labels)

@@ -59,6 +59,8 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
         is_candidate = _CLASS_PREFIX.match(name) and name not in inputs
         if is_candidate and np.isin(table.values[:, column], (0, 1)).all():
             marks[name] = table.values[:, column] == 1
+    if signal.has_class_folders:  # marks under a heading such as "button" are then only events
+        marks = {name: is_marked for name, is_marked in marks.items() if _CLASS_PREFIX.match(name)}
     is_plain = len(marks) > 1 or any(
         x not in table.columns and _CLASS_PREFIX.match(x) for x in marks
     )

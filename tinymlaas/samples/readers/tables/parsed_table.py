@@ -116,6 +116,7 @@ class ColumnSelection:
         finds_takes: Whether a log's clock and spare columns may divide it into takes.
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
         as_in_0_5: See `ReadOptions`.
+        has_class_folders: Whether the logs lie in the folders of several classes.
     """
 
     width: int | None = None
@@ -136,3 +137,4 @@ class ColumnSelection:
     finds_takes: bool = False
     are_roles_shown: bool = False
     as_in_0_5: bool = False
+    has_class_folders: bool = False

@@ -19,6 +19,7 @@ from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.folder_samples import FolderChoice, read_log_bytes
 from tinymlaas.samples.readers.folders.data_sets import BadFiles, FileNotes
+from tinymlaas.samples.readers.folders.file_labels import are_class_folders
 from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.formats.file_formats import Original
@@ -230,6 +231,8 @@ class RecordingReader:
         signal = replace(self._signal, label=options.truth_column, group=options.group_column)
         signal = replace(signal, guesses_labels=all(file.label is None for file in files))
         signal = replace(signal, label_is_value=options.regression is not None)
+        has_class_folders = are_class_folders((x.path for x in files), (x.label for x in files))
+        signal = replace(signal, has_class_folders=has_class_folders)
         survey = survey_logs(
             lambda number: _open_log(files[number]),
             [file.likely_class for file in files],
