@@ -101,9 +101,9 @@ _BINARY = (
 
 def identify(start: bytes) -> FileType | None:
     """Return the binary format of a file that begins with `start`; None if it may be a table."""
-    return next((each for each in _BINARY if each.matches(start)), None)
+    return next((file_type for file_type in _BINARY if file_type.matches(start)), None)
 
 
 def list_suffixes(*types: FileType) -> tuple[str, ...]:
     """Return the suffixes of all these `types`."""
-    return tuple(suffix for each in types for suffix in each.suffixes)
+    return tuple(suffix for file_type in types for suffix in file_type.suffixes)

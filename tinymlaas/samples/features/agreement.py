@@ -34,7 +34,7 @@ class Agreement:
     by_column: float
 
 
-def layouts(theirs: Array, width: int) -> list[Array]:
+def layouts(user_features: Array, width: int) -> list[Array]:
     """Return every plausible reading of the user's array as [frames, features].
 
     `width` is the number of features in one of our frames, and helps to split a flat array.
@@ -42,51 +42,59 @@ def layouts(theirs: Array, width: int) -> list[Array]:
     Raises:
         UsageError: it cannot be the features of one clip.
     """
-    if theirs.dtype.kind not in "fiu" or not theirs.size:
-        raise UsageError(f"your features must be real numbers, not {theirs.size} of {theirs.dtype}")
-    if not np.isfinite(theirs).all():
+    if user_features.dtype.kind not in "fiu" or not user_features.size:
+        raise UsageError(
+            f"your features must be real numbers, not {user_features.size} of {user_features.dtype}"
+        )
+    if not np.isfinite(user_features).all():
         raise UsageError("your features hold NaN or infinity: choose a clip without pure silence")
-    values = theirs.astype(np.float64).squeeze()
+    values = user_features.astype(np.float64).squeeze()
     if not np.ptp(values):
         raise UsageError("your features are all the same number: choose a clip with a signal")
     if values.ndim == 1:
         widths = [width] if values.size % width == 0 else [*_USUAL_WIDTHS, values.size]
-        widths = [each for each in widths if values.size % each == 0]
+        widths = [frame_width for frame_width in widths if values.size % frame_width == 0]
         return [
-            v for each in widths for v in (values.reshape(-1, each), values.reshape(each, -1).T)
+            v
+            for frame_width in widths
+            for v in (values.reshape(-1, frame_width), values.reshape(frame_width, -1).T)
         ]
     if values.ndim == 2:
         return [values, values.T]
     orders = (
         [values.transpose(order) for order in permutations(range(3))] if values.ndim == 3 else []
     )
-    if planes := [each.reshape(len(each), -1) for each in orders if each.shape[1] <= 3]:
+    if planes := [view.reshape(len(view), -1) for view in orders if view.shape[1] <= 3]:
         return planes
     raise UsageError(
-        f"your features have the shape {list(theirs.shape)}: give those of one clip, not a batch"
+        f"your features have the shape {list(user_features.shape)}: give those of one clip, not a "
+        "batch"
     )
 
 
-def measure_agreement(ours: Array, theirs: list[Array]) -> Agreement:
+def measure_agreement(our_features: Array, user_layouts: list[Array]) -> Agreement:
     """Compare our features [frames, features] with the best-matching layout of the user's."""
-    return min((_compare_features(ours, view) for view in theirs), key=lambda each: each.distance)
+    return min(
+        (_compare_features(our_features, view) for view in user_layouts),
+        key=lambda agreement: agreement.distance,
+    )
 
 
-def fit_line(ours: Array, theirs: Array, axis: int | None) -> tuple[Array, Array]:
-    """Fit ``theirs = factor * ours + addend`` by least squares, and return factor and addend.
+def fit_line(our_features: Array, user_features: Array, axis: int | None) -> tuple[Array, Array]:
+    """Fit ``user's = factor * ours + addend`` by least squares, and return factor and addend.
 
     With `axis` None there is one fit for all values; with 0 there is one for each feature.
     """
-    x, y = ours - ours.mean(axis), theirs - theirs.mean(axis)
+    x, y = our_features - our_features.mean(axis), user_features - user_features.mean(axis)
     spread = (x * x).sum(axis)
     factor = np.where(spread > _TINY, (x * y).sum(axis) / np.maximum(spread, _TINY), 1)
-    return factor, theirs.mean(axis) - factor * ours.mean(axis)
+    return factor, user_features.mean(axis) - factor * our_features.mean(axis)
 
 
-def _compare_features(ours: Array, theirs: Array) -> Agreement:
+def _compare_features(our_features: Array, user_features: Array) -> Agreement:
     """Compare two arrays [frames, features] where they overlap; other shapes add a penalty."""
-    frames, width = np.minimum(ours.shape, theirs.shape)
-    x, y = ours[:frames, :width].astype(np.float64), theirs[:frames, :width]
+    frames, width = np.minimum(our_features.shape, user_features.shape)
+    x, y = our_features[:frames, :width].astype(np.float64), user_features[:frames, :width]
     spread = max(float(y.std()), _TINY)
 
     def residuals(axis: int | None) -> Array:
@@ -101,9 +109,16 @@ def _compare_features(ours: Array, theirs: Array) -> Agreement:
     unfitted = float(np.sqrt(((x - y) ** 2).mean())) / spread
     # The fit for each feature weighs most, so that a wrong scale does not hide right settings.
     distance = by_column + 0.2 * overall + 0.02 * unfitted / (1 + unfitted)
-    if ours.shape == theirs.shape:
+    if our_features.shape == user_features.shape:
         error = float(np.abs(x - y).max() / np.ptp(y))
-        return Agreement(ours, theirs, error, distance, overall, by_column)
-    shape_mismatch = np.abs(np.log(np.divide(ours.shape, theirs.shape)))
+        return Agreement(our_features, user_features, error, distance, overall, by_column)
+    shape_mismatch = np.abs(np.log(np.divide(our_features.shape, user_features.shape)))
     penalty = float(shape_mismatch.sum() + 0.05 * np.count_nonzero(shape_mismatch))
-    return Agreement(ours, theirs, None, distance + penalty, overall + penalty, by_column + penalty)
+    return Agreement(
+        our_features,
+        user_features,
+        None,
+        distance + penalty,
+        overall + penalty,
+        by_column + penalty,
+    )

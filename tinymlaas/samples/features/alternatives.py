@@ -57,30 +57,32 @@ _KEYS_KEPT_BY_PRESETS = (
 
 
 def changes(
-    keys: Keys, found: Definition, shapes: Sequence[tuple[int, int]], samples: int, rate: float
+    keys: Keys, definition: Definition, shapes: Sequence[tuple[int, int]], samples: int, rate: float
 ) -> Iterator[Keys]:
     """Yield candidate changes to `keys`, one setting at a time. The caller skips invalid ones.
 
-    `found` is the definition that `keys` give. `shapes` are the possible (frames, width) of the
+    `definition` is what `keys` give. `shapes` are the possible (frames, width) of the
     user's features. `samples` is the clip's length at the features' sample rate, and `rate` is the
     rate in hertz at which it was recorded.
     """
     for frames, width in shapes:
-        yield from _width_changes(found, width)
-        yield from ({"hop": hop} for hop in _candidate_hops(found, frames, samples))
-    yield from _library_presets(keys, found)
+        yield from _width_changes(definition, width)
+        yield from ({"hop": hop} for hop in _candidate_hops(definition, frames, samples))
+    yield from _library_presets(keys, definition)
     for key, values in _VALUES.items():
         yield from ({key: value} for value in values)
-    yield from _length_changes(found)
-    yield from _logarithm_changes(found)
-    half = found.sample_rate / 2
+    yield from _length_changes(definition)
+    yield from _logarithm_changes(definition)
+    half = definition.sample_rate / 2
     yield from ({"high": high} for high in (half, half - 200, half - 400, *_UPPER_FREQUENCIES))
-    if found.kind == "mfcc":
+    if definition.kind == "mfcc":
         yield from ({"bands": bands} for bands in _BANDS)
-    if found.kind != "motion":
+    if definition.kind != "motion":
         yield from ({"sample_rate": other} for other in (rate, _LIBROSA_RATE))
-        seconds = {1, ceil(samples / found.sample_rate)}
-        yield from ({"samples": round(each * found.sample_rate)} for each in sorted(seconds))
+        seconds = {1, ceil(samples / definition.sample_rate)}
+        yield from (
+            {"samples": round(duration * definition.sample_rate)} for duration in sorted(seconds)
+        )
     yield from ({key: None} for key in keys)
 
 
@@ -107,13 +109,13 @@ def _candidate_hops(definition: Definition, frames: int, samples: int) -> list[i
     """Return candidate hop lengths that cut a clip of `samples` into about `frames` frames."""
     if frames < 2:
         return []
-    usual = [
+    common_hops = [
         *(round(ms * definition.sample_rate / 1000) for ms in _HOP_MS),
         *_SIZES,
         definition.window // 2,
     ]
     exact = [(samples - definition.span) // (frames - 1), samples // (frames - 1)]
-    return [hop for hop in (*usual, *exact) if 0.75 < hop * frames / samples < 1.25]
+    return [hop for hop in (*common_hops, *exact) if 0.75 < hop * frames / samples < 1.25]
 
 
 def _library_presets(keys: Keys, definition: Definition) -> Iterator[Keys]:

@@ -58,7 +58,7 @@ class Arithmetic(Protocol):
     def weight_energies(self, energies: Array, factors: Array) -> Array:
         """Multiply spectral energies by filter weights that are in the format of `to_table`."""
 
-    def add(self, one: Array, other: Array) -> Array:
+    def add(self, first: Array, other: Array) -> Array:
         """Add two arrays of spectral energies, element by element."""
 
     def log2(self, energies: Array) -> Array:
@@ -111,20 +111,20 @@ class FloatArithmetic:
     def weight_energies(self, energies: Array, factors: Array) -> Array:
         return np.asarray(energies * factors[..., None])
 
-    def add(self, one: Array, other: Array) -> Array:
-        return np.asarray(one + other)
+    def add(self, first: Array, other: Array) -> Array:
+        return np.asarray(first + other)
 
     def log2(self, energies: Array) -> Array:
         bits = np.ascontiguousarray(energies[..., 0]).view(np.int32)
-        # Split each float into 2^whole × rest, with rest from √½ to √2, where the series converges
-        # fast.
-        whole = (bits - _ROOT_OF_HALF) >> 23
-        rest = (bits - whole * (1 << 23)).view(np.float32)
+        # Split each float into 2^exponent × rest, with rest from √½ to √2, where the series
+        # converges fast.
+        exponents = (bits - _ROOT_OF_HALF) >> 23
+        rest = (bits - exponents * (1 << 23)).view(np.float32)
         z = (rest - 1) / (rest + 1)
         series = np.full_like(z, LOG_SERIES[0])
         for term in LOG_SERIES[1:]:
             series = series * (z * z) + term
-        return np.asarray(whole.astype(np.float32) + z * series)
+        return np.asarray(exponents.astype(np.float32) + z * series)
 
     def encode_log2(self, value: float) -> Any:
         return np.float32(value)
@@ -184,10 +184,10 @@ class Fixed:
     def weight_energies(self, energies: Array, factors: Array) -> Array:
         return np.stack([self.multiply(energies[..., 0], factors), energies[..., 1]], axis=-1)
 
-    def add(self, one: Array, other: Array) -> Array:
-        exponent = np.maximum(one[..., 1], other[..., 1])
+    def add(self, first: Array, other: Array) -> Array:
+        exponent = np.maximum(first[..., 1], other[..., 1])
         total = sum(
-            each[..., 0] >> np.minimum(exponent - each[..., 1], 31) for each in (one, other)
+            addend[..., 0] >> np.minimum(exponent - addend[..., 1], 31) for addend in (first, other)
         )
         carry = total >> 31
         return np.stack([total >> carry, exponent + carry], axis=-1)
@@ -200,8 +200,8 @@ class Fixed:
         place = top >> 25 & 31
         between = top >> 10 & 0x7FFF
         low, high = (self.logs[place + side].astype(np.int64) for side in (0, 1))
-        whole = np.where(length > 0, energies[..., 1] + length - 1, _NO_EXPONENT)
-        return np.asarray(whole * (1 << 14) + low + ((high - low) * between >> 15))
+        exponents = np.where(length > 0, energies[..., 1] + length - 1, _NO_EXPONENT)
+        return np.asarray(exponents * (1 << 14) + low + ((high - low) * between >> 15))
 
     def encode_log2(self, value: float) -> Any:
         return round(value / self.log_unit)
@@ -211,8 +211,8 @@ class Fixed:
         return np.asarray(np.sign(sums) * (np.abs(sums) // values.shape[axis]))
 
     def reciprocal(self, peaks: Array) -> tuple[Array, Array]:
-        whole = bit_length(peaks) - 1
-        return (_ONE << whole) // peaks.astype(np.int64), -whole
+        exponents = bit_length(peaks) - 1
+        return (_ONE << exponents) // peaks.astype(np.int64), -exponents
 
     def frame_energies(self, frames: Array, exponents: Array) -> Array:
         sums = ((np.abs(frames) >> 6) ** 2).sum(axis=-1, keepdims=True)

@@ -32,31 +32,37 @@ class Conversion:
     base: int = 0
 
     @staticmethod
-    def for_input(found: Definition, unit: float, feeds: TensorSpec | None) -> Conversion:
+    def for_input(definition: Definition, unit: float, feeds: TensorSpec | None) -> Conversion:
         """Return the conversion of raw features, in steps of `unit`, to the network input `feeds`.
 
         Without `feeds`, the result is float32.
         """
-        factor = float(unit * found.scale)
-        (low, high) = found.clip or (-inf, inf)
+        factor = float(unit * definition.scale)
+        (low, high) = definition.clip or (-inf, inf)
         if feeds is None or feeds.dtype is DType.FLOAT32:
-            return Conversion(DType.FLOAT32, *_float32(factor, found.offset), *_float32(low, high))
+            return Conversion(
+                DType.FLOAT32, *_float32(factor, definition.offset), *_float32(low, high)
+            )
         steps = feeds.quantization or Quantization(scale=1, zero_point=0)
         limits = np.iinfo(feeds.dtype.value)
         ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
-        least, most = map(int, ends.clip(limits.min, limits.max))
+        least, highest = map(int, ends.clip(limits.min, limits.max))
         factor = factor / steps.scale
         # The added half makes the later rounding down a rounding to the nearest step.
-        addend = found.offset / steps.scale + steps.zero_point + 0.5
-        if found.arithmetic == "float" or found.log == "none":
+        addend = definition.offset / steps.scale + steps.zero_point + 0.5
+        if definition.arithmetic == "float" or definition.log == "none":
             return Conversion(
-                feeds.dtype, *_float32(factor, addend - least), 0.0, float(most - least), base=least
+                feeds.dtype,
+                *_float32(factor, addend - least),
+                0.0,
+                float(highest - least),
+                base=least,
             )
         # The largest shift that keeps the factor within 30 bits and the addend within 60.
         shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
-        whole = round(np.clip(factor * 2**shift, -(2**30), 2**30))
+        fixed_factor = round(np.clip(factor * 2**shift, -(2**30), 2**30))
         addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))
-        return Conversion(feeds.dtype, whole, addend, least, most, shift)
+        return Conversion(feeds.dtype, fixed_factor, addend, least, highest, shift)
 
     @property
     def by_column(self) -> bool:
@@ -81,30 +87,36 @@ class Conversion:
 
 
 @lru_cache(maxsize=8)
-def for_frames(found: Definition, units: tuple[float, ...], feeds: TensorSpec | None) -> Conversion:
+def for_frames(
+    definition: Definition, units: tuple[float, ...], feeds: TensorSpec | None
+) -> Conversion:
     """Return the conversion of raw frames to the input `feeds`, or to float32 if that is None.
 
     `units` has the real value of a raw 1 for each feature. The conversion also applies each
     feature's `mean` and `std`.
     """
-    means, deviations = (np.broadcast_to(each, len(units)) for each in (found.mean, found.std))
+    means, deviations = (
+        np.broadcast_to(statistic, len(units)) for statistic in (definition.mean, definition.std)
+    )
     columns = []
     for unit, mean, deviation in zip(units, means.tolist(), deviations.tolist(), strict=True):
-        scale = found.scale / deviation
-        own = replace(found, scale=scale, offset=found.offset - mean * scale)
-        columns.append(Conversion.for_input(own, unit, feeds))
+        scale = definition.scale / deviation
+        scaled_definition = replace(
+            definition, scale=scale, offset=definition.offset - mean * scale
+        )
+        columns.append(Conversion.for_input(scaled_definition, unit, feeds))
     first = columns[0]
     if len(set(columns)) == 1:
         return first
-    factors = [each.factor for each in columns]
-    addends = [each.addend for each in columns]
+    factors = [column.factor for column in columns]
+    addends = [column.addend for column in columns]
     if first.shift is None:
         return replace(first, factor=np.array(factors, "f4"), addend=np.array(addends, "f4"))
-    shifts = np.array([each.shift for each in columns], np.uint8)
+    shifts = np.array([column.shift for column in columns], np.uint8)
     return replace(
         first, factor=np.array(factors, "i4"), addend=np.array(addends, "i8"), shift=shifts
     )
 
 
-def _float32(one: float, other: float) -> tuple[float, float]:
-    return float(np.float32(one)), float(np.float32(other))
+def _float32(first: float, other: float) -> tuple[float, float]:
+    return float(np.float32(first)), float(np.float32(other))

@@ -54,24 +54,26 @@ class _Trial:
 
 
 def diagnose(
-    features: Features, clip_at: Callable[[float], Array], rate: float, theirs: Array
+    features: Features, clip_at: Callable[[float], Array], rate: float, user_features: Array
 ) -> FeatureCheck:
     """Compare our features of a clip with the user's, and search for the cause if they differ.
 
-    `theirs` is the array that the user's training code made of the clip. The clip was recorded at
-    `rate` hertz, and `clip_at` returns its samples resampled to a given rate.
+    `user_features` is the array that the user's training code made of the clip. The clip was
+    recorded at `rate` hertz, and `clip_at` returns its samples resampled to a given rate.
 
     Raises:
-        UsageError: the clip has no features, or `theirs` cannot be those of one clip.
+        UsageError: the clip has no features, or `user_features` cannot be those of one clip.
     """
     keys = features.model_dump(exclude=_OF_THE_MODULE)
-    search = _SettingsSearch(keys, cache(clip_at), rate, layouts(theirs, features.definition.width))
+    search = _SettingsSearch(
+        keys, cache(clip_at), rate, layouts(user_features, features.definition.width)
+    )
     first = search.first
     report = FeatureCheck(
         matches=first.error <= TOLERANCE,
         error=first.result.error,
         shape=first.result.ours.shape,
-        their_shape=theirs.shape,
+        their_shape=user_features.shape,
     )
     if report.matches:
         fixed = search.try_change(keys, {"arithmetic": "fixed"})
@@ -86,7 +88,7 @@ def diagnose(
     if best.error > TOLERANCE and not notes:
         best = search.fit_scale_and_offset(best)
     if best.error > TOLERANCE and not notes:
-        notes += _cause_hints(best.result, theirs)
+        notes += _cause_hints(best.result, user_features)
         hardly_closer = first.error < inf and best.result.distance > first.result.distance / 2
         if hardly_closer or best.error == inf:
             best = first  # such settings would only mislead
@@ -108,11 +110,11 @@ class _SettingsSearch:
     """
 
     def __init__(
-        self, keys: Keys, clip_at: Callable[[float], Array], rate: float, theirs: list[Array]
+        self, keys: Keys, clip_at: Callable[[float], Array], rate: float, user_layouts: list[Array]
     ) -> None:
         self._clip_at = clip_at
         self._rate = rate
-        self._theirs = theirs
+        self._theirs = user_layouts
         self._seen = set[tuple[Definition, int | None]]()
         self._work = 0.0
         self.first = self._compute_trial(keys, Features.model_validate(keys).definition)
@@ -124,19 +126,21 @@ class _SettingsSearch:
         """
         keys = {key: value for key, value in (keys | change).items() if value is not None}
         try:
-            found = Features.model_validate(keys).definition
-            if only_new and (found, keys.get("samples")) in self._seen:
+            definition = Features.model_validate(keys).definition
+            if only_new and (definition, keys.get("samples")) in self._seen:
                 return None
-            return self._compute_trial(keys, found)
+            return self._compute_trial(keys, definition)
         except (ValidationError, UsageError):
             return None
 
     def _compute_trial(self, keys: Keys, definition: Definition) -> _Trial:
         self._seen.add((definition, keys.get("samples")))
         clip = self._clip_at(definition.sample_rate)
-        ours = extract_features(definition, pad_or_trim(clip, keys.get("samples", len(clip))))
-        self._work += max(len(ours) * definition.fft * definition.axes, _MIN_WORK)
-        return _Trial(keys, definition, measure_agreement(ours, self._theirs))
+        our_features = extract_features(
+            definition, pad_or_trim(clip, keys.get("samples", len(clip)))
+        )
+        self._work += max(len(our_features) * definition.fft * definition.axes, _MIN_WORK)
+        return _Trial(keys, definition, measure_agreement(our_features, self._theirs))
 
     def diagnose_default_rate(self) -> str | None:
         """Check whether the user's code forgot to pass the sample rate to its feature library.
@@ -146,12 +150,12 @@ class _SettingsSearch:
         tells the user what to pass if the features then match, and otherwise None.
         """
         keys = self.first.keys
-        found = self.first.found
-        clip = self._clip_at(found.sample_rate)
-        rate = found.sample_rate
-        if found.kind not in ("log-mel", "mfcc"):
+        definition = self.first.found
+        clip = self._clip_at(definition.sample_rate)
+        rate = definition.sample_rate
+        if definition.kind not in ("log-mel", "mfcc"):
             return None
-        sizes = {"window": found.window, "hop": found.hop, "fft": found.fft}
+        sizes = {"window": definition.window, "hop": definition.hop, "fft": definition.fft}
         for default, argument in _DEFAULT_RATES.items():
             # A clip given as an array has no rate and is never resampled. The sample_rate key may
             # then be what is wrong, and the ordinary search finds that.
@@ -175,7 +179,11 @@ class _SettingsSearch:
         while waiting and self._work < _MAX_WORK and best.error > _EXACT:
             current = waiting.pop()
             limit = _PROGRESS * current.result.distance
-            better = [each for each in self._neighbours(current) if each.result.distance < limit]
+            better = [
+                neighbour
+                for neighbour in self._neighbours(current)
+                if neighbour.result.distance < limit
+            ]
             better.sort(key=self._rank)
             if not better and min(best.error, best.result.by_column) <= TOLERANCE:
                 break
@@ -204,32 +212,41 @@ class _SettingsSearch:
         plain = self.try_change(trial.keys, _AFFINE | {"clip": None})
         if plain is None or plain.result.error is None:
             return trial
-        ours = plain.result.ours.astype(np.float64)
-        theirs = plain.result.theirs
-        inside = (theirs > theirs.min()) & (theirs < theirs.max())  # the others may be clipped
+        our_features = plain.result.ours.astype(np.float64)
+        user_features = plain.result.theirs
+        inside = (user_features > user_features.min()) & (
+            user_features < user_features.max()
+        )  # the others may be clipped
         fits: list[Keys] = []
         if inside.any():
-            scale, offset = map(_round, fit_line(ours[inside], theirs[inside], None))
+            scale, offset = map(_round, fit_line(our_features[inside], user_features[inside], None))
             both = {"scale": scale, "offset": offset}
-            limits = (_round(theirs.min()), _round(theirs.max()))
+            limits = (_round(user_features.min()), _round(user_features.max()))
             fits += [{"scale": scale}, {"offset": offset}, both, both | {"clip": limits}]
-        factors, addends = fit_line(ours, theirs, 0)
+        factors, addends = fit_line(our_features, user_features, 0)
         if factors.min() > 0 and trial.result.by_column <= TOLERANCE:
             mean = tuple(map(_round, -addends / factors / plain.found.scale))
             fits += [{"mean": mean}, {"mean": mean, "std": tuple(map(_round, 1 / factors))}]
         fitted = (self.try_change(trial.keys, _AFFINE | fit) for fit in fits)
-        return next((each for each in fitted if each and each.error <= TOLERANCE), trial)
+        return next(
+            (
+                fitted_trial
+                for fitted_trial in fitted
+                if fitted_trial and fitted_trial.error <= TOLERANCE
+            ),
+            trial,
+        )
 
     def undo_needless_changes(self, trial: _Trial) -> _Trial:
         """Undo each changed feature setting that is not needed to match the user's features."""
         # A change that only imitates a scale or an offset on this clip would be wrong for the next.
         measures: tuple[Callable[[_Trial], float], ...] = (
-            lambda each: each.error,
-            lambda each: each.result.overall,
-            lambda each: each.result.by_column,
+            lambda candidate: candidate.error,
+            lambda candidate: candidate.result.overall,
+            lambda candidate: candidate.result.by_column,
         )
-        small = (each for each in measures if each(trial) <= TOLERANCE)
-        measure = next(small, lambda each: each.result.distance)
+        small = (error_of for error_of in measures if error_of(trial) <= TOLERANCE)
+        measure = next(small, lambda candidate: candidate.result.distance)
         for change in _diff(self.first.keys, trial.keys):
             other = self.try_change(trial.keys, {change.key: change.was})
             if other and measure(other) <= measure(trial) / _PROGRESS + _EXACT:
@@ -253,27 +270,27 @@ def _per_clip_scaling_notes(result: Agreement) -> Iterator[str]:
     """Yield a note if the user's code scales a clip by numbers that it takes from that clip."""
     if result.error is None or result.error <= TOLERANCE or result.by_column > 10 * TOLERANCE:
         return
-    theirs = result.theirs
-    how = None
-    for axis, what in ((0, "each feature"), (None, "all features")):
-        centred = np.allclose(theirs.mean(axis), 0, atol=1e-3)
-        if centred and np.allclose(theirs.std(axis), 1, atol=0.05):
-            how = f"scales {what} of a clip to a mean of 0 and a deviation of 1"
+    user_features = result.theirs
+    scaling = None
+    for axis, scope in ((0, "each feature"), (None, "all features")):
+        centred = np.allclose(user_features.mean(axis), 0, atol=1e-3)
+        if centred and np.allclose(user_features.std(axis), 1, atol=0.05):
+            scaling = f"scales {scope} of a clip to a mean of 0 and a deviation of 1"
             break
-    ends = [theirs.min(), theirs.max()]
+    ends = [user_features.min(), user_features.max()]
     if (
         np.allclose(ends, [0, 1], atol=1e-5)
-        and (theirs <= ends[0]).sum() == (result.ours <= result.ours.min()).sum()
+        and (user_features <= ends[0]).sum() == (result.ours <= result.ours.min()).sum()
     ):
-        how = "scales each clip to the range from 0 to 1"
-    if how:
+        scaling = "scales each clip to the range from 0 to 1"
+    if scaling:
         yield (
-            f"your code {how}, which no feature setting can reproduce: make that the model's first "
-            "layer, or train with a fixed mean and std"
+            f"your code {scaling}, which no feature setting can reproduce: make that the model's "
+            "first layer, or train with a fixed mean and std"
         )
 
 
-def _cause_hints(result: Agreement, given: Array) -> Iterator[str]:
+def _cause_hints(result: Agreement, user_features: Array) -> Iterator[str]:
     """Yield a hint at the cause, guessed from which frames and features still differ."""
     if result.error is None:
         yield (
@@ -289,7 +306,7 @@ def _cause_hints(result: Agreement, given: Array) -> Iterator[str]:
         yield f"only these features differ, counted from 0: {', '.join(map(str, columns[:20]))}"
     elif result.theirs[wrong].max() < np.median(result.theirs):
         yield "only quiet values differ: look at log_floor, top_db, dither and resampling"
-    elif given.dtype.kind != "f":
+    elif user_features.dtype.kind != "f":
         yield "your features are integers: if they are quantised, give the real values instead"
     elif result.by_column > 0.5:
         yield (

@@ -31,34 +31,36 @@ _MAX_IMPLAUSIBLE_SHARE = 0.01
 
 
 @lru_cache(maxsize=8)
-def make_plan(found: Definition) -> Plan:
+def make_plan(definition: Definition) -> Plan:
     """Return the tables and constants of a front end."""
-    if found.kind == "micro":
-        return MicroPlan(found)
-    return MotionPlan(found) if found.kind == "motion" else MelPlan(found)
+    if definition.kind == "micro":
+        return MicroPlan(definition)
+    return MotionPlan(definition) if definition.kind == "motion" else MelPlan(definition)
 
 
-def history_samples(found: Definition) -> int:
+def history_samples(definition: Definition) -> int:
     """Return how many samples a streaming feature extractor must keep from the previous call."""
-    return max(bool(found.preemphasis) - found.start, 0) if found.continuous else 0
+    return max(bool(definition.preemphasis) - definition.start, 0) if definition.continuous else 0
 
 
-def extract_features(found: Definition, signal: Array) -> Array:
+def extract_features(definition: Definition, signal: Array) -> Array:
     """Compute float32 features [..., frames, width] of a signal [..., samples(, axes)].
 
     Raises:
         UsageError: the signal has the wrong shape, type or range, or is too short.
     """
     # The shape after the time axis: motion has the sensor's axes there, and audio has nothing.
-    trailing = (found.axes,) if found.kind == "motion" else ()
+    trailing = (definition.axes,) if definition.kind == "motion" else ()
     time_axis = signal.ndim - 1 - len(trailing)
     if time_axis < 0 or signal.shape[time_axis + 1 :] != trailing:
-        wanted = f"[..., samples{f', {found.axes}' * len(trailing)}]"
-        raise UsageError(f"features: give samples of shape {wanted}, not {list(signal.shape)}")
+        expected_shape = f"[..., samples{f', {definition.axes}' * len(trailing)}]"
+        raise UsageError(
+            f"features: give samples of shape {expected_shape}, not {list(signal.shape)}"
+        )
     samples = signal.shape[time_axis]
-    frames = found.frames(samples)
+    frames = definition.frames(samples)
     looks_like_channels = (
-        time_axis > 0 and not trailing and samples <= _MAX_CHANNELS and samples < found.span
+        time_axis > 0 and not trailing and samples <= _MAX_CHANNELS and samples < definition.span
     )
     if (
         not frames or not samples or looks_like_channels
@@ -67,28 +69,28 @@ def extract_features(found: Definition, signal: Array) -> Array:
             f"features: {samples:,} samples are too few for a frame (the signal has the shape "
             f"{list(signal.shape)}, and time is its {'last but one' if trailing else 'last'} axis)"
         )
-    if frames < found.fewest_frames:
+    if frames < definition.fewest_frames:
         raise UsageError(
             f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
-            f"delta_window, {found.delta_window}, frames or more: give a longer clip"
+            f"delta_window, {definition.delta_window}, frames or more: give a longer clip"
         )
     clips = signal.reshape(-1, samples, *trailing)
-    before = history_samples(found)
+    before = history_samples(definition)
     silence = ((0, 0), (before, 0), *[(0, 0)] * len(trailing))
-    result = np.empty((len(clips), frames, found.width), np.float32)
-    plan = make_plan(found)
-    step = max(_SAMPLES_PER_BATCH // (samples * found.axes), 1)
+    result = np.empty((len(clips), frames, definition.width), np.float32)
+    plan = make_plan(definition)
+    step = max(_SAMPLES_PER_BATCH // (samples * definition.axes), 1)
     for first in range(0, len(clips), step):
-        counts = np.pad(_to_sensor_counts(found, clips[first : first + step]), silence)
-        raw = plan.unscaled(counts, found.start + before, frames)
+        counts = np.pad(_to_sensor_counts(definition, clips[first : first + step]), silence)
+        raw = plan.unscaled(counts, definition.start + before, frames)
         result[first : first + step] = _convert_raw_features(plan, raw, None)
     if (
-        found.kind == "motion"
+        definition.kind == "motion"
         and signal.dtype != np.int16
-        and (clipping := clipping_text(found, signal))
+        and (clipping := clipping_text(definition, signal))
     ):
         warnings.warn(f"the signal {clipping}", stacklevel=3)
-    return result.reshape(*signal.shape[:time_axis], frames, found.width)
+    return result.reshape(*signal.shape[:time_axis], frames, definition.width)
 
 
 def pad_or_trim(signal: Array, samples: int) -> Array:
@@ -152,10 +154,10 @@ class Extractor:
         """Compute the network's input features from the raw signal of one call of the module."""
         front_end = self._front_end
         plan = make_plan(self._definition)
-        kept = self._before.shape[1]
+        history_length = self._before.shape[1]
         signal = np.concatenate([self._before, inputs[0]], axis=1)
-        self._before = signal[:, signal.shape[1] - kept :]
-        start = self._definition.start + kept
+        self._before = signal[:, signal.shape[1] - history_length :]
+        start = self._definition.start + history_length
         if isinstance(plan, MicroPlan) and front_end.continuous:
             raw = plan.unscaled(signal, start, front_end.frames, self._noise)
         else:

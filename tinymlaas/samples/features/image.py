@@ -121,17 +121,18 @@ class ImagePlan:
     def __call__(self, frame: Array) -> Array:
         """Return the model's input, in its layout, for the bytes of one frame."""
         keys = self.features
-        (down, along) = self.features.spans
+        (down, across) = self.features.spans
         pixels = _decode_frame(keys, frame.reshape(keys.frame_shape).astype(np.int32))
         blended = self.columns.resize_axis(self.rows.resize_axis(pixels, 0), 1)
         image = np.full(
             (keys.input_height or 0, keys.input_width or 0, pixels.shape[2]), keys.border
         )
-        inner = image[down.border :, along.border :][: down.filled, : along.filled]
+        inner = image[down.border :, across.border :][: down.filled, : across.filled]
         # Each of the two axes has added `WEIGHT_BITS` bits, which are rounded away.
         inner[:] = (blended + (1 << 2 * WEIGHT_BITS - 1)) >> 2 * WEIGHT_BITS
         planes = [
-            table[image[..., at]] for table, at in zip(self.tables, self.sources, strict=True)
+            table[image[..., channel]]
+            for table, channel in zip(self.tables, self.sources, strict=True)
         ]
         return np.stack(planes, 0 if keys.layout == "channels-first" else -1)
 
@@ -178,9 +179,9 @@ def _rgb_to_luma(rgb: Array) -> Array:
 
 def _from_yuv(keys: ImageFeatures, frame: Array) -> Array:
     factors = YuvFactors.for_features(keys)
-    at = 0 if keys.format == "yuyv" else 1
-    base = (frame[..., at] - factors.black) * factors.brightness + _ONE // 2
-    u, v = (frame[:, first::2, 1 - at].repeat(2, axis=1) - 128 for first in (0, 1))
+    luma_byte = 0 if keys.format == "yuyv" else 1
+    base = (frame[..., luma_byte] - factors.black) * factors.brightness + _ONE // 2
+    u, v = (frame[:, first::2, 1 - luma_byte].repeat(2, axis=1) - 128 for first in (0, 1))
     colours = [factors.red_v * v, factors.green_u * u + factors.green_v * v, factors.blue_u * u]
     sums = [base + colour for colour in colours] if keys.depth == 3 else [base]
     return np.asarray((np.stack(sums, -1) >> 16).clip(0, 255))
@@ -205,8 +206,8 @@ def _to_yuv(keys: ImageFeatures, rgb: Array) -> Array:
     luma = rgb @ np.array(LUMA)
     brightness = luma / factors.brightness + factors.black
     u, v = (
-        (rgb[..., at] * _ONE - luma).reshape(keys.height, -1, 2).mean(axis=2) / factor + 128
-        for at, factor in ((2, factors.blue_u), (0, factors.red_v))
+        (rgb[..., channel] * _ONE - luma).reshape(keys.height, -1, 2).mean(axis=2) / factor + 128
+        for channel, factor in ((2, factors.blue_u), (0, factors.red_v))
     )
     colour = np.stack([u, v], -1).reshape(brightness.shape)
     parts = [brightness, colour] if keys.format == "yuyv" else [colour, brightness]

@@ -25,58 +25,62 @@ class MelPlan:
     `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
     """
 
-    def __init__(self, found: Definition) -> None:
+    def __init__(self, definition: Definition) -> None:
         """Precompute the window, FFT, mel filter and DCT tables for these feature settings."""
-        self.found = found
-        self.arithmetic = numbers = ARITHMETICS[found.arithmetic]
-        self.fourier = Fourier(found.fft, ARITHMETICS["fine"] if _needs_q30(found) else numbers)
+        self.found = definition
+        self.arithmetic = numbers = ARITHMETICS[definition.arithmetic]
+        self.fourier = Fourier(
+            definition.fft, ARITHMETICS["fine"] if _needs_q30(definition) else numbers
+        )
         # python_speech_features cuts a frame that is longer than its FFT.
         self.window = self.fourier.arithmetic.to_table(
-            tables.window(found, found.window)[: found.fft]
+            tables.window(definition, definition.window)[: definition.fft]
         )
-        self.emphasis = numbers.to_table(np.array(found.preemphasis))
-        self.frame_emphasis = numbers.to_table(np.array(found.frame_preemphasis))
+        self.emphasis = numbers.to_table(np.array(definition.preemphasis))
+        self.frame_emphasis = numbers.to_table(np.array(definition.frame_preemphasis))
         self.bands, largest = self._normalised_filters()
-        step = found.full_scale * (1 if found.normalize else found.resolution)
+        step = definition.full_scale * (1 if definition.normalize else definition.resolution)
         # Energies are computed without these factors, which the logarithm makes one addend.
-        gain = largest * (step / (1 + self.fourier.halved)) ** found.power
-        if found.like == "python_speech_features":
-            gain /= found.fft
-        self.offset = numbers.constant(found.log_offset / gain)
+        gain = largest * (step / (1 + self.fourier.halved)) ** definition.power
+        if definition.like == "python_speech_features":
+            gain /= definition.fft
+        self.offset = numbers.constant(definition.log_offset / gain)
         self.gain = numbers.encode_log2(log2(gain))
-        self.floor = numbers.encode_log2(log2(max(found.log_floor, MIN_ENERGY)))
+        self.floor = numbers.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
         self.frame_gain = numbers.encode_log2(2 * log2(step))
-        least = max(found.energy_floor, found.log_floor, MIN_ENERGY)
+        least = max(definition.energy_floor, definition.log_floor, MIN_ENERGY)
         self.frame_floor = numbers.encode_log2(log2(least))
         # How far below a clip's loudest value `top_db` cuts off, as a logarithm of base 2.
-        self.depth = numbers.encode_log2(found.top_db / PER_OCTAVE["db"])
-        self.dct = numbers.to_table(tables.dct_matrix(found)) if found.coefficients else None
+        self.depth = numbers.encode_log2(definition.top_db / PER_OCTAVE["db"])
+        self.dct = (
+            numbers.to_table(tables.dct_matrix(definition)) if definition.coefficients else None
+        )
         self.units = self._feature_units(gain)
 
     def _normalised_filters(self) -> tuple[tables.SparseFilterBank, float]:
         """Return the filters, and the factor that was taken out to make their largest weight 1."""
-        found = self.found
+        definition = self.found
         table = self.arithmetic.to_table
-        if found.kind == "spectrogram":
-            ones = np.ones(found.bands, np.int64)
-            return tables.SparseFilterBank(np.array(found.bins), ones, table(ones)), 1.0
-        filters = tables.mel_filters(found)
-        if found.energy and not self.frame_energy:
+        if definition.kind == "spectrogram":
+            ones = np.ones(definition.bands, np.int64)
+            return tables.SparseFilterBank(np.array(definition.bins), ones, table(ones)), 1.0
+        filters = tables.mel_filters(definition)
+        if definition.energy and not self.frame_energy:
             filters = np.vstack([filters, np.ones(filters.shape[1])])
         largest = float(filters.max()) or 1.0
         return tables.SparseFilterBank.from_dense(table(filters / largest)), largest
 
     def _feature_units(self, gain: float) -> Array:
-        found = self.found
-        if found.log == "none":
-            return np.full(found.width, gain)
-        unit = self.arithmetic.log_unit * PER_OCTAVE[found.log]
-        units = np.full(found.bands, unit)
-        if found.coefficients:
-            units = unit * sqrt(2 / found.bands) * tables.lifter_factors(found)
-        if found.energy:
+        definition = self.found
+        if definition.log == "none":
+            return np.full(definition.width, gain)
+        unit = self.arithmetic.log_unit * PER_OCTAVE[definition.log]
+        units = np.full(definition.bands, unit)
+        if definition.coefficients:
+            units = unit * sqrt(2 / definition.bands) * tables.lifter_factors(definition)
+        if definition.energy:
             units[0] = unit
-        return np.concatenate([units, *[units * _MAX_DELTA_TAP] * found.deltas])
+        return np.concatenate([units, *[units * _MAX_DELTA_TAP] * definition.deltas])
 
     @property
     def frame_energy(self) -> bool:
@@ -96,24 +100,31 @@ class MelPlan:
         """Compute unscaled features [clips, frames, width] of audio [clips, samples] from `start`
         on.
         """
-        found = self.found
+        definition = self.found
         numbers = self.arithmetic
-        gains = [np.repeat(each, frames)[:, None] for each in self._normalisation_gains(signal)]
+        gains = [
+            np.repeat(clip_gains, frames)[:, None]
+            for clip_gains in self._normalisation_gains(signal)
+        ]
         parts = []
         done = 0
         for part in iter_batches(self._cut_frames(signal, start, frames)):
-            parts.append(self._log_bands(part, *(each[done : done + len(part)] for each in gains)))
+            parts.append(
+                self._log_bands(
+                    part, *(frame_gains[done : done + len(part)] for frame_gains in gains)
+                )
+            )
             done += len(part)
         logs = np.concatenate(parts).reshape(len(signal), frames, self.levels)
         loudest = logs.max(axis=(1, 2), keepdims=True)
-        if found.top_db:
+        if definition.top_db:
             logs = np.maximum(logs, loudest - self.depth)
-        if found.relative:
+        if definition.relative:
             logs = logs - loudest
         values = logs if self.dct is None else self._compute_cepstra(logs, self.dct)
-        if found.subtract_mean:
+        if definition.subtract_mean:
             values = values - numbers.mean(values, axis=1)
-        return self._append_deltas(values) if found.deltas else values
+        return self._append_deltas(values) if definition.deltas else values
 
     def _normalisation_gains(self, signal: Array) -> tuple[Array, Array]:
         """Return the factor and the exponent of 2 that normalise each clip."""
@@ -125,32 +136,34 @@ class MelPlan:
 
     def _cut_frames(self, signal: Array, start: int, frames: int) -> Array:
         """Pre-emphasise and pad `signal` [clips, samples]; return [clips, frames, window]."""
-        found = self.found
+        definition = self.found
         before = np.pad(signal, ((0, 0), (1, 0)))[:, :-1]
         signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
-        beyond = start + (frames - 1) * found.hop + found.window - signal.shape[1]
+        beyond = start + (frames - 1) * definition.hop + definition.window - signal.shape[1]
         ends = ((0, 0), (max(-start, 0), max(beyond, 0)))
-        mode: Any = found.pad if found.center else "constant"
-        windows = to_windows(np.pad(signal, ends, mode), max(start, 0), frames, found)
+        mode: Any = definition.pad if definition.center else "constant"
+        windows = to_windows(np.pad(signal, ends, mode), max(start, 0), frames, definition)
         return windows[..., : len(self.window)]
 
     def _log_bands(self, frames: Array, factors: Array, shifts: Array) -> Array:
         """Return the log energy in each band of audio frames; linear if `log` is "none"."""
-        found = self.found
+        definition = self.found
         numbers = self.arithmetic
         precise = self.fourier.arithmetic
-        if found.remove_dc:
+        if definition.remove_dc:
             frames = frames - numbers.mean(frames, axis=1)
-        if found.normalize:
+        if definition.normalize:
             frames = numbers.multiply(frames, factors)
         energy = numbers.frame_energies(frames, shifts) if self.frame_energy else None
-        if found.frame_preemphasis:
+        if definition.frame_preemphasis:
             before = np.concatenate([frames[:, :1], frames[:, :-1]], axis=1)
             frames = frames - numbers.multiply(before, self.frame_emphasis)
         frames, exponents = precise.scale_for_fft(precise.multiply(frames, self.window))
-        spectrum = numbers.energy(*self.fourier.transform(frames), exponents + shifts, found.power)
+        spectrum = numbers.energy(
+            *self.fourier.transform(frames), exponents + shifts, definition.power
+        )
         sums = self._apply_filter_bank(spectrum)
-        if found.log == "none":
+        if definition.log == "none":
             return numbers.energies_to_float(sums)
         logs = np.maximum(numbers.log2(sums) + self.gain, self.floor)
         if energy is None:
@@ -202,14 +215,14 @@ def _needs_q30(definition: Definition) -> bool:
     and of narrow bands that have no floor to hide it.
     """
     narrow = definition.kind == "log-mel" and definition.like in ("kaldi", "python_speech_features")
-    wanted = definition.log != "none" and (narrow or definition.kind == "spectrogram")
-    return wanted and definition.arithmetic == "fixed"
+    shows_noise = definition.log != "none" and (narrow or definition.kind == "spectrogram")
+    return shows_noise and definition.arithmetic == "fixed"
 
 
-def to_windows(signal: Array, start: int, frames: int, found: Definition) -> Array:
+def to_windows(signal: Array, start: int, frames: int, definition: Definition) -> Array:
     """Cut `signal` [clips, samples, …] into sliding windows: a view [clips, frames, …, window]."""
-    windows = np.lib.stride_tricks.sliding_window_view(signal, found.window, axis=1)
-    return windows[:, start :: found.hop][:, :frames]
+    windows = np.lib.stride_tricks.sliding_window_view(signal, definition.window, axis=1)
+    return windows[:, start :: definition.hop][:, :frames]
 
 
 def iter_batches(windows: Array) -> Iterator[Array]:

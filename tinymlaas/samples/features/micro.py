@@ -28,27 +28,29 @@ class MicroPlan:
     `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
     """
 
-    def __init__(self, found: Definition) -> None:
+    def __init__(self, definition: Definition) -> None:
         """Precompute the window, FFT, mel filter, gain and logarithm tables."""
-        self.found = found
+        self.found = definition
         self.arithmetic = ARITHMETICS["fixed"]
-        self.points = points = found.fft // 2
-        self.window = micro_tables.hann_window(found)
+        self.points = points = definition.fft // 2
+        self.window = micro_tables.hann_window(definition)
         self.twiddles = _twiddle_table(-2 * np.pi * np.arange(max(3 * points // 4, 1)) / points)
         self.splitters = _twiddle_table(-np.pi * (np.arange(1, points // 2 + 1) / points + 0.5))
         self.order = _digit_reversal_order(np.arange(points)).astype(np.uint16)
         self.first_radix = 2 if points.bit_length() % 2 == 0 else 4
-        self.filters = micro_tables.mel_filter_weights(found)
+        self.filters = micro_tables.mel_filter_weights(definition)
         self.bands = SparseFilterBank.from_dense(self.filters)
-        self.correction = found.fft.bit_length() - 7
+        self.correction = definition.fft.bit_length() - 7
         self.smoothing = [
-            int(_F(s) * _F(1 << 14)) for s in (found.even_smoothing, found.odd_smoothing)
+            int(_F(s) * _F(1 << 14)) for s in (definition.even_smoothing, definition.odd_smoothing)
         ]
-        self.remaining = int(_F(found.min_signal_remaining) * _F(1 << 14))
-        self.gains = micro_tables.pcan_gain_table(found, found.smoothing_bits - self.correction)
+        self.remaining = int(_F(definition.min_signal_remaining) * _F(1 << 14))
+        self.gains = micro_tables.pcan_gain_table(
+            definition, definition.smoothing_bits - self.correction
+        )
         steps = np.arange(129) / 128
         self.logs = np.round((np.log2(1 + steps) - steps) * 65536).astype(np.uint16)
-        self.units = np.ones(found.bands)
+        self.units = np.ones(definition.bands)
 
     def unscaled(self, signal: Array, start: int, frames: int, noise: Array | None = None) -> Array:
         """Compute features [clips, frames, bands] of audio [clips, samples], from sample `start`
@@ -56,25 +58,25 @@ class MicroPlan:
 
         `noise` [clips, bands] is the running noise estimate, and is updated in place.
         """
-        found = self.found
+        definition = self.found
         parts = [
             self._amplitudes(part)
-            for part in iter_batches(to_windows(signal, start, frames, found))
+            for part in iter_batches(to_windows(signal, start, frames, definition))
         ]
-        levels = np.concatenate(parts).reshape(len(signal), frames, found.bands)
-        noise = np.zeros((len(signal), found.bands), np.int64) if noise is None else noise
+        levels = np.concatenate(parts).reshape(len(signal), frames, definition.bands)
+        noise = np.zeros((len(signal), definition.bands), np.int64) if noise is None else noise
         # Noise reduction: subtract a running average of each band, but keep a share of the signal.
         # The factors have 14 bits after the point.
-        raised = levels << found.smoothing_bits & _UINT32_MASK
+        raised = levels << definition.smoothing_bits & _UINT32_MASK
         estimates = np.empty_like(levels)
-        smoothing = np.resize(self.smoothing, found.bands)
+        smoothing = np.resize(self.smoothing, definition.bands)
         for frame in range(frames):
             noise[:] = raised[:, frame] * smoothing + noise * ((1 << 14) - smoothing) >> 14
             estimates[:, frame] = noise
-        above = np.maximum(raised - estimates, 0) >> found.smoothing_bits
+        above = np.maximum(raised - estimates, 0) >> definition.smoothing_bits
         levels = np.maximum(above, levels * self.remaining >> 14)
-        if found.pcan:
-            shift = found.gain_bits - self.correction - 12
+        if definition.pcan:
+            shift = definition.gain_bits - self.correction - 12
             ratio = levels * (self._pcan_gain(estimates) & _UINT32_MASK) >> shift & _UINT32_MASK
             # PCAN compresses the ratio of signal to noise: a parabola at first, and then a line.
             levels = np.where(ratio < 8192, np.minimum(ratio, 8192) ** 2 >> 20, (ratio >> 6) - 64)
@@ -158,10 +160,10 @@ class MicroPlan:
         log2 is computed first, with 16 bits after the point. The mantissa's fraction approximates
         it, and `logs` has the correction in 128 segments.
         """
-        whole = np.maximum(bit_length(levels) - 1, 0)
-        part = levels << 16 >> whole & 0xFFFF
+        exponents = np.maximum(bit_length(levels) - 1, 0)
+        part = levels << 16 >> exponents & 0xFFFF
         low, high = (self.logs[(part >> 9) + side].astype(np.int64) for side in (0, 1))
-        binary = (whole << 16) + part + low + ((high - low) * (part & 511) >> 16)
+        binary = (exponents << 16) + part + low + ((high - low) * (part & 511) >> 16)
         natural = binary * _LN2 + (1 << 15) >> 16
         return np.asarray((natural << self.found.scale_shift) + (1 << 15) >> 16)
 

@@ -29,55 +29,61 @@ _A_STEP_BELOW = (
 )  # fmt: skip
 
 
-def hann_window(found: Definition) -> Array:
+def hann_window(definition: Definition) -> Array:
     """Return the Hann window in 12-bit fixed point, sampled at half-integer positions."""
-    float_type = _table_float_type(found)
-    step = _F(float_type(np.pi) * 2 / float_type(found.window))
-    angles = float_type(step) * (np.arange(found.window, dtype=float_type) + 0.5)
+    float_type = _table_float_type(definition)
+    step = _F(float_type(np.pi) * 2 / float_type(definition.window))
+    angles = float_type(step) * (np.arange(definition.window, dtype=float_type) + 0.5)
     cosines = np.cos(angles.astype(np.float64)).astype(float_type)
     return _to_q12((0.5 - 0.5 * cosines).astype(_F).astype(float_type))
 
 
-def mel_filter_weights(found: Definition) -> Array:
+def mel_filter_weights(definition: Definition) -> Array:
     """Return the mel filter weights [bands, bins] in 12-bit fixed point."""
-    float_type = _table_float_type(found)
+    float_type = _table_float_type(definition)
 
     def mels(hertz: Any) -> Any:
         hertz = np.asarray(hertz, _F)
         logs = _log1pf(hertz) if float_type is _F else np.log1p(hertz.astype(float_type) / 700)
         return (1127 * logs).astype(_F)
 
-    points = found.fft // 2
-    (low, high) = mels([found.low, found.high])
-    corners = low + (high - low) / _F(found.bands + 1) * np.arange(found.bands + 2, dtype=_F)
-    hertz_per_bin = _F(found.sample_rate / 2 / points)
-    bins = np.arange(int(float_type(1.5) + _F(found.low) / hertz_per_bin), points)
+    points = definition.fft // 2
+    (low, high) = mels([definition.low, definition.high])
+    corners = low + (high - low) / _F(definition.bands + 1) * np.arange(
+        definition.bands + 2, dtype=_F
+    )
+    hertz_per_bin = _F(definition.sample_rate / 2 / points)
+    bins = np.arange(int(float_type(1.5) + _F(definition.low) / hertz_per_bin), points)
     places = mels(bins.astype(_F) * hertz_per_bin)
     # Between two corners, a bin lies on the falling side of one band and the rising side of the
     # next.
     interval = np.searchsorted(corners[1:], places)
-    bins, places, interval = (part[interval <= found.bands] for part in (bins, places, interval))
+    bins, places, interval = (
+        part[interval <= definition.bands] for part in (bins, places, interval)
+    )
     falling = (
         (corners[interval + 1] - places) / (corners[interval + 1] - corners[interval])
     ).astype(float_type)
-    matrix = np.zeros((found.bands + 2, points), np.int16)
+    matrix = np.zeros((definition.bands + 2, points), np.int16)
     matrix[interval, bins], matrix[interval + 1, bins] = _to_q12(falling), _to_q12(1 - falling)
     return matrix[1:-1]
 
 
-def pcan_gain_table(found: Definition, fraction_bits: int) -> Array:
+def pcan_gain_table(definition: Definition, fraction_bits: int) -> Array:
     """Return the automatic gain (PCAN) table: value, slope and curvature per octave of noise."""
     first = np.array([0, *(1 << bits for bits in range(32))])
     ends = np.stack([first, first + first // 2, 2 * first]).astype(_F)
-    levels = ends / _F(2.0**fraction_bits) + _F(found.pcan_offset)
-    powers = (levels.astype(np.float64) ** float(_F(-found.pcan_strength))).astype(_F)
-    start, middle, end = np.minimum(powers * _F(1 << found.gain_bits) + 0.5, 32767).astype(np.int64)
+    levels = ends / _F(2.0**fraction_bits) + _F(definition.pcan_offset)
+    powers = (levels.astype(np.float64) ** float(_F(-definition.pcan_strength))).astype(_F)
+    start, middle, end = np.minimum(powers * _F(1 << definition.gain_bits) + 0.5, 32767).astype(
+        np.int64
+    )
     slope = 4 * (middle - start) - (end - start)
     return np.stack([start, slope, end - start - slope], axis=1).astype(np.int16)
 
 
-def _table_float_type(found: Definition) -> Any:
-    return _F if found.tables == "tflm" else np.float64
+def _table_float_type(definition: Definition) -> Any:
+    return _F if definition.tables == "tflm" else np.float64
 
 
 def _to_q12(values: Array) -> Array:

@@ -27,25 +27,30 @@ class MotionPlan:
     a row for each sensor axis.
     """
 
-    def __init__(self, found: Definition) -> None:
-        """Precompute the window, FFT and gain tables for the motion feature settings `found`."""
-        self.found = found
-        self.arithmetic = numbers = ARITHMETICS[found.arithmetic]
-        self.fourier = Fourier(found.fft, numbers)
-        window = tables.window(found, found.fft)
+    def __init__(self, definition: Definition) -> None:
+        """Precompute the window, FFT and gain tables for a `definition` of motion features."""
+        self.found = definition
+        self.arithmetic = numbers = ARITHMETICS[definition.arithmetic]
+        self.fourier = Fourier(definition.fft, numbers)
+        window = tables.window(definition, definition.fft)
         self.window = numbers.to_table(window)
-        self.segments = range(0, found.window - found.fft + 1, found.fft - found.fft // 2)
-        density = found.sample_rate * (window**2).sum() * len(self.segments)
-        gains = [(each / (1 + self.fourier.halved)) ** 2 / density for each in found.resolutions]
-        # Each bin stands for its mirror image too, except the one at half the sample rate.
-        sides = [1 + (2 * bin_ != found.fft) for bin_ in found.bins]
-        self.gains = np.array(
-            [[numbers.encode_log2(log2(g * each)) for each in sides] for g in gains]
+        self.segments = range(
+            0, definition.window - definition.fft + 1, definition.fft - definition.fft // 2
         )
-        self.floor = numbers.encode_log2(log2(max(found.log_floor, MIN_ENERGY)))
-        levels = [numbers.log_unit * PER_OCTAVE[found.log]] * len(sides)
-        steps = [each / 256 for each in found.resolutions]
-        self.units = np.ravel([[step, step / sqrt(found.window), *levels] for step in steps])
+        density = definition.sample_rate * (window**2).sum() * len(self.segments)
+        gains = [
+            (resolution / (1 + self.fourier.halved)) ** 2 / density
+            for resolution in definition.resolutions
+        ]
+        # Each bin stands for its mirror image too, except the one at half the sample rate.
+        sides = [1 + (2 * bin_ != definition.fft) for bin_ in definition.bins]
+        self.gains = np.array(
+            [[numbers.encode_log2(log2(g * side_count)) for side_count in sides] for g in gains]
+        )
+        self.floor = numbers.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
+        levels = [numbers.log_unit * PER_OCTAVE[definition.log]] * len(sides)
+        steps = [resolution / 256 for resolution in definition.resolutions]
+        self.units = np.ravel([[step, step / sqrt(definition.window), *levels] for step in steps])
 
     def unscaled(self, signal: Array, start: int, frames: int) -> Array:
         """Compute unscaled features [clips, frames, width] of motion [clips, samples, axes]."""
@@ -72,13 +77,13 @@ class MotionPlan:
         return np.concatenate([_window_means(windows), spread, logs], axis=1, dtype=logs.dtype)
 
 
-def clipping_text(found: Definition, signal: Array) -> str:
+def clipping_text(definition: Definition, signal: Array) -> str:
     """Describe the axes on which `signal` exceeds the sensor's range; empty if there are none.
 
     `signal` is [..., axes], in real units. The text continues a sentence that names the signal.
     """
-    rows = signal.reshape(-1, found.axes)
-    ends = 32768 * np.array(found.resolutions)
+    rows = signal.reshape(-1, definition.axes)
+    ends = 32768 * np.array(definition.resolutions)
     counts = np.count_nonzero((rows > ends) | (rows < -ends), axis=0)
     over = [
         f"{counts[axis]:,} of {len(rows):,} samples of axis {axis} beyond ±{ends[axis]:g}"
@@ -86,10 +91,10 @@ def clipping_text(found: Definition, signal: Array) -> str:
     ]
     if not over:
         return ""
-    more = f" and of {len(over) - _LISTED} more axes" if len(over) > _LISTED else ""
+    remainder = f" and of {len(over) - _LISTED} more axes" if len(over) > _LISTED else ""
     return (
-        f"has {', '.join(over[:_LISTED])}{more}, where the sensor's range ends: they were clipped; "
-        "resolution may be a list with a step for each axis"
+        f"has {', '.join(over[:_LISTED])}{remainder}, where the sensor's range ends: they were "
+        "clipped; resolution may be a list with a step for each axis"
     )
 
 

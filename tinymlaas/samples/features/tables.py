@@ -55,29 +55,33 @@ def window(found: Definition, length: int) -> Array:
     return np.asarray(values**_POVEY_POWER if found.window_function == "povey" else values)
 
 
-def mel_filters(found: Definition) -> Array:
+def mel_filters(definition: Definition) -> Array:
     """Return the triangular mel filter bank as a matrix [bands, bins].
 
     Those of TensorFlow and Kaldi are straight in mels, the others in hertz.
     """
-    bins = found.fft // 2 + 1
-    half = found.sample_rate / 2
-    hertz = np.linspace(0, half // 1 if found.like == "torchaudio" else half, bins)
-    if found.like in ("librosa", "kaldi"):
-        hertz = np.arange(bins) * found.sample_rate / found.fft
-    slaney = found.mel_scale == "slaney"
-    low, high = _hertz_to_mels(np.array([found.low, found.high]), slaney)
-    mels = np.linspace(low, high, found.bands + 2)[:, None]
+    bins = definition.fft // 2 + 1
+    half = definition.sample_rate / 2
+    hertz = np.linspace(0, half // 1 if definition.like == "torchaudio" else half, bins)
+    if definition.like in ("librosa", "kaldi"):
+        hertz = np.arange(bins) * definition.sample_rate / definition.fft
+    slaney = definition.mel_scale == "slaney"
+    low, high = _hertz_to_mels(np.array([definition.low, definition.high]), slaney)
+    mels = np.linspace(low, high, definition.bands + 2)[:, None]
     edges = _mels_to_hertz(mels, slaney)
-    if found.like == "python_speech_features":
-        triangles = _whole_bin_filters(bins, np.floor((found.fft + 1) * edges / found.sample_rate))
-    elif found.like in ("librosa", "torchaudio"):
+    if definition.like == "python_speech_features":
+        triangles = _whole_bin_filters(
+            bins, np.floor((definition.fft + 1) * edges / definition.sample_rate)
+        )
+    elif definition.like in ("librosa", "torchaudio"):
         triangles = _triangular_filters(hertz, edges)
     else:
         triangles = _triangular_filters(_hertz_to_mels(hertz, slaney), mels)
-    if found.like == "tf.raw_ops":  # it leaves out what is less than half a bin above `low`
-        triangles[:, : int(1.5 + found.low / hertz[1])] = 0
-    return np.asarray(triangles * 2 / (edges[2:] - edges[:-2]) if found.mel_norm else triangles)
+    if definition.like == "tf.raw_ops":  # it leaves out what is less than half a bin above `low`
+        triangles[:, : int(1.5 + definition.low / hertz[1])] = 0
+    return np.asarray(
+        triangles * 2 / (edges[2:] - edges[:-2]) if definition.mel_norm else triangles
+    )
 
 
 def _triangular_filters(places: Array, corners: Array) -> Array:
@@ -113,43 +117,43 @@ def _mels_to_hertz(mels: Array, slaney: bool) -> Array:
     return np.where(mels < _KNEE_MELS, mels * _KNEE_HERTZ / _KNEE_MELS, above)
 
 
-def dct_matrix(found: Definition) -> Array:
+def dct_matrix(definition: Definition) -> Array:
     """Return the DCT-II [coefficients, bands] without its factor √(2 / bands).
 
     It is orthonormal then, except that TensorFlow leaves the first row √2 times larger.
     """
-    angles = np.outer(np.arange(found.coefficients), np.arange(found.bands) + 0.5)
-    matrix = np.cos(np.pi / found.bands * angles)
-    matrix[0] *= 1 if found.like in ("tf.signal", "tf.raw_ops") else np.sqrt(0.5)
+    angles = np.outer(np.arange(definition.coefficients), np.arange(definition.bands) + 0.5)
+    matrix = np.cos(np.pi / definition.bands * angles)
+    matrix[0] *= 1 if definition.like in ("tf.signal", "tf.raw_ops") else np.sqrt(0.5)
     return np.asarray(matrix)
 
 
-def lifter_factors(found: Definition) -> Array:
+def lifter_factors(definition: Definition) -> Array:
     """Return the liftering factor of each cepstral (MFCC) coefficient."""
-    if not found.lifter:
-        return np.ones(found.coefficients)
-    angles = np.pi * np.arange(found.coefficients) / found.lifter
-    return np.asarray(1 + found.lifter / 2 * np.sin(angles))
+    if not definition.lifter:
+        return np.ones(definition.coefficients)
+    angles = np.pi * np.arange(definition.coefficients) / definition.lifter
+    return np.asarray(1 + definition.lifter / 2 * np.sin(angles))
 
 
-def delta_matrices(found: Definition, frames: int) -> Array:
+def delta_matrices(definition: Definition, frames: int) -> Array:
     """Return [order, n, n]: the matrices that take n neighbouring frames to their deltas.
 
     The middle row serves all frames of a clip that are far enough from its ends.
     """
-    reach = found.delta_window // 2
+    reach = definition.delta_window // 2
     offsets = np.arange(-reach, reach + 1)
-    if found.like == "librosa":
+    if definition.like == "librosa":
         # The derivative of a fitted polynomial of that order, which is the same in all its frames.
         fits = [np.linalg.pinv(np.vander(offsets, n + 1))[0] * factorial(n) for n in (1, 2)]
-        return np.stack([np.tile(fit, (len(fit), 1)) for fit in fits[: found.deltas]])
+        return np.stack([np.tile(fit, (len(fit), 1)) for fit in fits[: definition.deltas]])
     slope = offsets / (offsets**2).sum()
-    size = min(2 * reach * found.deltas + 1, frames)
+    size = min(2 * reach * definition.deltas + 1, frames)
     first = _edge_padded_filter_matrix(slope, size)
     # Kaldi repeats the frames at the ends once; the others repeat their deltas again.
-    kaldi = found.like == "kaldi"
+    kaldi = definition.like == "kaldi"
     second = _edge_padded_filter_matrix(np.convolve(slope, slope), size) if kaldi else first @ first
-    return np.stack([first, second][: found.deltas])
+    return np.stack([first, second][: definition.deltas])
 
 
 def _edge_padded_filter_matrix(taps: Array, size: int) -> Array:

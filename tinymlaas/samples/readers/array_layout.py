@@ -43,8 +43,8 @@ class LayoutMismatch(Exception):
         self.order = order
 
 
-def layout_of(array: Shape, wanted: Shape) -> Layout:
-    """Return how an array of shape `array` holds samples for an input of shape `wanted`.
+def layout_of(array: Shape, input_shape: Shape) -> Layout:
+    """Return how an array of shape `array` holds samples for an input of `input_shape`.
 
     The first axis counts the samples; a single sample may have none. Axes of length 1 and joined
     neighbouring axes do not matter. Otherwise exactly one order of the axes must fit.
@@ -53,20 +53,20 @@ def layout_of(array: Shape, wanted: Shape) -> Layout:
         LayoutMismatch: none fits, or more than one.
     """
     while True:
-        if array and prod(array[1:]) == prod(wanted):
-            return Layout(array[0], array[1:], _find_axis_order(array[1:], wanted))
-        if array and prod(array) == prod(wanted):
-            return Layout(1, array, _find_axis_order(array, wanted))
+        if array and prod(array[1:]) == prod(input_shape):
+            return Layout(array[0], array[1:], _find_axis_order(array[1:], input_shape))
+        if array and prod(array) == prod(input_shape):
+            return Layout(1, array, _find_axis_order(array, input_shape))
         if len(array) < 2 or array[0] != 1:
             raise LayoutMismatch
         array = array[1:]
 
 
-def _find_axis_order(sample: Shape, wanted: Shape) -> Shape | None:
-    """Return the order of a sample's axes for the wanted shape; None if it is right already."""
+def _find_axis_order(sample: Shape, input_shape: Shape) -> Shape | None:
+    """Return the order of a sample's axes for the `input_shape`; None if it is right already."""
     long_axes = [axis for axis, size in enumerate(sample) if size != 1]
     sizes = [sample[axis] for axis in long_axes]
-    target = [size for size in wanted if size != 1]
+    target = [size for size in input_shape if size != 1]
     if _is_merged_shape(sizes, target) or _is_merged_shape(target, sizes):
         return None
     if sorted(sizes) != sorted(target) or len(sizes) > _MAX_PERMUTED_AXES:

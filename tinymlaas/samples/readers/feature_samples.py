@@ -42,15 +42,17 @@ def load_as_features(
         file.seek(0)
         return packed and LOGS in open_arrays(file, name).names
 
-    def windows(of: ModelTensors, hop: int | None, axis: int | None, why: UsageError) -> LoadResult:
-        """Read the file as a recording and cut it into windows; raise `why` if it is none."""
+    def windows(
+        of: ModelTensors, hop: int | None, axis: int | None, refusal: UsageError
+    ) -> LoadResult:
+        """Read the file as a recording and cut it into windows; raise `refusal` if it is none."""
         if hop is None or limit is None or has_logs():
-            raise why from None
+            raise refusal from None
         if len(of.inputs) != 1:
-            whole = "with several inputs besides its state, calibration needs whole windows"
-            raise UsageError(*why.reasons, whole) from None
+            advice = "with several inputs besides its state, calibration needs whole windows"
+            raise UsageError(*refusal.reasons, advice) from None
         if (cut := load_windows(file, name, of, hop, axis, limit)) is None:
-            raise why from None
+            raise refusal from None
         return cut
 
     if features is None or not tensors.inputs:

@@ -119,24 +119,24 @@ class Folder:
 
     @staticmethod
     def from_files(
-        path: Path, every: Sequence[Path], what: str, most: int | None, *, spread: bool
+        path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> Folder:
         """Read the headers of WAV files in `path`; `open_samples` has the options."""
-        chosen = _select_files(every, most, spread=spread)
-        bad_files = BadFiles(file.parent for file in chosen)
+        selected_files = _select_files(every, max_files, spread=spread)
+        bad_files = BadFiles(file.parent for file in selected_files)
         entries = []
         notes = []
-        for file in chosen:
+        for file in selected_files:
             try:
                 # A note is packed, and the same files must give the same bytes in any place.
                 with open_wav(file, path_text(file.relative_to(path).as_posix())) as wav:
                     entries.append(_WavEntry(file, wav.rate, wav.frames))
             except UsageError as error:
                 notes.append(bad_files.leave_out(error, file.parent))
-        more = (
+        overflow_notes = (
             [f"left out {len(notes) - _MAX_NAMED:,} more WAV files"] if notes[_MAX_NAMED:] else []
         )
-        return Folder(path, entries, None, (*notes[:_MAX_NAMED], *more))
+        return Folder(path, entries, None, (*notes[:_MAX_NAMED], *overflow_notes))
 
     def pack(self, *, padded: bool = True) -> UserFile:
         """Return all recordings as a file that `Recordings` reads.
@@ -150,22 +150,22 @@ class Folder:
         lengths = np.array([file.frames for file in self.files])
         rates = np.array([file.rate for file in self.files])
         if 2 * lengths.sum() > MAX_OUT_BYTES:
-            taken = f"as 16 bits, and up to {MAX_OUT_BYTES >> 20} MiB are read at once"
+            limit_text = f"as 16 bits, and up to {MAX_OUT_BYTES >> 20} MiB are read at once"
             raise UsageError(
                 f"{self.files[0].path}: is too long: cut it into parts; it takes "
-                f"{2 * lengths.sum() >> 20:,} MiB {taken}"
+                f"{2 * lengths.sum() >> 20:,} MiB {limit_text}"
                 if len(lengths) == 1
                 else f"{self.path}: its {len(lengths):,} recordings take "
-                f"{2 * lengths.sum() >> 20:,} MiB {taken}: give fewer here, and all to `tinymlaas "
-                "run` without --sequence"
+                f"{2 * lengths.sum() >> 20:,} MiB {limit_text}: give fewer here, and all to "
+                "`tinymlaas run` without --sequence"
             )
         count = len(lengths)
         longest = lengths.max()
         padded = padded and not np.ptp(rates) and 2 * count * longest <= MAX_OUT_BYTES
         steps = np.zeros((count, longest) if padded else lengths.sum(), np.int16)
         offsets = np.arange(count) * longest if padded else lengths.cumsum() - lengths
-        for file, at in zip(self.files, offsets.tolist(), strict=True):
-            _read_recording_into(steps.reshape(-1)[at : at + file.frames], file.path)
+        for file, offset in zip(self.files, offsets.tolist(), strict=True):
+            _read_recording_into(steps.reshape(-1)[offset : offset + file.frames], file.path)
         arrays: dict[str, Any] = {ANONYMOUS: steps, RATE: rates[0] if padded else rates}
         if not padded or np.ptp(lengths):
             arrays[LENGTHS] = lengths
@@ -184,20 +184,22 @@ class Folder:
             check_one_rate(self.name, sorted({file.rate for file in self.files}))
         needed = window.length if window else max((spec.size for spec in tensors.inputs), default=1)
         group = list[_WavEntry]()
-        held = 0.0
-        for whole in self.files:
-            ratio = whole.rate / rate if rate else 1
-            most = (
-                whole.frames if window or cut.stream else ceil((needed + _MARGIN) * max(ratio, 1))
+        group_samples = 0.0
+        for full_file in self.files:
+            ratio = full_file.rate / rate if rate else 1
+            max_frames = (
+                full_file.frames
+                if window or cut.stream
+                else ceil((needed + _MARGIN) * max(ratio, 1))
             )
-            file = replace(whole, frames=min(whole.frames, most))
+            file = replace(full_file, frames=min(full_file.frames, max_frames))
             size = max(file.frames, file.frames / ratio, needed)
-            if group and held + size > AT_ONCE:
+            if group and group_samples + size > AT_ONCE:
                 yield replace(self, files=group, labels=None, groups=None)
                 group = []
-                held = 0
+                group_samples = 0
             group.append(file)
-            held += size
+            group_samples += size
         yield replace(self, files=group, labels=None, groups=None)
 
     def load_class_labels(self, tensors: ModelTensors) -> LoadResult:
@@ -244,15 +246,19 @@ class PictureFolder:
 
     @staticmethod
     def from_files(
-        path: Path, every: Sequence[Path], what: str, most: int | None, *, spread: bool
+        path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> PictureFolder:
         """Measure PNG and JPEG files in the folder `path`; `open_samples` has the options.
 
-        With `spread` and `most`, fewer pictures are taken if their files are too large together.
+        With `spread` and `max_files`, fewer pictures are taken if together they are too large.
         """
-        others = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
+        unsupported_files = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
         if not every:
-            advice = f": convert pictures such as {others[0].name}" if others else ""
+            advice = (
+                f": convert pictures such as {unsupported_files[0].name}"
+                if unsupported_files
+                else ""
+            )
             if sounds := list_sample_files(path, file_types.OTHER_AUDIO.suffixes):
                 advice = f": convert recordings such as {sounds[0].name} to WAV"
             elif sheets := list_sample_files(path, file_types.WORKBOOK.suffixes):
@@ -260,19 +266,23 @@ class PictureFolder:
             elif arrays := list_sample_files(path, file_types.NPZ.suffixes):
                 advice = f": save arrays such as {arrays[0].name} as CSV, or give one such file"
             raise UsageError(
-                f"the {what} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
+                f"the {purpose} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
             )
-        files = _select_files(every, most, spread=spread)
-        if (wanted := len(files)) > MAX_FILES:
-            raise UsageError(f"the {what} {path} has more than {MAX_FILES:,} pictures: give fewer")
+        files = _select_files(every, max_files, spread=spread)
+        if (requested_count := len(files)) > MAX_FILES:
+            raise UsageError(
+                f"the {purpose} {path} has more than {MAX_FILES:,} pictures: give fewer"
+            )
         sizes = list(map(_picture_file_bytes, files))
-        while spread and most is not None and sum(sizes) > MAX_OUT_BYTES:
+        while spread and max_files is not None and sum(sizes) > MAX_OUT_BYTES:
             files = _select_files(
                 every, max(len(files) * MAX_OUT_BYTES // sum(sizes), 1), spread=True
             )
             sizes = list(map(_picture_file_bytes, files))
-        left_out = wanted - len(files)
-        return PictureFolder(path, [*zip(files, sizes, strict=True)], None, (left_out, len(others)))
+        left_out = requested_count - len(files)
+        return PictureFolder(
+            path, [*zip(files, sizes, strict=True)], None, (left_out, len(unsupported_files))
+        )
 
     def pack(self) -> UserFile:
         """Pack the folder's pictures into one ``.npz`` file, which `PictureFiles` reads.
@@ -301,24 +311,24 @@ class PictureFolder:
 
     def split_into_batches(self, tensors: ModelTensors, _: CutSettings) -> Iterator[PictureFolder]:
         """Split the folder's pictures into unlabelled batches of limited file and tensor size."""
-        most = _SAMPLE_BYTES_AT_ONCE // max(tensors.sample_bytes, 1)
+        max_pictures = _SAMPLE_BYTES_AT_ONCE // max(tensors.sample_bytes, 1)
         group = list[tuple[Path, int]]()
-        held = 0
+        group_bytes = 0
         for file, size in self.files:
-            if group and (len(group) >= most or held + size > MAX_PICTURE_BYTES):
+            if group and (len(group) >= max_pictures or group_bytes + size > MAX_PICTURE_BYTES):
                 yield replace(self, files=group, labels=None, groups=None)
                 group = []
-                held = 0
+                group_bytes = 0
             group.append((file, size))
-            held += size
+            group_bytes += size
         yield replace(self, files=group, labels=None, groups=None)
 
     def load_class_labels(self, tensors: ModelTensors) -> LoadResult:
         """Map the pictures' subfolder names to the class numbers of a module."""
-        found = _load_classes(
+        loaded = _load_classes(
             self.labels, self.name, replace(tensors, front_end=None, camera=None), 1
         )
-        return replace(found, remarks=found.remarks[1:])  # the first is about the stand-in's rate
+        return replace(loaded, remarks=loaded.remarks[1:])  # the first is about the stand-in's rate
 
 
 @dataclass(frozen=True)
@@ -338,13 +348,13 @@ class LogFolder:
 
     @staticmethod
     def from_files(
-        path: Path, every: Sequence[Path], what: str, most: int | None, *, spread: bool
+        path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> LogFolder:
         """Choose among the logs in the folder `path`; `open_samples` has the options."""
-        files = _select_files(every, most, spread=spread)
+        files = _select_files(every, max_files, spread=spread)
         if len(files) > log_files.MAX_FILES:
             raise UsageError(
-                f"the {what} {path} has more than {log_files.MAX_FILES:,} logs: give fewer"
+                f"the {purpose} {path} has more than {log_files.MAX_FILES:,} logs: give fewer"
             )
         return LogFolder(path, files, None)
 
@@ -426,24 +436,26 @@ class FolderChoice:
 
 
 def open_folder(
-    path: Path, what: str, choice: FolderChoice, *, training: bool = False
+    path: Path, purpose: str, choice: FolderChoice, *, training: bool = False
 ) -> AnyFolder:
     """Return the split of the folder at `path` that is for `training`, or else for testing."""
     notes = list[str]()
     split = choose_split(path, notes, training=training)
-    listed = _find_listed_files(path, split, choice, training=training)
-    if not listed:
-        return open_split(split, what, choice, notes)
-    source = next(iter(listed.values())).place.rpartition(", line")[0]
+    listed_rows = _find_listed_files(path, split, choice, training=training)
+    if not listed_rows:
+        return open_split(split, purpose, choice, notes)
+    source = next(iter(listed_rows.values())).place.rpartition(", line")[0]
     notes.append(f"the classes are those in {source}")
-    names = (name_inside(path, file) for file in _list_files(split)[1] if file not in listed)
-    if others := [name for name in names if name != source]:
-        notes.append(describe_left_out(others, "no single class in that list, or another split"))
-    split = replace(split, only=frozenset(listed))
-    folder = open_split(split, what, replace(choice, labelled=False), notes)
+    names = (name_inside(path, file) for file in _list_files(split)[1] if file not in listed_rows)
+    if unlisted_names := [name for name in names if name != source]:
+        notes.append(
+            describe_left_out(unlisted_names, "no single class in that list, or another split")
+        )
+    split = replace(split, only=frozenset(listed_rows))
+    folder = open_split(split, purpose, replace(choice, labelled=False), notes)
     if not isinstance(folder, Folder | LogFolder):
         return folder
-    rows = [listed[file] for file in folder.paths]
+    rows = [listed_rows[file] for file in folder.paths]
     if choice.grouped and all(row.group for row in rows):
         folder = replace(folder, groups=np.array([row.group for row in rows]))
     return replace(folder, labels=to_labels([row.label or "" for row in rows]))
@@ -460,21 +472,28 @@ def _find_listed_files(
         return {}
     paths = {name_inside(root, file): file for file in walk(root, RECORDING_SUFFIXES)}
     lists = read_label_lists(root, [*paths.values()], with_tracks=False)
-    whole = {
+    rows_by_file = {
         paths[name]: row
-        for name, (row, *others) in lists.rows.items()
-        if row.label and row.is_used and not others and paths[name].is_relative_to(split.folder)
+        for name, (row, *further_rows) in lists.rows.items()
+        if row.label
+        and row.is_used
+        and not further_rows
+        and paths[name].is_relative_to(split.folder)
     }
-    classes = {*(choice.classes or ()), *(row.label for row in whole.values())}
-    if len(whole) < len(lists.rows) / 2 and not split.name:  # the list cuts files into parts
+    classes = {*(choice.classes or ()), *(row.label for row in rows_by_file.values())}
+    if len(rows_by_file) < len(lists.rows) / 2 and not split.name:  # the list cuts files into parts
         return {}
-    if all(classes.intersection(file.relative_to(root).parts[:-1]) for file in whole):
+    if all(classes.intersection(file.relative_to(root).parts[:-1]) for file in rows_by_file):
         return {}
-    own = {file: row for file, row in whole.items() if is_for_testing(row.split or "") != training}
-    return own or whole
+    split_rows = {
+        file: row
+        for file, row in rows_by_file.items()
+        if is_for_testing(row.split or "") != training
+    }
+    return split_rows or rows_by_file
 
 
-def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) -> AnyFolder:
+def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str]) -> AnyFolder:
     """Return the WAV files of a `split`, or else its pictures, or else its logs, with `notes`.
 
     Raises:
@@ -496,7 +515,7 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
             labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
     if choice.labelled and not choice.as_in_0_5 and (choice.names_are_classes or choice.classes):
         labelling = restore_merged_classes(labelling, choice.classes, label_notes)
-    folder = kind.from_files(path, labelling.files, what, choice.most, spread=choice.spread)
+    folder = kind.from_files(path, labelling.files, purpose, choice.most, spread=choice.spread)
     if (groups := by_pattern.groups or labelling.groups) and choice.grouped:
         folder = replace(folder, groups=np.array([path_text(groups[x]) for x in folder.paths]))
     if choice.labelled and (annotated := _with_annotations(folder, choice.classes or ())):
@@ -511,7 +530,7 @@ def open_split(split: Split, what: str, choice: FolderChoice, notes: list[str]) 
         )
     else:
         label_notes = [
-            each for each in label_notes if not (labelling.labels and each in labelling.name_notes)
+            note for note in label_notes if not (labelling.labels and note in labelling.name_notes)
         ]
     if isinstance(folder, LogFolder):
         folder = replace(folder, name_notes=labelling.name_notes)
@@ -537,8 +556,12 @@ def _with_annotations(
 ) -> PictureFolder | LogFolder | None:
     """Return `folder` with its boxes, masks or labelled periods; None if it has no such truth."""
     if isinstance(folder, PictureFolder):
-        found = find_annotations(folder.path, folder.paths, classes)
-        return None if found is None else replace(folder, labels=None, annotations=found)
+        picture_truth = find_annotations(folder.path, folder.paths, classes)
+        return (
+            None
+            if picture_truth is None
+            else replace(folder, labels=None, annotations=picture_truth)
+        )
     if isinstance(folder, LogFolder):
         entries = edge_impulse.read_entries(folder.path)
         periods = [edge_impulse.find_entry(entries, file).periods for file in folder.paths]
@@ -549,8 +572,8 @@ def _with_annotations(
 
 def open_samples(
     path: Path,
-    what: str,
-    most: int | None = None,
+    purpose: str,
+    max_files: int | None = None,
     *,
     labelled: bool = True,
     spread: bool = False,
@@ -560,7 +583,7 @@ def open_samples(
     grouped: bool = True,
     as_in_0_5: bool = False,
 ) -> UserFile:
-    """Open the samples file at `path`, or pack the first `most` files of that folder as one.
+    """Open the samples file at `path`, or pack the first `max_files` files of that folder as one.
 
     The folder may be zipped. With `spread` the files are not the first, but come from all over it.
     Those that are `labelled` get their classes by the rules of `file_labels`, which the model's
@@ -574,10 +597,10 @@ def open_samples(
     """
     with unpack_if_zipped(path) as folder:
         if not folder.is_dir():
-            return UserFile.at(path, what, MAX_SAMPLES_BYTES)
-        choice = FolderChoice(most=most, labelled=labelled, spread=spread, classes=classes)
+            return UserFile.at(path, purpose, MAX_SAMPLES_BYTES)
+        choice = FolderChoice(most=max_files, labelled=labelled, spread=spread, classes=classes)
         choice = replace(choice, pattern=pattern, grouped=grouped, as_in_0_5=as_in_0_5)
-        return open_folder(folder, what, choice, training=training).pack()
+        return open_folder(folder, purpose, choice, training=training).pack()
 
 
 def open_job_path(
@@ -617,8 +640,10 @@ def _load_classes(labels: Array | None, name: str, tensors: ModelTensors, rate: 
         return LoadResult([], None, [])
     silence = np.zeros((len(labels), 1), np.int16)
     file = Excerpt.whole(encode_npz({ANONYMOUS: silence, RATE: rate, LABELS: labels}))
-    one = TensorSpec(name=ANONYMOUS, shape=(1,), dtype=DType.INT16)
-    return load(ExcerptReader(file), name, replace(tensors, inputs=[one], quantised=None))
+    stand_in_input = TensorSpec(name=ANONYMOUS, shape=(1,), dtype=DType.INT16)
+    return load(
+        ExcerptReader(file), name, replace(tensors, inputs=[stand_in_input], quantised=None)
+    )
 
 
 def _picture_file_bytes(path: Path) -> int:
@@ -631,22 +656,22 @@ def _picture_file_bytes(path: Path) -> int:
     return size
 
 
-def _select_files(files: Sequence[Path], most: int | None, *, spread: bool) -> Sequence[Path]:
-    """Choose `most` of the sample `files`: the first, or with `spread` a stratified subset."""
-    if spread and most is not None:
+def _select_files(files: Sequence[Path], max_files: int | None, *, spread: bool) -> Sequence[Path]:
+    """Choose `max_files` of the sample `files`: the first, or with `spread` a stratified subset."""
+    if spread and max_files is not None:
         folders = np.array([str(file.parent) for file in files])
-        return [files[at] for at in stratified_rows(len(files), most, folders)]
-    return files[:most]
+        return [files[index] for index in stratified_rows(len(files), max_files, folders)]
+    return files[:max_files]
 
 
 def _read_recording_into(steps: Array, path: Path) -> None:
     """Fill `steps` with the beginning of the recording at `path`."""
-    at = 0
+    filled_count = 0
     with open_wav(path) as wav:
         for block in wav.mono_blocks(most=len(steps)):
-            steps[at : at + len(block)] = audio_to_int16(block)
-            at += len(block)
-    if at < len(steps):
+            steps[filled_count : filled_count + len(block)] = audio_to_int16(block)
+            filled_count += len(block)
+    if filled_count < len(steps):
         raise UsageError(f"{path} was changed while it was read: try again")
 
 

@@ -37,7 +37,7 @@ def to_names(values: Array) -> Array:
     kinds, places = np.unique(values.reshape(-1), return_inverse=True)
     if kinds.dtype.kind == "S":
         return np.asarray(np.char.decode(kinds, "utf-8", "replace")[places])
-    texts = [f"{each:.15g}" if isinstance(each, float) else str(each) for each in kinds.tolist()]
+    texts = [f"{kind:.15g}" if isinstance(kind, float) else str(kind) for kind in kinds.tolist()]
     return np.asarray(np.array(texts, str)[places])
 
 
@@ -108,7 +108,7 @@ def list_rows_by_group(groups: Array) -> list[Array]:
     """Return the rows of each group, in the order in which the groups first occur."""
     _, firsts, numbers = np.unique(groups, return_index=True, return_inverse=True)
     rows = np.split(np.argsort(numbers, kind="stable"), np.bincount(numbers).cumsum()[:-1])
-    return [rows[at] for at in np.argsort(firsts)]
+    return [rows[group] for group in np.argsort(firsts)]
 
 
 def choose_file_groups(files: Sequence[str], labels: Sequence[Collection[str]]) -> list[str]:
@@ -119,7 +119,7 @@ def choose_file_groups(files: Sequence[str], labels: Sequence[Collection[str]]) 
     """
     folders = [file.partition("/")[0] if "/" in file else "" for file in files]
     classes = defaultdict[str, set[str]](set)
-    for folder, own in zip(folders, labels, strict=True):
-        classes[folder].update(own)
-    mixed = sum(len(each) > 1 for each in classes.values())
+    for folder, file_classes in zip(folders, labels, strict=True):
+        classes[folder].update(file_classes)
+    mixed = sum(len(folder_classes) > 1 for folder_classes in classes.values())
     return folders if all(folders) and 2 * mixed > len(classes) > 1 else list(files)

@@ -135,13 +135,15 @@ class LoadResult:
     def to_samples(self) -> Samples:
         """Split the batched input arrays into a list of individual samples."""
         count = len(self.inputs[0]) if self.inputs else 0
-        each = [[array[index, ...] for array in self.inputs] for index in range(count)]
+        sample_inputs = [[array[index, ...] for array in self.inputs] for index in range(count)]
         remarks = tuple(self.remarks)
         starts = () if self.starts is None else self.starts.tolist()
-        found = Samples(each, self.labels, remarks, self.unlabelled, self.output, self.overlap)
-        found = replace(found, groups=self.groups, group_names=self.group_names)
+        samples = Samples(
+            sample_inputs, self.labels, remarks, self.unlabelled, self.output, self.overlap
+        )
+        samples = replace(samples, groups=self.groups, group_names=self.group_names)
         return replace(
-            found, starts=tuple(starts), words=self.words, truth=self.truth, columns=self.columns
+            samples, starts=tuple(starts), words=self.words, truth=self.truth, columns=self.columns
         )
 
 
@@ -164,10 +166,10 @@ def load_excerpt(
     spread: bool = False,
 ) -> LoadResult:
     """Call `load` on an excerpt of the file; runs in the sandbox."""
-    found = try_read(
+    outcome = try_read(
         excerpt, lambda file: load(file, name, tensors, limit, MAX_OUT_BYTES, spread=spread)
     )
-    return LoadResult([], None, [], lack=found) if isinstance(found, MissingRange) else found
+    return LoadResult([], None, [], lack=outcome) if isinstance(outcome, MissingRange) else outcome
 
 
 def load(
@@ -175,7 +177,7 @@ def load(
     name: str,
     tensors: ModelTensors,
     limit: int | None = None,
-    most: int = _MAX_BYTES,
+    max_bytes: int = _MAX_BYTES,
     *,
     spread: bool = False,
     readings: bool = True,
@@ -204,19 +206,19 @@ def load(
     arrays = opened
     audio = replace(audio, starts=None) if spread else audio
     roles = naming.assign_roles(
-        arrays.names, specs, lambda each: _fits(arrays, each, specs[0]), name
+        arrays.names, specs, lambda candidate: _fits(arrays, candidate, specs[0]), name
     )
     layouts = [
         _checked_layout(arrays.head(array), array, spec, specs, name)
         for array, spec in zip(roles.inputs, specs, strict=True)
     ]
-    counts = {each.count for each in layouts}
+    counts = {layout.count for layout in layouts}
     subsample = None
     if spread and limit and len(counts) == 1 and (total := layouts[0].count) > limit:
         arrays = subsample = SubsampledArrays(
             arrays, file, roles.inputs, roles.labels, total, limit
         )
-        layouts = [replace(each, count=limit) for each in layouts]
+        layouts = [replace(layout, count=limit) for layout in layouts]
         counts = {limit}
         partly = total == _line_limit(file, limit)  # only the first lines of a table were read
         subsample.remarks = (
@@ -235,11 +237,12 @@ def load(
     count = min(counts.pop(), MAX_SAMPLES_BYTES if limit is None else limit)
     if count == 0:
         raise UsageError(f"{name}: holds no samples")
-    wanted = count * sum(spec.nbytes for spec in specs)
-    if wanted > most:
+    needed_bytes = count * sum(spec.nbytes for spec in specs)
+    if needed_bytes > max_bytes:
         raise UsageError(
-            f"{name}: its {count:,} samples take {wanted >> 20:,} MiB; up to {most >> 20:,} "
-            f"are read at once: take the first {count * most // wanted:,}"
+            f"{name}: its {count:,} samples take {needed_bytes >> 20:,} MiB; up to "
+            f"{max_bytes >> 20:,} "
+            f"are read at once: take the first {count * max_bytes // needed_bytes:,}"
         )
     remarks = [*arrays.remarks, *_unread_array_remarks(opened, roles, tensors, unlabelled)]
     if signal.columns and not is_table(arrays):
@@ -258,7 +261,7 @@ def load(
 
 def _convert_inputs(
     arrays: Arrays,
-    chosen: naming.ArrayRoles,
+    roles: naming.ArrayRoles,
     layouts: Sequence[Layout],
     tensors: ModelTensors,
     name: str,
@@ -271,7 +274,7 @@ def _convert_inputs(
     remarks = list[str]()
     specs = tensors.inputs
     resolution = _read_resolution(arrays, tensors)
-    for array, spec, layout in zip(chosen.inputs, specs, layouts, strict=True):
+    for array, spec, layout in zip(roles.inputs, specs, layouts, strict=True):
         rows = arrays.get(array, count if layout.count > 1 else None)
         assert rows is not None  # noqa: S101 - its head was read
         front_end = tensors.front_end if spec is specs[0] else None
@@ -307,41 +310,43 @@ def _read_resolution(arrays: Arrays, tensors: ModelTensors) -> float | None:
 
 
 def _with_groups(
-    found: LoadResult, arrays: Arrays, array: str | None, total: int, count: int
+    loaded: LoadResult, arrays: Arrays, array: str | None, total: int, count: int
 ) -> LoadResult:
     if array is None:
-        return found
-    if (groups := read_groups(arrays, array, total, count, found.group_names)) is None:
+        return loaded
+    if (groups := read_groups(arrays, array, total, count, loaded.group_names)) is None:
         remark = f"not read: {array}, which must have one number or name for each sample"
-        return replace(found, remarks=[*found.remarks, remark])
-    return replace(found, groups=groups.numbers, group_names=groups.names)
+        return replace(loaded, remarks=[*loaded.remarks, remark])
+    return replace(loaded, groups=groups.numbers, group_names=groups.names)
 
 
 def _with_answers(
-    found: LoadResult, labels: Labels, count: int, tensors: ModelTensors
+    loaded: LoadResult, labels: Labels, count: int, tensors: ModelTensors
 ) -> LoadResult:
     if labels.truth is not None:
-        return replace(found, truth=take_truth(labels.truth, slice(count)), output=labels.output)
-    found = replace(found, labels=labels.classes[:count], words=labels.words, output=labels.output)
+        return replace(loaded, truth=take_truth(labels.truth, slice(count)), output=labels.output)
+    loaded = replace(
+        loaded, labels=labels.classes[:count], words=labels.words, output=labels.output
+    )
     if (foreign := labels.foreign) is None:
-        return found
-    found = replace(
-        found, remarks=[*found.remarks, foreign.describe(are_kept=tensors.keeps_foreign)]
+        return loaded
+    loaded = replace(
+        loaded, remarks=[*loaded.remarks, foreign.describe(are_kept=tensors.keeps_foreign)]
     )
     if tensors.keeps_foreign:
-        return replace(found, labels=np.where(foreign.mask, UNJUDGED, labels.classes)[:count])
-    return _drop_foreign_samples(found, foreign)
+        return replace(loaded, labels=np.where(foreign.mask, UNJUDGED, labels.classes)[:count])
+    return _drop_foreign_samples(loaded, foreign)
 
 
-def _drop_foreign_samples(found: LoadResult, foreign: ForeignLabels) -> LoadResult:
-    kept = np.flatnonzero(~foreign.mask[: len(found.inputs[0])])
+def _drop_foreign_samples(loaded: LoadResult, foreign: ForeignLabels) -> LoadResult:
+    kept_rows = np.flatnonzero(~foreign.mask[: len(loaded.inputs[0])])
     return replace(
-        found,
-        inputs=[each[kept] for each in found.inputs],
-        labels=None if found.labels is None else found.labels[kept],
-        groups=take_groups(found.groups, kept),
-        places=kept if found.places is None else found.places[kept],
-        starts=None if found.starts is None else np.searchsorted(kept, found.starts),
+        loaded,
+        inputs=[array[kept_rows] for array in loaded.inputs],
+        labels=None if loaded.labels is None else loaded.labels[kept_rows],
+        groups=take_groups(loaded.groups, kept_rows),
+        places=kept_rows if loaded.places is None else loaded.places[kept_rows],
+        starts=None if loaded.starts is None else np.searchsorted(kept_rows, loaded.starts),
     )
 
 
@@ -379,12 +384,12 @@ def _subsample_note(count: int, total: int, reach: int) -> str:
     )
 
 
-def require_labels(labels: Array | None, name: str, why: str = "") -> Array:
-    """Return the labels; raise `UsageError` if there are none, with the reason `why` if known."""
+def require_labels(labels: Array | None, name: str, reason: str = "") -> Array:
+    """Return the labels; raise `UsageError` if there are none, with the `reason` if known."""
     if labels is None:
         missing = "has no array 'labels', so accuracy cannot be measured"
         raise UsageError(
-            f"{name}: accuracy cannot be measured: {why}" if why else f"{name}: {missing}"
+            f"{name}: accuracy cannot be measured: {reason}" if reason else f"{name}: {missing}"
         )
     return labels
 
@@ -418,14 +423,14 @@ def check_file(
     if sensor is not None and need_labels:  # other files may lack these columns
         signal = replace(signal, label=sensor.label, group=sensor.group)
     arrays = open_arrays(ExcerptReader(Excerpt.whole(data)), name, gaps=True, signal=signal)
-    chosen = naming.assign_roles(arrays.names, (), lambda _: True, name)
-    if not chosen.rest and chosen.labels is None:
+    roles = naming.assign_roles(arrays.names, (), lambda _: True, name)
+    if not roles.rest and roles.labels is None:
         raise UsageError(f"{name}: holds no arrays; {naming.savez_hint()} makes a file that does")
     if naming.LOGS in arrays.names:  # its labels may be in their rows
         return
-    if _has_text_labels(arrays, chosen) or may_hold_truth(arrays, chosen.labels):
+    if _has_text_labels(arrays, roles) or may_hold_truth(arrays, roles.labels):
         return
-    labels, unlabelled = read_class_labels(arrays, chosen, ModelTensors(()), name)
+    labels, unlabelled = read_class_labels(arrays, roles, ModelTensors(()), name)
     if need_labels:
         require_labels(None if labels is None else labels.classes, name, unlabelled)
 
@@ -440,26 +445,26 @@ def prefetch_sampled_rows(file: ExcerptReader, name: str, rows: int) -> None:
         file.read_at_offsets([0], min(file.size, _MAX_BYTES // 2))
     file.seek(0)
     arrays = open_arrays(file, name, _line_limit(file, rows))
-    chosen = naming.assign_roles(arrays.names, (), lambda _: True, name)
-    for array in filter(None, (*chosen.rest, chosen.groups)):
+    roles = naming.assign_roles(arrays.names, (), lambda _: True, name)
+    for array in filter(None, (*roles.rest, roles.groups)):
         try:
             count = next(iter(arrays.head(array).shape), 0)
             if count <= rows or {naming.PICTURES, naming.LOGS} & set(arrays.names):
                 arrays.get(array)
                 continue
-            picked = SubsampledArrays(arrays, file, [array], chosen.labels, count, rows)
+            picked = SubsampledArrays(arrays, file, [array], roles.labels, count, rows)
             picked.get(array)
-            if chosen.labels is not None:
-                picked.get(chosen.labels)
+            if roles.labels is not None:
+                picked.get(roles.labels)
         except UsageError:  # this array may not be needed
             continue
-    if not (_has_text_labels(arrays, chosen, rows) or may_hold_truth(arrays, chosen.labels)):
-        read_class_labels(arrays, chosen, ModelTensors(()), name, rows)
+    if not (_has_text_labels(arrays, roles, rows) or may_hold_truth(arrays, roles.labels)):
+        read_class_labels(arrays, roles, ModelTensors(()), name, rows)
 
 
-def _has_text_labels(arrays: Arrays, chosen: naming.ArrayRoles, rows: int | None = None) -> bool:
+def _has_text_labels(arrays: Arrays, roles: naming.ArrayRoles, rows: int | None = None) -> bool:
     """Return whether a file's labels are strings, which can only be checked against a model."""
-    array = None if chosen.labels is None else arrays.get(chosen.labels, rows)
+    array = None if roles.labels is None else arrays.get(roles.labels, rows)
     return array is not None and is_text(array)
 
 
@@ -506,14 +511,17 @@ def _describe_mismatch(shape: tuple[int, ...], spec: TensorSpec, *, alone: bool)
 
 
 def _unread_array_remarks(
-    arrays: Arrays, chosen: naming.ArrayRoles, tensors: ModelTensors, unlabelled: str
+    arrays: Arrays, roles: naming.ArrayRoles, tensors: ModelTensors, unlabelled: str
 ) -> list[str]:
     """Return a remark about the parts of the file that were not read."""
     if unlabelled:
         return [f"no accuracy: {unlabelled}"]
-    known = (naming.FILES, *([naming.RESOLUTION] if _read_resolution(arrays, tensors) else []))
-    rest = [name for name in chosen.rest if name not in known]
-    if read_class_names(arrays, chosen) is not None:
+    metadata_names = (
+        naming.FILES,
+        *([naming.RESOLUTION] if _read_resolution(arrays, tensors) else []),
+    )
+    rest = [name for name in roles.rest if name not in metadata_names]
+    if read_class_names(arrays, roles) is not None:
         rest.remove(naming.CLASS_NAMES)
     return [f"not read: {naming.name_list(rest)}"] if rest else []
 

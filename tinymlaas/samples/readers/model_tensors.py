@@ -101,19 +101,19 @@ class ModelTensors:
         )
 
     def with_columns(
-        self, columns: Sequence[str] | None, known: Sequence[str] = ()
+        self, columns: Sequence[str] | None, known_headings: Sequence[str] = ()
     ) -> ModelTensors:
-        """Return a copy that reads the named `columns`, or else orders columns as in `known`."""
+        """Return a copy that reads the named `columns`, or else orders them by `known_headings`."""
         if not columns:
-            return replace(self, known_headings=tuple(known), tells_position=True)
+            return replace(self, known_headings=tuple(known_headings), tells_position=True)
         return self.with_sensor(Sensor(columns=tuple(columns)))
 
-    def with_sensor(self, stated: Sensor | None) -> ModelTensors:
-        """Return a copy whose sensor settings are overridden by those that are set in `stated`."""
-        if stated is None:
+    def with_sensor(self, overrides: Sensor | None) -> ModelTensors:
+        """Return a copy whose sensor settings are replaced by those that are set in `overrides`."""
+        if overrides is None:
             return self
-        given = {name: value for name, value in stated if value is not None}
-        return replace(self, sensor=(self.sensor or stated).model_copy(update=given))
+        changes = {name: value for name, value in overrides if value is not None}
+        return replace(self, sensor=(self.sensor or overrides).model_copy(update=changes))
 
     @property
     def sample_bytes(self) -> int:
@@ -147,18 +147,20 @@ class ModelTensors:
         """
         columns = self.sensor.columns if self.sensor else None
         width = self.step
-        named = column_names.find_wanted(self.inputs)
-        found = ColumnSelection(
+        input_headings = column_names.find_wanted(self.inputs)
+        selection = ColumnSelection(
             columns=columns,
-            named=named,
+            named=input_headings,
             known_headings=self.known_headings,
             tells_position=self.tells_position,
-            text_columns=TextColumns(self.columns, columns or named) if self.columns else None,
+            text_columns=TextColumns(self.columns, columns or input_headings)
+            if self.columns
+            else None,
             label=self.sensor.label if self.sensor else None,
             group=self.sensor.group if self.sensor else None,
         )
         if not readings or len(self.inputs) != 1:
-            return replace(found, apart=len(self.inputs) > 1)
+            return replace(selection, apart=len(self.inputs) > 1)
         if width is None and self.front_end is not None:
             features = self.front_end.features.definition
             width = features.axes if features.kind == "motion" else None
@@ -167,7 +169,7 @@ class ModelTensors:
         elif width is None and self.rate is not None:  # a stream that has only state
             width = self.inputs[0].size
         rate = self.rate or self.trained_rate
-        return replace(found, width=width, rate=rate, min_take_share=self.min_take_share)
+        return replace(selection, width=width, rate=rate, min_take_share=self.min_take_share)
 
     def log_signal(self, cut: CutSettings) -> ColumnSelection:
         """Return the columns and the rate to read from each sensor log of a folder.

@@ -96,17 +96,17 @@ def assign_roles(
         UsageError: an input has no array, or more than one.
     """
     names = [name for name in names if name.casefold() not in _QUANTISED]
-    taken = {_stem(spec.name) for spec in specs}
-    groups = GROUPS if GROUPS in names and GROUPS not in taken and len(names) > 1 else None
+    input_stems = {_stem(spec.name) for spec in specs}
+    groups = GROUPS if GROUPS in names and GROUPS not in input_stems and len(names) > 1 else None
     names = [name for name in names if name != groups]
     inputs = tuple(_find_input_array(names, spec, specs, fits, file) for spec in specs)
     left = [name for name in names if name not in inputs]
-    labels, why = _find_label_array(left, names, inputs)
+    labels, reason = _find_label_array(left, names, inputs)
     rest = tuple(name for name in left if name != labels)
-    others = [name for name in rest if name != FILES]
-    if labels is None and others and not why:
-        why = f"it has no array '{LABELS}' (but {name_list(others)})"
-    return ArrayRoles(inputs, labels, rest, why, groups)
+    unused_names = [name for name in rest if name != FILES]
+    if labels is None and unused_names and not reason:
+        reason = f"it has no array '{LABELS}' (but {name_list(unused_names)})"
+    return ArrayRoles(inputs, labels, rest, reason, groups)
 
 
 def has_array(names: Sequence[str], spec: TensorSpec) -> bool:
@@ -116,8 +116,8 @@ def has_array(names: Sequence[str], spec: TensorSpec) -> bool:
 
 def name_list(names: Sequence[str]) -> str:
     """Join the first few `names` with commas, for a message."""
-    more = f" and {len(names) - _LISTED} more" if len(names) > _LISTED else ""
-    return (", ".join(names[:_LISTED]) or "nothing") + more
+    remainder = f" and {len(names) - _LISTED} more" if len(names) > _LISTED else ""
+    return (", ".join(names[:_LISTED]) or "nothing") + remainder
 
 
 def _find_input_array(
@@ -135,10 +135,12 @@ def _find_input_array(
         return by_position
     if single and ANONYMOUS in names:
         return ANONYMOUS
-    taken = {each.name for each in specs}
-    candidates = [name for name in names if name not in taken and _stem(name) == _stem(spec.name)]
+    input_names = {other_spec.name for other_spec in specs}
+    candidates = [
+        name for name in names if name not in input_names and _stem(name) == _stem(spec.name)
+    ]
     if not candidates and not single:  # PyTorch calls the entry 'imu' of its argument 'batch_imu'
-        free = (name for name in names if name not in taken)
+        free = (name for name in names if name not in input_names)
         candidates = [name for name in free if _stem(spec.name).endswith(f"_{_stem(name)}")]
     if not candidates and single:
         candidates = [name for name in names if name.casefold() in _DATA]
@@ -154,9 +156,9 @@ def _find_input_array(
             f"{file}: {name_list(candidates)} may all be meant for input '{spec.name}': save one, "
             f'as in np.savez("samples.npz", x={candidates[-1]}, labels=…)'
         )
-    found = name_list(sorted(set(names) - {LABELS}))
+    array_list = name_list(sorted(set(names) - {LABELS}))
     raise UsageError(
-        f"{file}: has no array '{spec.name}' (it has {found}); {savez_hint(specs)} makes one"
+        f"{file}: has no array '{spec.name}' (it has {array_list}); {savez_hint(specs)} makes one"
     )
 
 
@@ -172,14 +174,14 @@ def _find_label_array(
     """Return the name of the array of labels, or None and a reason if that is ambiguous."""
     if LABELS in left:
         return LABELS, ""
-    found = [name for name in left if is_label(name)]
-    found = [name for name in found if name.startswith(OF_OUTPUT)] or found
-    found = found or [name for name in left if name in _TRUTH]
-    if not found and sorted(names) == ["arr_0", "arr_1"] and "arr_1" not in inputs:
+    candidates = [name for name in left if is_label(name)]
+    candidates = [name for name in candidates if name.startswith(OF_OUTPUT)] or candidates
+    candidates = candidates or [name for name in left if name in _TRUTH]
+    if not candidates and sorted(names) == ["arr_0", "arr_1"] and "arr_1" not in inputs:
         return "arr_1", ""  # from np.savez(file, samples, classes)
-    if len(found) > 1:  # x_test belongs to y_test
+    if len(candidates) > 1:  # x_test belongs to y_test
         part = inputs[0].casefold().removeprefix("x") if len(inputs) == 1 else ""
-        found = [name for name in found if name.casefold() == f"y{part}"] or found
-    if len(found) > 1:
-        return None, f"{name_list(found)} may all be the labels: save them as '{LABELS}'"
-    return (found[0], "") if found else (None, "")
+        candidates = [name for name in candidates if name.casefold() == f"y{part}"] or candidates
+    if len(candidates) > 1:
+        return None, f"{name_list(candidates)} may all be the labels: save them as '{LABELS}'"
+    return (candidates[0], "") if candidates else (None, "")

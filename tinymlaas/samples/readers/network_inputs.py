@@ -49,10 +49,12 @@ class RawSignals:
 
     def take(self, rows: Array) -> RawSignals | None:
         """Return the signals of the samples at `rows`, by their new positions; None if none has."""
-        found = {
-            at: self.signals[row] for at, row in enumerate(rows.tolist()) if row in self.signals
+        kept_signals = {
+            position: self.signals[row]
+            for position, row in enumerate(rows.tolist())
+            if row in self.signals
         }
-        return replace(self, signals=found) if found else None
+        return replace(self, signals=kept_signals) if kept_signals else None
 
 
 @dataclass(frozen=True)
@@ -122,14 +124,16 @@ def read_calls(
     )
     window = window_of(module.stream, module.front_end)
     cut = CutSettings(window, stream=module.streams)
-    given = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
-    clips = given.ends if isinstance(given, Recording) else None
+    recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
+    clips = recording.ends if isinstance(recording, Recording) else None
     if clips and every_call:
-        of_calls = take_groups(given.groups, np.searchsorted(clips, range(len(given.samples))))
+        of_calls = take_groups(
+            recording.groups, np.searchsorted(clips, range(len(recording.samples)))
+        )
         clips = None
-        given = replace(given, labels=None, truth=None, groups=of_calls)
-    calls = np.array(clips or range(len(given.samples)))
-    return RecordedCalls(given, calls, 1 if clips or window is None else window.hops)
+        recording = replace(recording, labels=None, truth=None, groups=of_calls)
+    calls = np.array(clips or range(len(recording.samples)))
+    return RecordedCalls(recording, calls, 1 if clips or window is None else window.hops)
 
 
 def collect_inputs(
@@ -151,25 +155,31 @@ def collect_inputs(
         UsageError: see `read_calls`.
     """
     recorded = read_calls(file, name, module, classes, sensor)
-    given = recorded.given
+    recording = recorded.given
     calls = recorded.calls
     size = sum(4 * spec.size for spec in module.unstreamed().inputs)
     step = -(-len(calls) // max(min(_MAX_WINDOWS, MAX_OUT_BYTES // max(size, 1)), 1))
-    taken = slice(recorded.first, None, step)
-    wanted = set(calls[taken].tolist())
-    inputs = (each for file in given.by_file() for each in _network_inputs(file, module, run))
-    collected = [each for call, each in enumerate(inputs) if call in wanted]
-    loaded = LoadResult(
-        [np.stack(each) for each in zip(*collected, strict=True)],
-        None if given.labels is None else given.labels[taken],
-        list(given.remarks),
-        given.unlabelled,
-        output=given.output,
-        groups=take_groups(given.groups, taken),
-        group_names=given.group_names,
+    selection = slice(recorded.first, None, step)
+    selected_calls = set(calls[selection].tolist())
+    inputs = (
+        call_inputs
+        for file in recording.by_file()
+        for call_inputs in _network_inputs(file, module, run)
     )
-    raw = _cut_raw_signals(given.samples, calls[taken], module, loaded) if keep_raw else None
-    return CollectedInputs(loaded, calls[taken], -(-recorded.overlap // step), raw)
+    collected = [call_inputs for call, call_inputs in enumerate(inputs) if call in selected_calls]
+    loaded = LoadResult(
+        [np.stack(input_batch) for input_batch in zip(*collected, strict=True)],
+        None if recording.labels is None else recording.labels[selection],
+        list(recording.remarks),
+        recording.unlabelled,
+        output=recording.output,
+        groups=take_groups(recording.groups, selection),
+        group_names=recording.group_names,
+    )
+    raw = (
+        _cut_raw_signals(recording.samples, calls[selection], module, loaded) if keep_raw else None
+    )
+    return CollectedInputs(loaded, calls[selection], -(-recorded.overlap // step), raw)
 
 
 def _cut_raw_signals(
@@ -191,13 +201,17 @@ def _cut_raw_signals(
     hops = -(-frames // front_end.frames)
     step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
     signals = {
-        at: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[-length:]
-        for at, end in enumerate(ends.tolist())
-        if not at % step and end + 1 >= hops
+        index: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[
+            -length:
+        ]
+        for index, end in enumerate(ends.tolist())
+        if not index % step and end + 1 >= hops
     }
     raw = RawSignals(front_end.model_copy(update={"frames": frames, "feeds": feeds}), signals)
     # Check on a few signals that they alone reproduce the features of their windows.
-    errors = [np.abs(raw.compute_features(signals[at]) - x[at]) for at in list(signals)[:8]]
+    errors = [
+        np.abs(raw.compute_features(signals[index]) - x[index]) for index in list(signals)[:8]
+    ]
     return raw if errors and np.median(errors) <= _MAX_RAW_ERROR * x[:64].std() else None
 
 
@@ -219,26 +233,28 @@ def compute_hops(calls: Sequence[Sequence[Array]], module: ModelSummary) -> Iter
         from tinymlaas.samples.features.extraction import make_extractor
 
         fed = map(make_extractor(module.front_end), calls)
-    return (list(map(real_values, each, module.network().inputs)) for each in fed)
+    return (list(map(real_values, call_inputs, module.network().inputs)) for call_inputs in fed)
 
 
 def play_hops(
     hops: Iterable[Sequence[Array]], stream: Stream, run: Run
 ) -> Iterator[tuple[list[Array], Sequence[Array]]]:
     """Yield the network's inputs and outputs at each hop, with its state fed back."""
-    given = stream.given
+    fed_inputs = stream.given
     window = stream.window
     inputs = [
         np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)
         for spec in stream.inputs
     ]
     for new in hops:
-        for at, values in zip(given, new, strict=True):
-            if window is None or at not in window.inputs:
-                inputs[at] = values
+        for index, values in zip(fed_inputs, new, strict=True):
+            if window is None or index not in window.inputs:
+                inputs[index] = values
             else:
-                joined = np.concatenate([inputs[at], values], window.axis)
-                inputs[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
+                joined = np.concatenate([inputs[index], values], window.axis)
+                inputs[index] = joined.take(
+                    range(window.hop, joined.shape[window.axis]), window.axis
+                )
         outputs = run(inputs)
         yield list(inputs), outputs
         for state, computed in stream.state:

@@ -76,30 +76,30 @@ def convert_samples(
         UsageError: a number is NaN, infinite, or outside the input's type.
     """
     rows = layout.to_input_shape(array, spec.shape)
-    made = np.empty(rows.shape, spec.dtype.value)
+    converted = np.empty(rows.shape, spec.dtype.value)
     places = np.arange(len(rows)) if places is None else places
     for part in batch_slices(len(rows), spec.size):
         values = rows[part] / np.array(units) if units else rows[part]
-        made[part] = _to_input_dtype(values, spec, real, gaps, places[part], name)
-    return made
+        converted[part] = _to_input_dtype(values, spec, real, gaps, places[part], name)
+    return converted
 
 
 def _to_input_dtype(
     rows: Array, spec: TensorSpec, real: bool, gaps: bool, places: Array, name: str
 ) -> Array:
-    wanted = np.dtype(spec.dtype.value)
+    dtype = np.dtype(spec.dtype.value)
     if spec.quantization is not None and real:
         _check_finite(rows, spec, places, name)
         return quantised(rows.astype(np.float64, copy=False), spec)
     with np.errstate(over="ignore", invalid="ignore"):  # damaged values are refused below
-        numbers = rows.astype(wanted, copy=False)
-    if wanted.kind == "f":
+        numbers = rows.astype(dtype, copy=False)
+    if dtype.kind == "f":
         _check_finite(
             np.where(np.isnan(numbers), 0, numbers) if gaps else numbers, spec, places, name
         )
-    elif rows.dtype != wanted and (wrong := rows[numbers != rows]).size:
+    elif rows.dtype != dtype and (wrong := rows[numbers != rows]).size:
         raise UsageError(
-            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {wanted} only"
+            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {dtype} only"
         )
     return numbers
 

@@ -61,8 +61,8 @@ def load_recording_part(
             return load(file, name, tensors, cut.limit, MAX_OUT_BYTES, cut=cut)
         return _load_clips(file, name, tensors, cut.window, cut.limit)
 
-    found = try_read(excerpt, read)
-    return LoadResult([], None, [], lack=found) if isinstance(found, MissingRange) else found
+    outcome = try_read(excerpt, read)
+    return LoadResult([], None, [], lack=outcome) if isinstance(outcome, MissingRange) else outcome
 
 
 def _load_clips(
@@ -72,8 +72,8 @@ def _load_clips(
     stepped = replace(tensors, step=max(spec.size // window.hop, 1))
     length = _steps_per_row(file, name, stepped, spec, window)
     specs = [
-        _with_axis_length(spec, window.axis, length) if at in window.inputs else spec
-        for at, spec in enumerate(tensors.inputs)
+        _with_axis_length(spec, window.axis, length) if index in window.inputs else spec
+        for index, spec in enumerate(tensors.inputs)
     ]
     file.seek(0)
     pieces = limit and limit * (window.hop if length == 1 else 1)
@@ -81,9 +81,14 @@ def _load_clips(
 
 
 def load_windows(
-    file: ExcerptReader, name: str, tensors: ModelTensors, hop: int, axis: int | None, most: int
+    file: ExcerptReader,
+    name: str,
+    tensors: ModelTensors,
+    hop: int,
+    axis: int | None,
+    max_windows: int,
 ) -> LoadResult | None:
-    """Cut a recording into at `most` windows for a model's only input, at least `hop` apart.
+    """Cut a recording into up to `max_windows` for a model's only input, at least `hop` apart.
 
     Without an `axis` of time it is the one that the file fits. Returns None if it is no recording.
 
@@ -105,7 +110,7 @@ def load_windows(
             )
             file.seek(0)
             piece = _with_axis_length(spec, time_axis, steps)
-            limit = max(most * length, READ_WHOLE // max(piece.nbytes, 1))
+            limit = max(max_windows * length, READ_WHOLE // max(piece.nbytes, 1))
             read = load(file, name, replace(stepped, inputs=[piece]), limit)
         except UnfitLog as error:
             unfit[length] = error
@@ -125,7 +130,7 @@ def load_windows(
     if not by_axis:
         return None
     ((time_axis, read),) = by_axis.items()
-    return _cut_recording(read, name, time_axis, spec.shape[time_axis], hop, most)
+    return _cut_recording(read, name, time_axis, spec.shape[time_axis], hop, max_windows)
 
 
 def _cut_recording(
@@ -190,10 +195,10 @@ def read_log_clock(
     except NotATable:  # an array, which has no time stamps
         return None
     table = take_role_columns(table, width, signal, name)
-    found = assign_column_roles(table, width, signal, name)
-    if not signal.rate or len(found.data) != width:
+    roles = assign_column_roles(table, width, signal, name)
+    if not signal.rate or len(roles.data) != width:
         return None
-    return compare_clock(table, found, signal.rate)
+    return compare_clock(table, roles, signal.rate)
 
 
 def _with_axis_length(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
@@ -211,16 +216,18 @@ def _steps_per_row(
     rest = naming.assign_roles(arrays.names, (), lambda _: True, name).rest
     if not rest:
         return 1  # `load` says what is missing
-    largest = max(rest, key=lambda each: prod(arrays.head(each).shape))
+    largest = max(rest, key=lambda array_name: prod(arrays.head(array_name).shape))
     shape = arrays.head(spec.name if spec.name in rest else largest).shape
     row = prod(shape[1:])
     if row == column:
         return 1
-    known = row in (column * window.length, column * window.hop)
-    if len(shape) == 2 and shape[0] == column and not known:  # time is the last axis
+    is_window_or_hop = row in (column * window.length, column * window.hop)
+    if len(shape) == 2 and shape[0] == column and not is_window_or_hop:  # time is the last axis
         return row
     if not row or row % column:
-        names = f" ({naming.name_list(found)[:200]})" if (found := column_names(arrays)) else ""
+        names = (
+            f" ({naming.name_list(headings)[:200]})" if (headings := column_names(arrays)) else ""
+        )
         choose = ", or choose with --columns" if row > column and is_table(arrays) else ""
         raise UsageError(
             f"{name}: a row has {row:,} values{names}, but a step of time has {column:,}: give a "
@@ -291,8 +298,10 @@ def split_into_hops(
     # For each hop, the piece in which its last step lies.
     owners = (np.arange(1, hops + 1) * hop - 1) // padded
     inputs = [
-        _pad_and_join(array, spec, window, padded, hops) if at in window.inputs else array[owners]
-        for at, (array, spec) in enumerate(zip(pieces.inputs, tensors.inputs, strict=True))
+        _pad_and_join(array, spec, window, padded, hops)
+        if index in window.inputs
+        else array[owners]
+        for index, (array, spec) in enumerate(zip(pieces.inputs, tensors.inputs, strict=True))
     ]
     remarks = list(pieces.remarks)
     labels = pieces.labels

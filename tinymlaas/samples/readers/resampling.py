@@ -30,20 +30,22 @@ _BLOCK = 1 << 17  # products that are computed at once
 
 
 class Resampler:
-    """Computes any part of a signal at the `wanted` rate from the samples around that part.
+    """Computes any part of a signal at the `target_rate` from the samples around that part.
 
     Time is the first axis, and both signals begin at the same instant. The first and the last
     sample are repeated beyond the ends, so an offset such as gravity does not ring there.
     """
 
-    def __init__(self, rate: float, wanted: float, name: str = "the recording") -> None:
+    def __init__(self, rate: float, target_rate: float, name: str = "the recording") -> None:
         """Prepare to resample; raise `UsageError` if the rates differ by over `MAX_RATIO` times."""
-        if not 0 < wanted / MAX_RATIO <= rate <= wanted * MAX_RATIO:
+        if not 0 < target_rate / MAX_RATIO <= rate <= target_rate * MAX_RATIO:
             raise UsageError(
-                f"{name}: cannot be resampled from {rate:,.10g} Hz to {wanted:,.10g} Hz: the rates "
-                f"may differ by a factor of at most {MAX_RATIO:,}"
+                f"{name}: cannot be resampled from {rate:,.10g} Hz to {target_rate:,.10g} Hz: the "
+                f"rates may differ by a factor of at most {MAX_RATIO:,}"
             )
-        self._step = (Fraction(float(rate)) / Fraction(float(wanted))).limit_denominator(1 << 20)
+        self._step = (Fraction(float(rate)) / Fraction(float(target_rate))).limit_denominator(
+            1 << 20
+        )
 
     def out_length(self, samples: int) -> int:
         """Return the length after resampling of a signal that has `samples` samples."""
@@ -63,40 +65,40 @@ class Resampler:
         down, up = self._step.as_integer_ratio()
         start = first * down // up - taps // 2 + 1
         stop = (first + max(count, 1) - 1) * down // up + taps // 2 + 1
-        given = _as_float_array(read(max(start, 0), min(stop, length) - max(start, 0)))
-        margins = [(max(-start, 0), max(stop - length, 0)), *[(0, 0)] * (given.ndim - 1)]
-        windows = sliding_window_view(np.pad(given, margins, "edge"), taps, axis=0)
+        original = _as_float_array(read(max(start, 0), min(stop, length) - max(start, 0)))
+        margins = [(max(-start, 0), max(stop - length, 0)), *[(0, 0)] * (original.ndim - 1)]
+        windows = sliding_window_view(np.pad(original, margins, "edge"), taps, axis=0)
         # A short take may have a rate of its own, and needs few of the filters.
-        filters = _polyphase_filters(self._step).astype(given.dtype) if count > phases else None
-        result = np.empty((count, *given.shape[1:]), given.dtype)
+        filters = _polyphase_filters(self._step).astype(original.dtype) if count > phases else None
+        result = np.empty((count, *original.shape[1:]), original.dtype)
         block = max(_BLOCK // max(windows[0].size, 1), 1)
-        for at in range(0, count, block):
-            numbers = np.arange(first + at, first + min(at + block, count), dtype=np.int64)
+        for offset in range(0, count, block):
+            numbers = np.arange(first + offset, first + min(offset + block, count), dtype=np.int64)
             # Each output lies `rest` / `up` of a step after the input sample `before`. `rows` has
             # the filter that is nearest to that position.
             before, rest = np.divmod(numbers * down, up)
             rows = (rest * phases + up // 2) // up
             if filters is None:
-                weights = _design_filters(self._step, rows).astype(given.dtype)
+                weights = _design_filters(self._step, rows).astype(original.dtype)
             else:
                 weights = filters[rows]
             around = windows[before - first * down // up]
-            result[at : at + block] = np.einsum("n...t,nt->n...", around, weights)
+            result[offset : offset + block] = np.einsum("n...t,nt->n...", around, weights)
         return result
 
 
-def resample(samples: Array, rate: float, wanted: float, name: str = "the recording") -> Array:
-    """Return `samples`, [time, ...], at the `wanted` rate: float64 if they are, or else float32.
+def resample(samples: Array, rate: float, target_rate: float, name: str = "the recording") -> Array:
+    """Return `samples`, [time, ...], at the `target_rate`: float64 if they are, or else float32.
 
     Raises:
         UsageError: see `Resampler`.
     """
-    resampler = Resampler(rate, wanted, name)
+    resampler = Resampler(rate, target_rate, name)
     if not len(samples):
         return _as_float_array(samples)
     total = resampler.out_length(len(samples))
     return resampler.resample_range(
-        lambda at, count: samples[at : at + count], len(samples), 0, total
+        lambda start, count: samples[start : start + count], len(samples), 0, total
     )
 
 

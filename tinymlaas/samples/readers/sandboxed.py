@@ -19,7 +19,7 @@ def read_samples(
         UsageError: see `samples.readers.load`.
         Failure: there is no sandbox.
     """
-    found, _ = file.read(
+    loaded, _ = file.read(
         lambda excerpt: sandbox.call(
             load_excerpt,
             excerpt,
@@ -32,4 +32,4 @@ def read_samples(
             log=Path(os.devnull),
         )
     )
-    return found.to_samples()
+    return loaded.to_samples()

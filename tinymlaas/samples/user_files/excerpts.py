@@ -113,25 +113,27 @@ class ExcerptReader(io.RawIOBase):
         end = self.size if size is None or size < 0 else min(self._at + size, self.size)
         if end <= self._at:
             return b""
-        (found,) = self.read_at_offsets([self._at], end - self._at)
+        (content,) = self.read_at_offsets([self._at], end - self._at)
         self._at = end
-        return bytes(found)
+        return bytes(content)
 
     def read_at_offsets(self, starts: Sequence[int], size: int) -> list[memoryview]:
         """Read `size` bytes at each file offset in `starts`; request all missing ranges at once."""
         pieces = self._excerpt.pieces
-        found = []
+        views = []
         missing = []
         for start in starts:
-            offset, piece = pieces[bisect_right(pieces, start, key=lambda each: each[0]) - 1]
+            offset, piece = pieces[
+                bisect_right(pieces, start, key=lambda candidate: candidate[0]) - 1
+            ]
             if offset <= start and start + size <= offset + len(piece):
-                found.append(memoryview(piece)[start - offset : start - offset + size])
+                views.append(memoryview(piece)[start - offset : start - offset + size])
             else:
                 missing.append(start)
         if missing:
             self.lack = MissingRange(missing[0], size, tuple(missing[1:]))
             raise _GapInExcerpt
-        return found
+        return views
 
 
 class ExcerptResult(Protocol):
@@ -149,12 +151,12 @@ def try_read(excerpt: Excerpt, work: Callable[[ExcerptReader], _T]) -> _T | Miss
     """Run the reader `work` on a file excerpt; return its result, or the range it lacked."""
     file = ExcerptReader(excerpt)
     try:
-        found = work(file)
+        outcome = work(file)
     except Exception:  # a library may have raised an error of its own about the missing part
         if file.lack is None:
             raise
         return file.lack
-    return found if file.lack is None else file.lack
+    return outcome if file.lack is None else file.lack
 
 
 @dataclass(frozen=True)
@@ -231,10 +233,10 @@ class UserFile:
         """
         excerpt = self._initial_excerpt()
         while (lack := (answer := call(excerpt)).lack) is not None:
-            held = excerpt.held
+            held_bytes = excerpt.held
             for start in (lack.start, *lack.others[:_MAX_RANGES]):
                 excerpt = self._grow(excerpt, MissingRange(start, lack.size))
-            if excerpt.held <= held:
+            if excerpt.held <= held_bytes:
                 raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
         return answer, excerpt
 
@@ -261,24 +263,24 @@ class UserFile:
         apart: list[tuple[int, bytes]] = []
         joined: list[tuple[int, bytes]] = []
         for piece in excerpt.pieces:
-            beside = piece[0] <= end and start <= piece[0] + len(piece[1])
-            (joined if beside else apart).append(piece)
+            is_adjacent = piece[0] <= end and start <= piece[0] + len(piece[1])
+            (joined if is_adjacent else apart).append(piece)
         if self.data is not None or end <= start or excerpt.held + end - start > _MAX_BYTES:
             raise UsageError(
                 f"{self.name}: more than {_MAX_BYTES >> 20:,} MiB of it would have to be read at "
                 "once"
             )
         parts = []
-        at = start
+        position = start
         for offset, data in joined:
-            if offset > at:
-                parts.append(self._read_range(MissingRange(at, offset - at)))
+            if offset > position:
+                parts.append(self._read_range(MissingRange(position, offset - position)))
             elif offset < start:
                 start = offset
             parts.append(data)
-            at = max(at, offset + len(data))
-        if at < end:
-            parts.append(self._read_range(MissingRange(at, end - at)))
+            position = max(position, offset + len(data))
+        if position < end:
+            parts.append(self._read_range(MissingRange(position, end - position)))
         return Excerpt(self.size, tuple(sorted([*apart, (start, b"".join(parts))])))
 
     def _read_range(self, part: MissingRange) -> bytes:

@@ -81,15 +81,15 @@ def read_npy_header(file: Source, size: int) -> ArrayHeader:
     if length > _MAX_HEADER_BYTES:
         raise BadNpy(f"has a header of {length} bytes; the limit for .npy is {_MAX_HEADER_BYTES}")
     head = _parse_header(file.read(length).decode("latin-1"))
-    there = size - len(start) - len(prefix) - length
-    if head.bytes != there:
-        raise BadNpy(f"of shape {head.shape} needs {head.bytes} bytes but has {there}")
+    available_bytes = size - len(start) - len(prefix) - length
+    if head.bytes != available_bytes:
+        raise BadNpy(f"of shape {head.shape} needs {head.bytes} bytes but has {available_bytes}")
     return head
 
 
 def _parse_header(text: str) -> ArrayHeader:
     keys = [pattern.findall(text) for pattern in (_DESCR, _FORTRAN, _SHAPE)]
-    if _HEADER.fullmatch(text) is None or any(len(found) != 1 for found in keys):
+    if _HEADER.fullmatch(text) is None or any(len(matches) != 1 for matches in keys):
         raise BadNpy("has a header that numpy.savez does not write")
     (descr,), (fortran,), (dims,) = keys
     shape = tuple(int(dim.strip().rstrip("L")) for dim in dims.split(",") if dim.strip())
@@ -117,11 +117,13 @@ def read_rows(file: Source, head: ArrayHeader, rows: int | None = None) -> Array
     # In Fortran order the first rows are spread over the whole array.
     if rows is not None and shape and rows < shape[0] and not head.fortran:
         shape = (rows, *shape[1:])
-    wanted = prod(shape) * head.dtype.itemsize
-    whole = shape == head.shape
-    content = file.read(wanted + whole)  # one byte more, so that zipfile checks the CRC at the end
-    if len(content) != wanted:
-        raise BadNpy(f"has {len(content)} bytes, not {wanted} as its .npy header declares")
+    byte_count = prod(shape) * head.dtype.itemsize
+    reads_to_end = shape == head.shape
+    content = file.read(
+        byte_count + reads_to_end
+    )  # one byte more, so that zipfile checks the CRC at the end
+    if len(content) != byte_count:
+        raise BadNpy(f"has {len(content)} bytes, not {byte_count} as its .npy header declares")
     try:
         array = np.frombuffer(content, head.dtype).reshape(
             shape, order="F" if head.fortran else "C"
@@ -199,14 +201,14 @@ class Npz:
     def _open_member(self, name: str) -> Iterator[tuple[IO[bytes], int]]:
         """Open one array of the ``.npz`` file; errors become a `UsageError` that names it."""
         info = self._members[name]
-        what = f"array {printable(info.filename)}"
+        subject = f"array {printable(info.filename)}"
         try:
             with self._archive.open(info) as file:
                 yield file, info.file_size
         except BadNpy as error:
-            raise self._unreadable_error(f"{what} {error}") from None
+            raise self._unreadable_error(f"{subject} {error}") from None
         except Exception as error:  # all errors of zlib and zipfile come from the file
-            raise self._unreadable_error(f"{what}: {error or type(error).__name__}") from None
+            raise self._unreadable_error(f"{subject}: {error or type(error).__name__}") from None
 
     def _open_archive(self, data: bytes | ExcerptReader, limits: ZipLimits) -> zipfile.ZipFile:
         try:
@@ -221,5 +223,5 @@ class Npz:
                 )
         return archive
 
-    def _unreadable_error(self, why: str) -> UsageError:
-        return UsageError(f"{self._name}: cannot be read as .npz: {one_line(why)[:300]}")
+    def _unreadable_error(self, reason: str) -> UsageError:
+        return UsageError(f"{self._name}: cannot be read as .npz: {one_line(reason)[:300]}")

@@ -70,7 +70,7 @@ def _list_paths(
     Raises:
         BadZip: it is empty, holds only archives, is nested too deeply or has too many members.
     """
-    found = []
+    member_paths = []
     entries = set[tuple[str, ...]]()  # a path's folders count, even if they are no members
     for member in archive.infolist():
         # PowerShell 5's Compress-Archive separates folders by backslashes.
@@ -82,13 +82,13 @@ def _list_paths(
         entries.update(parts[: end + 1] for end in range(len(parts)))
         if len(entries) > limits.members:
             raise BadZip(f"it has more than {limits.members:,} files and folders")
-        found.append((member, parts))
-    files = [parts[-1].lower() for member, parts in found if not _is_folder(member)]
+        member_paths.append((member, parts))
+    files = [parts[-1].lower() for member, parts in member_paths if not _is_folder(member)]
     if not files:
         raise BadZip("it holds no files")
-    if all(each.endswith(_ARCHIVE_SUFFIXES) for each in files):
+    if all(file_name.endswith(_ARCHIVE_SUFFIXES) for file_name in files):
         raise BadZip("it holds only other archives, and nested archives are not unpacked")
-    return found
+    return member_paths
 
 
 def _is_folder(member: zipfile.ZipInfo) -> bool:

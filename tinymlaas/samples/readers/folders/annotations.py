@@ -48,7 +48,7 @@ class Annotations:
     def pack(self, pictures: Sequence[Path]) -> dict[str, Array]:
         """Return the arrays that hold the truth of these `pictures` in a samples file."""
         if self.masks:
-            files = [read_input(self.masks[each], "mask", _MAX_MASK_BYTES) for each in pictures]
+            files = [read_input(self.masks[path], "mask", _MAX_MASK_BYTES) for path in pictures]
             sizes = np.array(list(map(len, files)), np.int64)
             return {MASK_SIZES: sizes, MASK_PICTURES: np.frombuffer(b"".join(files), np.uint8)}
         # All parts of a folder get one shape, so that they can be joined again.
@@ -75,13 +75,13 @@ def find_annotations(
     Raises:
         UsageError: a file of annotations is damaged, or a mask is missing.
     """
-    if len({each.parent for each in pictures}) > 1:  # the subfolders are classes
+    if len({picture.parent for picture in pictures}) > 1:  # the subfolders are classes
         return None
     home = pictures[0].parent.absolute()
     if (exported := _read_edge_impulse(home, pictures, classes)) is not None:
         return Annotations(exported, in_pixels=True)
     for place in (_sibling(home, _LABELS), home):
-        texts = [place / f"{each.stem}.txt" for each in pictures] if place else []
+        texts = [place / f"{picture.stem}.txt" for picture in pictures] if place else []
         if any(map(Path.is_file, texts)):
             return Annotations(dict(zip(pictures, map(_read_yolo, texts), strict=True)))
     for file in _json_files(folder.absolute(), home):
@@ -89,8 +89,8 @@ def find_annotations(
             return Annotations(boxes)
     if (place := _sibling(home, _MASKS)) is None or not place.is_dir():
         return None
-    masks = {each: place / f"{each.stem}.png" for each in pictures}
-    if missing := next((each for each in masks.values() if not each.is_file()), None):
+    masks = {picture: place / f"{picture.stem}.png" for picture in pictures}
+    if missing := next((mask for mask in masks.values() if not mask.is_file()), None):
         raise UsageError(f"{missing} is missing: each picture needs a PNG mask of the same name")
     return Annotations(masks=masks)
 
@@ -105,9 +105,11 @@ def _sibling(home: Path, name: str) -> Path | None:
 def _json_files(folder: Path, home: Path) -> Iterator[Path]:
     for place in dict.fromkeys((home, folder)):
         yield from sorted(place.glob("*.json"))
-    if beside := sorted((home.parent / "annotations").glob("*.json")):
-        named = [file for file in beside if home.name in file.stem] or beside
-        yield from sorted(named, key=lambda file: not file.name.startswith("instances"))
+    if annotation_files := sorted((home.parent / "annotations").glob("*.json")):
+        split_files = [
+            file for file in annotation_files if home.name in file.stem
+        ] or annotation_files
+        yield from sorted(split_files, key=lambda file: not file.name.startswith("instances"))
 
 
 def _read_yolo(path: Path) -> Array:
@@ -153,8 +155,8 @@ def _open_coco(path: Path) -> Any:
     try:
         document = json.loads(data)
     except (ValueError, RecursionError) as error:
-        why = error if data.strip() else "it is empty"
-        raise UsageError(f"{path}: is damaged COCO JSON ({why}): export it again") from None
+        reason = error if data.strip() else "it is empty"
+        raise UsageError(f"{path}: is damaged COCO JSON ({reason}): export it again") from None
     return document if keys > 1 or is_named else None
 
 
@@ -168,48 +170,55 @@ def _read_coco(
     if (document := _open_coco(path)) is None:
         return None
     try:
-        images = {PureWindowsPath(each["file_name"]).name: each for each in document["images"]}
-        wanted = {
-            images[each.name]["id"]: images[each.name] for each in pictures if each.name in images
+        images = {
+            PureWindowsPath(image_record["file_name"]).name: image_record
+            for image_record in document["images"]
         }
-        rows: dict[Any, list[Array]] = {key: [] for key in wanted}
+        images_by_id = {
+            images[picture.name]["id"]: images[picture.name]
+            for picture in pictures
+            if picture.name in images
+        }
+        rows: dict[Any, list[Array]] = {key: [] for key in images_by_id}
         classes = _number_categories(document, names)
-        for each in document["annotations"]:
-            if (image := wanted.get(each["image_id"])) and not each.get("iscrowd"):
+        for annotation in document["annotations"]:
+            if (image := images_by_id.get(annotation["image_id"])) and not annotation.get(
+                "iscrowd"
+            ):
                 size = np.array([image["width"], image["height"]], np.float64)
                 with np.errstate(all="raise"):
-                    corner, sides = np.array(each["bbox"], np.float64).reshape(2, 2) / size
+                    corner, sides = np.array(annotation["bbox"], np.float64).reshape(2, 2) / size
                 rows[image["id"]].append(
-                    np.r_[classes[each["category_id"]], corner + sides / 2, sides]
+                    np.r_[classes[annotation["category_id"]], corner + sides / 2, sides]
                 )
     except (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError):
         raise UsageError(
             f"{path}: is not COCO JSON: it needs images with id, file_name, width and height; "
             "categories with id; and annotations with image_id, category_id and bbox"
         ) from None
-    if not wanted and path.parent != pictures[0].parent.absolute():
+    if not images_by_id and path.parent != pictures[0].parent.absolute():
         return None
-    if missing := next((each for each in pictures if each.name not in images), None):
+    if missing := next((picture for picture in pictures if picture.name not in images), None):
         raise UsageError(f"{path}: does not list {missing.name}: add it, or remove the picture")
-    return {each: _as_rows(rows[images[each.name]["id"]], path) for each in pictures}
+    return {picture: _as_rows(rows[images[picture.name]["id"]], path) for picture in pictures}
 
 
 def _number_categories(document: Mapping[str, Any], names: Sequence[str]) -> dict[Any, int]:
     """Return each category's class, without an unused one that only groups others (Roboflow's)."""
     groups = {
-        each.get("supercategory")
-        for each in document["categories"]
-        if each.get("supercategory") != each.get("name")
+        category.get("supercategory")
+        for category in document["categories"]
+        if category.get("supercategory") != category.get("name")
     }
-    used = {each["category_id"] for each in document["annotations"]}
-    kept = {
-        each["id"]: str(each.get("name", "")).casefold()
-        for each in document["categories"]
-        if each["id"] in used or each.get("name", "") not in groups
+    used = {annotation["category_id"] for annotation in document["annotations"]}
+    category_names = {
+        category["id"]: str(category.get("name", "")).casefold()
+        for category in document["categories"]
+        if category["id"] in used or category.get("name", "") not in groups
     }
-    if (known := _number_objects(names)).keys() >= set(kept.values()):
-        return {key: known[name] for key, name in kept.items()}
-    return {key: number for number, key in enumerate(sorted(kept))}
+    if (class_numbers := _number_objects(names)).keys() >= set(category_names.values()):
+        return {key: class_numbers[name] for key, name in category_names.items()}
+    return {key: number for number, key in enumerate(sorted(category_names))}
 
 
 def _read_edge_impulse(
@@ -221,7 +230,7 @@ def _read_edge_impulse(
     """
     entries = edge_impulse.read_entries(home)
     path = edge_impulse.find_list(home)
-    names = sorted({name for each in entries.values() for name, _ in each.boxes})
+    names = sorted({name for export_entry in entries.values() for name, _ in export_entry.boxes})
     if path is None or not names:
         return None
     numbers = _number_objects(classes or names)
@@ -246,7 +255,7 @@ def _number_objects(classes: Sequence[str]) -> dict[str, int]:
     """Return the number of each class of objects; a grid's first channel is not one of them."""
     names = [name.casefold() for name in classes]
     has_background = names[:1] == ["background"]
-    return {name: at for at, name in enumerate(names[has_background:])}
+    return {name: number for number, name in enumerate(names[has_background:])}
 
 
 def _as_rows(rows: Sequence[Array], path: Path) -> Array:

@@ -80,14 +80,16 @@ def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
     Symbolic links to folders are followed, but a folder that was already visited under another path
     is skipped, so a cycle of links ends. Only files with one of the `suffixes` are yielded.
     """
-    seen = set()
+    visited_folders = set()
     for parent, folders, files in os.walk(folder, followlinks=True):
         real = os.path.realpath(parent)
-        folders[:] = [] if real in seen else sorted(f for f in folders if not f.startswith("."))
-        if real not in seen:
+        folders[:] = (
+            [] if real in visited_folders else sorted(f for f in folders if not f.startswith("."))
+        )
+        if real not in visited_folders:
             names = (x for x in sorted(files) if x[0] != "." and x.lower().endswith((*suffixes,)))
             yield from map(Path(parent).joinpath, names)
-        seen.add(real)
+        visited_folders.add(real)
 
 
 def list_sample_files(folder: Path, suffixes: Sequence[str]) -> list[Path]:
@@ -111,9 +113,9 @@ def list_logs(folder: Path) -> list[Path]:
     logs = {file for file in files if is_log(file)}
     # A .txt file with the same stem as a log lists that log's events, and is not a log itself.
     stems = {file.with_suffix("") for file in logs} if len(logs) < len(files) else set()
-    found = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
-    others = [] if logs else list_sample_files(folder, file_types.OTHER_TEXT.suffixes)
-    return max(found, others, key=len)
+    usual_logs = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
+    other_texts = [] if logs else list_sample_files(folder, file_types.OTHER_TEXT.suffixes)
+    return max(usual_logs, other_texts, key=len)
 
 
 def is_log(file: Path) -> bool:
@@ -143,12 +145,14 @@ def _is_json_log(path: Path) -> bool:
 
 def find_splits(folder: Path) -> list[Path]:
     """Return the subfolders of a split data set, such as ``training`` and ``testing``."""
-    found = sorted(each for each in folder.glob("[!.]*") if each.is_dir())
-    named = [each for each in found if each.name.casefold() in SPLIT_NAMES]
-    if (folder / edge_impulse.LABEL_FILE).is_file() or len(named) == len(found) > 1:
-        return named
+    subfolders = sorted(child for child in folder.glob("[!.]*") if child.is_dir())
+    split_folders = [
+        subfolder for subfolder in subfolders if subfolder.name.casefold() in SPLIT_NAMES
+    ]
+    if (folder / edge_impulse.LABEL_FILE).is_file() or len(split_folders) == len(subfolders) > 1:
+        return split_folders
     # A lone folder named "train" or "test" may be a class, such as the sound of a train.
-    return named if has_both_splits([each.name for each in named]) else []
+    return split_folders if has_both_splits([subfolder.name for subfolder in split_folders]) else []
 
 
 def list_splits(folder: Path, notes: list[str]) -> list[Split]:
@@ -159,22 +163,24 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
     """
     # Ultralytics has its parts as images/train and images/val, beside labels/train and so on.
     folders = find_splits(folder) or find_splits(folder / "images")
-    if filled := [each for each in folders if any(_iter_content(each))]:
-        beside = sorted(each for each in filled[0].parent.glob("[!.]*") if each not in folders)
-        if others := [each.name for each in beside if each.is_dir() and any(walk(each))]:
-            notes.append(describe_left_out(others, "a folder beside the splits"))
-        return [Split(each.name, each) for each in filled]
+    if filled := [subfolder for subfolder in folders if any(_iter_content(subfolder))]:
+        siblings = sorted(child for child in filled[0].parent.glob("[!.]*") if child not in folders)
+        if stray_folders := [
+            sibling.name for sibling in siblings if sibling.is_dir() and any(walk(sibling))
+        ]:
+            notes.append(describe_left_out(stray_folders, "a folder beside the splits"))
+        return [Split(subfolder.name, subfolder) for subfolder in filled]
     tables = [
         x for x in folder.glob("[!.]*") if is_log(x) or is_text(x) or file_types.NPY.has_suffix(x)
     ]
     names = {file: find_split_in_name(file.stem) for file in sorted(tables)}
-    others = [file.name for file, name in names.items() if not name]
-    if not has_both_splits([*names.values()]) or 2 * len(others) >= len(names):
+    stray_folders = [file.name for file, name in names.items() if not name]
+    if not has_both_splits([*names.values()]) or 2 * len(stray_folders) >= len(names):
         return [Split("", folder)]
     suffixes = _LOGS + file_types.list_suffixes(file_types.WAV, file_types.PICTURE)
     if any(file.parent != folder for file in list_sample_files(folder, suffixes)):
         return [Split("", folder)]  # the tables list the files of the folders
-    notes += [describe_left_out(others, "in none of the splits")] if others else []
+    notes += [describe_left_out(stray_folders, "in none of the splits")] if stray_folders else []
     return [
         Split(split, folder, frozenset(file for file, name in names.items() if name == split))
         for split in sorted(set(names.values()) - {""})
@@ -188,30 +194,32 @@ def choose_split(folder: Path, notes: list[str], *, training: bool) -> Split:
     """
     splits = list_splits(folder, notes)
     order = ("", *_TRAINING, *_TESTING) if training else ("", *_TESTING, *_TRAINING)
-    chosen = min(splits, key=lambda each: order.index(each.name.casefold()))
-    if others := [each.name for each in splits if each != chosen]:
-        kind = "folder" if chosen.only is None else "split"
-        notes.append(f"only the {kind} {chosen.name} was read, and not {' or '.join(others)}")
-    return chosen
+    best_split = min(splits, key=lambda split: order.index(split.name.casefold()))
+    if skipped_names := [split.name for split in splits if split != best_split]:
+        kind = "folder" if best_split.only is None else "split"
+        notes.append(
+            f"only the {kind} {best_split.name} was read, and not {' or '.join(skipped_names)}"
+        )
+    return best_split
 
 
 def strip_split(stem: str) -> str:
     """Remove a word such as ``train`` or ``test`` from the start or the end of a file's name."""
-    found = _SPLIT_IN_NAME.search(stem)
+    match = _SPLIT_IN_NAME.search(stem)
     # Only a separate word counts: the "test" in "contest" stays.
-    return _SPLIT_IN_NAME.sub("", stem) if found and not found[0].isalnum() else stem
+    return _SPLIT_IN_NAME.sub("", stem) if match and not match[0].isalnum() else stem
 
 
-def describe_left_out(names: Sequence[str], why: str) -> str:
+def describe_left_out(names: Sequence[str], reason: str) -> str:
     """Return the note that the files or folders with these `names` were left out."""
-    more = f" and {len(names) - 1:,} more" if names[1:] else ""
-    return path_text(f"left out {names[0]}{more}: {why}")
+    remainder = f" and {len(names) - 1:,} more" if names[1:] else ""
+    return path_text(f"left out {names[0]}{remainder}: {reason}")
 
 
 def find_split_in_name(stem: str) -> str:
     """Return the split in a file's name, such as ``test`` for ``Gun_TEST``; or else ""."""
-    found = _SPLIT_IN_NAME.search(stem)
-    return (found[1] or found[2]).casefold() if found else ""
+    match = _SPLIT_IN_NAME.search(stem)
+    return (match[1] or match[2]).casefold() if match else ""
 
 
 def has_both_splits(names: Sequence[str]) -> bool:
@@ -282,13 +290,13 @@ class FileNotes:
                 notes += (about_file(path_text(file), text) for file, text in remarks)
         summed = [remarks for remarks in losses if len(remarks) > _MAX_NAMED_FILES]
         summed += [remarks for remarks in kinds if not _DATA_LEFT_OUT.search(remarks[0][1])]
-        for (first, text), *more in summed:
-            others = {file for file, _ in more} - {first}
-            count = f" and {len(others):,} more" if others else ""
+        for (first, text), *further_remarks in summed:
+            other_files = {file for file, _ in further_remarks} - {first}
+            count = f" and {len(other_files):,} more" if other_files else ""
             subject = ""
-            if others and any(each != text for _, each in more):
-                count = f" (and {len(others):,} more, with other figures)"
-            elif others and text.startswith(("was ", "is ", "has ")):
+            if other_files and any(other_text != text for _, other_text in further_remarks):
+                count = f" (and {len(other_files):,} more, with other figures)"
+            elif other_files and text.startswith(("was ", "is ", "has ")):
                 subject = "each "
             notes.append(about_file(path_text(first + count), with_text(text, subject + text)))
         rest = [f"and {len(notes) - _MAX_NOTES:,} more notes"] if notes[_MAX_NOTES:] else []

@@ -89,15 +89,19 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
     if not rows:
         return []
     header_rows = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
-    named = [
-        (at, each) for at, row in enumerate(header_rows) if (each := _named_layout(row[1], name))
+    heading_layouts = [
+        (index, row_layout)
+        for index, row in enumerate(header_rows)
+        if (row_layout := _named_layout(row[1], name))
     ]
     layout = None
     headings = list[str]()
-    if named:  # a title may happen to name one column
-        at, layout = max(named, key=lambda each: len(each[1].columns))
-        headings = rows[at][1]
-        rows = rows[at + 1 :]
+    if heading_layouts:  # a title may happen to name one column
+        heading_index, layout = max(
+            heading_layouts, key=lambda candidate: len(candidate[1].columns)
+        )
+        headings = rows[heading_index][1]
+        rows = rows[heading_index + 1 :]
         if rows and (with_units := _with_row_of_units(layout, rows[0][1])):
             layout = with_units
             rows = rows[1:]
@@ -116,20 +120,24 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
         if notes is not None:
             notes.add(name, f"its last line, {line:,}, is a total and was not read")
     marks = (
-        _parse_event(cells, each, to_plain_number, name, line) for line, cells, each in laid_out
+        _parse_event(cells, line_layout, to_plain_number, name, line)
+        for line, cells, line_layout in laid_out
     )
     # Raven lists each selection once for each view, and one hit could not find both.
     distinct: dict[MarkedEvent, MarkedEvent] = {}
     for mark in filter(None, marks):
         distinct.setdefault(mark._replace(line=0), mark)
     unread = {
-        at
-        for _, cells, each in laid_out
-        for at, cell in enumerate(cells)
-        if cell and at not in each.columns.values()
+        column
+        for _, cells, line_layout in laid_out
+        for column, cell in enumerate(cells)
+        if cell and column not in line_layout.columns.values()
     }
     if notes is not None and unread:
-        names = ["".join(headings[at : at + 1])[:40] or str(at + 1) for at in sorted(unread)]
+        names = [
+            "".join(headings[column : column + 1])[:40] or str(column + 1)
+            for column in sorted(unread)
+        ]
         notes.add(name, Code.COLUMNS_NOT_READ(columns=name_list(names)))
     return list(distinct.values())
 
@@ -156,19 +164,22 @@ def _find_notation(
         (
             line,
             [
-                cells[at]
+                cells[column]
                 for role in _TIMES
-                if (at := each.columns.get(role, len(cells))) < len(cells)
+                if (column := row_layout.columns.get(role, len(cells))) < len(cells)
             ],
         )
-        for line, cells, each in rows
+        for line, cells, row_layout in rows
     ]
     commas = any("," in cell for _, cells in times for cell in cells)
     try:
         return find_notation(times)
     except UnclearNumber as error:
         # Programs write seconds with three decimals, and a point beside commas is always decimal.
-        seconds = all(not each.in_samples and each.units.get("start", 1) >= 1 for *_, each in rows)
+        seconds = all(
+            not row_layout.in_samples and row_layout.units.get("start", 1) >= 1
+            for *_, row_layout in rows
+        )
         mark_is_decimal = not commas if separator == "," else seconds
         if mark_is_decimal:
             return lambda cell: cell.replace(",", ".")
@@ -184,8 +195,8 @@ def _ends_with_totals(
     if len(rows) < 2 or not any(map(is_total, rows[-1][1])):
         return False
     *starts, last = (
-        _parse_time("".join(cells[each.columns["start"] :][:1]), plain, 1.0)
-        for _, cells, each in rows
+        _parse_time("".join(cells[row_layout.columns["start"] :][:1]), plain, 1.0)
+        for _, cells, row_layout in rows
     )
     return not isfinite(last) or isclose(last, sum(filter(isfinite, starts)), rel_tol=0.01)
 
@@ -229,15 +240,15 @@ def _named_layout(cells: Sequence[str], name: str) -> _Layout | None:
         timed = role not in ("label", "file")
         for word in words.split("|"):  # an earlier word is the clearer one
             pattern = f"(?:event)?{word}(?:time)?(?:in)?({unit})" if timed else f"{word}()"
-            for at, heading in enumerate(plain):
-                if role not in columns and (found := re.fullmatch(pattern, heading)):
-                    columns[role] = at
-                    units |= {role: found[1]} if timed else {}
+            for column, heading in enumerate(plain):
+                if role not in columns and (match := re.fullmatch(pattern, heading)):
+                    columns[role] = column
+                    units |= {role: match[1]} if timed else {}
     if "start" not in columns:
         return None
     # A unit that only the start names is that of the end too.
-    units = {role: each or units["start"] for role, each in units.items()}
-    in_samples = {each in _SAMPLES for each in units.values()}
+    units = {role: role_unit or units["start"] for role, role_unit in units.items()}
+    in_samples = {role_unit in _SAMPLES for role_unit in units.values()}
     if len(in_samples) > 1:
         raise UsageError(f"{name}: its times are partly in samples: give all in one unit")
     return _Layout(columns, {k: _UNITS.get(v, 1.0) for k, v in units.items()}, in_samples.pop())
@@ -250,15 +261,18 @@ def _names_start(heading: str) -> bool:
 def _with_row_of_units(layout: _Layout, cells: Sequence[str]) -> _Layout | None:
     """Return `layout` with the units in a row below the headings; None if it is no such row."""
     places = {role: layout.columns[role] for role in layout.units}
-    units = {role: "".join(cells[at : at + 1]).strip("()[]").lower() for role, at in places.items()}
-    if not all(each and each in _UNITS for each in units.values()):
+    units = {
+        role: "".join(cells[column : column + 1]).strip("()[]").lower()
+        for role, column in places.items()
+    }
+    if not all(unit and unit in _UNITS for unit in units.values()):
         return None
-    return _Layout(layout.columns, {role: _UNITS[each] for role, each in units.items()})
+    return _Layout(layout.columns, {role: _UNITS[unit] for role, unit in units.items()})
 
 
 def _infer_layout(cells: Sequence[str]) -> _Layout:
     """Return the layout of a line without headings: one or two times, and texts around them."""
-    start = next((at for at, cell in enumerate(cells) if _is_time(cell)), 0)
+    start = next((column for column, cell in enumerate(cells) if _is_time(cell)), 0)
     columns = {"start": start}
     after = start + 1
     if after < len(cells) and _is_time(cells[after]):
@@ -276,7 +290,7 @@ def _parse_event(
     cells: Sequence[str], layout: _Layout, plain: Callable[[str], str], name: str, line: int
 ) -> MarkedEvent | None:
     """Return the event of a row; None for a row that only lists a file without events."""
-    texts = {role: cells[at] for role, at in layout.columns.items() if at < len(cells)}
+    texts = {role: cells[column] for role, column in layout.columns.items() if column < len(cells)}
     if texts.get("file") and not any(map(texts.get, _TIMES)):
         return None
     if cells[0].lower().endswith(_RECORDINGS) and not any(cells[1:]):

@@ -74,22 +74,22 @@ def apply_pattern(
         return FileLabels(files)
     matcher = compile_file_pattern(pattern)
     paths = {file: file.relative_to(folder).as_posix() for file in files}
-    found = {
+    fields_by_file = {
         file: match.groupdict()
         for file, path in paths.items()
         if (match := matcher.fullmatch(path.removesuffix(file.suffix)) or matcher.fullmatch(path))
     }
-    if not found:
+    if not fields_by_file:
         raise UsageError(
             path_text(f"--file-pattern {pattern} matches no file, such as {paths[files[0]]}")
         )
-    if others := [path for file, path in paths.items() if file not in found]:
-        notes.append(describe_left_out(others, "--file-pattern does not match"))
+    if unmatched_paths := [path for file, path in paths.items() if file not in fields_by_file]:
+        notes.append(describe_left_out(unmatched_paths, "--file-pattern does not match"))
     labels, groups = (
-        {file: parts[key] for file, parts in found.items() if key in parts}
+        {file: parts[key] for file, parts in fields_by_file.items() if key in parts}
         for key in ("label", "group")
     )
-    return FileLabels([*found], labels, groups)
+    return FileLabels([*fields_by_file], labels, groups)
 
 
 def label_files(
@@ -110,8 +110,10 @@ def label_files(
     """
     loose = [file for file in files if file.parent == folder]
     if len(loose) > 2 * (len(files) - len(loose)):
-        if others := sorted({str(find_subfolder(folder, x)) for x in files if x.parent != folder}):
-            notes.append(describe_left_out(others, "a folder beside the files"))
+        if stray_folders := sorted(
+            {str(find_subfolder(folder, x)) for x in files if x.parent != folder}
+        ):
+            notes.append(describe_left_out(stray_folders, "a folder beside the files"))
         name_notes = list[str]()
         labels = label_loose_files(folder, loose, classes, name_notes, are_long=are_long)
         notes += name_notes
@@ -119,7 +121,7 @@ def label_files(
     if 2 * len(loose) >= len(files):
         raise UsageError(f"{loose[0]} is not in a class's folder: move it into one, or remove it")
     if loose:
-        notes.append(describe_left_out([each.name for each in loose], "in no folder of a class"))
+        notes.append(describe_left_out([file.name for file in loose], "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
     outer = {file: str(find_subfolder(folder, file)) for file in files}
     inner = {file: find_subfolder(folder / outer[file], file) or "" for file in files}
@@ -129,40 +131,42 @@ def label_files(
 
 
 def reconsider_folders(
-    folder: Path, found: FileLabels, classes: Sequence[str] | None, notes: list[str]
+    folder: Path, labelling: FileLabels, classes: Sequence[str] | None, notes: list[str]
 ) -> FileLabels:
     """Take the classes from file names if these match the model's `classes` and folders do not.
 
     The folders are then the groups, as in ``anna/walk_1.csv``. Without a model, the folders stay
     the classes, and a note says how to use the file names instead.
     """
-    folder_of = {file: find_subfolder(folder, file) or "" for file in found.files}
+    folder_of = {file: find_subfolder(folder, file) or "" for file in labelling.files}
     folders = {*folder_of.values()}
     spellings = {_to_words(name): name for name in classes or ()}
-    if "" in folders or folder_of != found.labels or spellings.keys() & map(_to_words, folders):
-        return found
-    names = {file: _label_by_name(file.stem, spellings) for file in found.files}
+    if "" in folders or folder_of != labelling.labels or spellings.keys() & map(_to_words, folders):
+        return labelling
+    names = {file: _label_by_name(file.stem, spellings) for file in labelling.files}
     distinct_names = {*names.values()}
     pairs = {(folder_of[file], name) for file, name in names.items()}
     if "" in distinct_names or len(pairs) == len(folders):
-        return found
-    file = found.files[0]
-    shown = found.files[0].relative_to(folder).as_posix()
+        return labelling
+    file = labelling.files[0]
+    example_path = labelling.files[0].relative_to(folder).as_posix()
     # Numbered folders are valid classes, so the names do not overrule them.
     if len(distinct_names.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
-        note = f"the files' names are their classes, and the folders the groups: {shown} is "
+        note = f"the files' names are their classes, and the folders the groups: {example_path} is "
         note += f"'{names[file]}'"
-        found = FileLabels(found.files, names, folder_of if len(folders) > 1 else {})
+        labelling = FileLabels(labelling.files, names, folder_of if len(folders) > 1 else {})
     elif len(pairs) >= 2 * len(distinct_names) and (pattern := _suggest_pattern(folder, names)):
         note = (
             f"the folders, such as {folder_of[file]}, are the classes; if the files' names are, as "
         )
-        note += f"in {shown}, give --file-pattern '{pattern}'; if they are people or machines, "
+        note += (
+            f"in {example_path}, give --file-pattern '{pattern}'; if they are people or machines, "
+        )
         note += repr(pattern.replace("{group}/{label}", "{label}/{group}"))
     else:
-        return found
+        return labelling
     notes.append(path_text(note))
-    return replace(found, name_notes=(notes[-1],))
+    return replace(labelling, name_notes=(notes[-1],))
 
 
 def _suggest_pattern(folder: Path, names: Mapping[Path, str]) -> str | None:
@@ -189,8 +193,8 @@ def names_person(text: str) -> bool:
 
 def _find_people(files: Sequence[Path]) -> dict[Path, str]:
     """Return the person of each file, if all names have one, as in ``walk_subject3_1``."""
-    found = {file: each[0].casefold() for file in files if (each := _PERSON.search(file.stem))}
-    return found if len(found) == len(files) and len(set(found.values())) > 1 else {}
+    people = {file: match[0].casefold() for file in files if (match := _PERSON.search(file.stem))}
+    return people if len(people) == len(files) and len(set(people.values())) > 1 else {}
 
 
 def _choose_level(
@@ -207,10 +211,10 @@ def _choose_level(
     `first` has each file's outer folder, and `second` its inner one. The outer one is the class,
     unless only the inner ones match the model's `classes`, or only the outer ones name people.
     """
-    known = {*map(str.casefold, classes)}
-    outer, inner = ({*map(str.casefold, each.values())} for each in (first, second))
-    are_people = [all(map(_PERSON.fullmatch, each)) for each in (outer, inner)]
-    if not known & outer and (known & inner or (are_people[0] and not are_people[1])):
+    class_keys = {*map(str.casefold, classes)}
+    outer, inner = ({*map(str.casefold, level.values())} for level in (first, second))
+    are_people = [all(map(_PERSON.fullmatch, level_names)) for level_names in (outer, inner)]
+    if not class_keys & outer and (class_keys & inner or (are_people[0] and not are_people[1])):
         notes.append("the inner folders are the classes, and the outer ones the groups")
         return FileLabels(files, second, first if len(outer) > 1 else {})
     if are_people[1]:
@@ -218,7 +222,7 @@ def _choose_level(
     pairs = {(first[file], second[file]) for file in files}
     # Only training doubts more readily: a job packs this note, and its bytes must not change.
     are_repeated = len(pairs) > len(inner) if are_long else len(pairs) >= 2 * len(inner)
-    if not known and (len(outer) == 1 or are_repeated):
+    if not class_keys and (len(outer) == 1 or are_repeated):
         notes.append(
             path_text(
                 f"the outer folders, such as {first[files[0]]}, are the classes; if the inner ones "
@@ -245,15 +249,16 @@ def label_loose_files(
     Raises:
         UsageError: Edge Impulse's list cannot be read.
     """
-    listed = edge_impulse.read_entries(folder)
-    labels = {file: edge_impulse.find_entry(listed, file).label for file in files}
+    export_entries = edge_impulse.read_entries(folder)
+    labels = {file: edge_impulse.find_entry(export_entries, file).label for file in files}
     if all(labels.values()):
         return labels
-    if any(edge_impulse.find_entry(listed, file).periods for file in files):
-        lacking = [file.name for file, label in labels.items() if not label]
+    if any(edge_impulse.find_entry(export_entries, file).periods for file in files):
+        unlabelled_names = [file.name for file, label in labels.items() if not label]
         notes.append(
             f"no labels were read: {edge_impulse.LABEL_FILE} has no single class for "
-            f"{len(lacking):,} of the files, such as {path_text(lacking[0])}: label or remove them"
+            f"{len(unlabelled_names):,} of the files, such as {path_text(unlabelled_names[0])}: "
+            "label or remove them"
         )
         return {}
     spellings = {_to_words(name): name for name in classes or ()}
@@ -263,7 +268,7 @@ def label_loose_files(
     kinds = set(labels.values()) - {""}
     # Without a model, a prefix must recur unless files are long. With one, it must be a class.
     likely = are_long or len(kinds) < len(files) if classes is None else kinds.intersection(classes)
-    if len(kinds) < 2 or not likely or not all(re.search(r"[^\W\d_]", each) for each in kinds):
+    if len(kinds) < 2 or not likely or not all(re.search(r"[^\W\d_]", kind) for kind in kinds):
         return {}
     first = next(file for file in files if labels[file])
     if classes is None and (_has_two_fields(kinds) or all(map(_PERSON.search, kinds))):
@@ -283,7 +288,7 @@ def label_loose_files(
 def _has_two_fields(kinds: set[str]) -> bool:
     """Return whether most names combine two fields, as ``anna_walk``, ``anna_run``, ``bo_run``."""
     pairs = [parts for kind in kinds if len(parts := re.split(r"[ _-]", kind, maxsplit=1)) == 2]
-    firsts, ends = (Counter(pair[at] for pair in pairs) for at in (0, 1))
+    firsts, ends = (Counter(pair[position] for pair in pairs) for position in (0, 1))
     return 2 * sum(firsts[first] > 1 and ends[end] > 1 for first, end in pairs) > len(kinds)
 
 
@@ -298,6 +303,6 @@ def _label_by_name(stem: str, spellings: dict[tuple[str, ...], str]) -> str:
     name is preferred.
     """
     words = _to_words(stem)
-    known = (spellings.get(words[:count]) for count in range(len(words), 0, -1))
+    prefix_classes = (spellings.get(words[:count]) for count in range(len(words), 0, -1))
     plain = stem.partition(".")[0] if "." in stem else re.sub(r"[\W\d_]+$", "", stem)
-    return next(filter(None, known), strip_split(plain) or plain)
+    return next(filter(None, prefix_classes), strip_split(plain) or plain)

@@ -63,8 +63,8 @@ class FileFinder:
 
         Letter case, the kind of slash and the suffix may differ, and folders may be left out.
         """
-        if (beside := f"{folder}/{written}" if folder else written) in self._names:
-            return [beside]
+        if (sibling_path := f"{folder}/{written}" if folder else written) in self._names:
+            return [sibling_path]
         if self._by_ending is None:
             self._by_ending = self._list_endings()
         key = _fold(written).removeprefix("./")
@@ -144,7 +144,9 @@ def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = T
         for row in rows:
             by_file[row.file].append(row._replace(split=row.split or split or None))
         # Of several lists for the same files, such as one for each fold, the first counts.
-        if new_rows := {file: own for file, own in by_file.items() if file not in labels.rows}:
+        if new_rows := {
+            file: file_rows for file, file_rows in by_file.items() if file not in labels.rows
+        }:
             labels.rows |= new_rows
             labels.lists.append(paths[name])
     return labels

@@ -138,7 +138,7 @@ def _iter_logs(
     """
     files = list(_iter_files(packed, name))
     spec = tensors.inputs[0]
-    labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
+    labels, groups = (packed.get(array_name) for array_name in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
     signal = replace(
         tensors.log_signal(cut),
@@ -148,16 +148,20 @@ def _iter_logs(
         finds_takes=not (cut.stream or cut.window),
     )
     bad_files = BadFiles([None] * len(files) if labels is None else labels)
-    known = () if tensors.any_labels else list_known_classes(tensors.classes, tensors.outputs)
-    foreign = find_foreign_labels(labels, known)
+    known_classes = (
+        () if tensors.any_labels else list_known_classes(tensors.classes, tensors.outputs)
+    )
+    foreign = find_foreign_labels(labels, known_classes)
     is_first = True
-    for at, (path, content) in enumerate(files):
-        label, group = (None if each is None else each[at] for each in (labels, groups))
-        file = LogFile(path, content.tobytes(), label, group, periods[at])
-        is_foreign = foreign is not None and foreign.mask[at]
-        own = _infer_reading_width(file, tensors, signal) if is_first else signal
+    for index, (path, content) in enumerate(files):
+        label, group = (
+            None if per_file is None else per_file[index] for per_file in (labels, groups)
+        )
+        file = LogFile(path, content.tobytes(), label, group, periods[index])
+        is_foreign = foreign is not None and foreign.mask[index]
+        file_signal = _infer_reading_width(file, tensors, signal) if is_first else signal
         try:
-            log = read_log_file(file, own, spec.size, notes, gaps=tensors.gaps)
+            log = read_log_file(file, file_signal, spec.size, notes, gaps=tensors.gaps)
         except UsageError as error:
             if not is_foreign:
                 notes.add(path, bad_files.leave_out(error, label))
@@ -166,7 +170,7 @@ def _iter_logs(
             notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")
             log = None
         if log is not None:
-            signal = own
+            signal = file_signal
             is_first = False
         yield log
 
@@ -176,8 +180,14 @@ def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
 
     An end of 2.5 means halfway through the log with index 2.
     """
-    ends = np.array([number + each.end for number, own in enumerate(periods) for each in own])
-    labels = to_labels([each.label for own in periods for each in own])
+    ends = np.array(
+        [
+            number + period.end
+            for number, log_periods in enumerate(periods)
+            for period in log_periods
+        ]
+    )
+    labels = to_labels([period.label for log_periods in periods for period in log_periods])
     return {_PERIODS: ends, _PERIOD_LABELS: labels} if periods else {}
 
 
@@ -196,8 +206,8 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Ar
     ends = np.asarray(packed.get(_PERIODS))
     labels = np.asarray(packed.get(_PERIOD_LABELS))
     edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))
-    # The periods of log number `at` are those from `a` to `b`, whose ends lie in (at, at + 1].
-    return [(ends[a:b] - at, labels[a:b]) if b > a else None for at, (a, b) in edges]
+    # The periods of log `number` are those from `a` to `b`, with ends in (number, number + 1].
+    return [(ends[a:b] - number, labels[a:b]) if b > a else None for number, (a, b) in edges]
 
 
 def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
@@ -208,13 +218,15 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
     if not {SIZES, NAMES} <= set(packed.names):
         raise wrong
     arrays = (LOGS, SIZES, NAMES, LABELS, naming.GROUPS)
-    heads = [packed.head(each) for each in arrays if each in packed.names]
+    heads = [packed.head(array_name) for array_name in arrays if array_name in packed.names]
     kinds = [(head.dtype.kind, len(head.shape)) for head in heads[:3]]
     if kinds != [("u", 1), ("i", 1), ("U", 1)] or len({head.shape for head in heads[1:]}) > 1:
         raise wrong
     if heads[1].shape[0] > MAX_FILES or max(head.bytes for head in heads) > _MAX_NAME_BYTES:
         raise wrong
-    content, sizes, names = (np.asarray(packed.get(each)) for each in (LOGS, SIZES, NAMES))
+    content, sizes, names = (
+        np.asarray(packed.get(array_name)) for array_name in (LOGS, SIZES, NAMES)
+    )
     if not sizes.size or sizes.min() < 0 or sizes.sum() != content.nbytes:
         raise wrong
     for file, (start, end) in zip(names, pairwise([0, *sizes.cumsum()]), strict=True):
@@ -236,18 +248,18 @@ def _infer_reading_width(
         rows = take_role_columns(table, spec.size, signal, file.name)
         data = assign_column_roles(rows, spec.size, signal, file.name).data
         if len(data) == spec.size:
-            axes = len(find_window_axes([rows.columns[at] for at in data if rows.columns]))
+            axes = len(find_window_axes([rows.columns[column] for column in data if rows.columns]))
             names_axes = tensors.is_raw_window and 1 < axes == spec.shape[-1]
             return replace(signal, width=axes) if names_axes else signal
     bare = take_role_columns(replace(table, lacking=()), None, signal, file.name)
-    counts = [count_reading_columns(each, signal) for each in (table, bare)]
-    lengths = sorted((each for each in spec.shape if each > 1), reverse=True)
+    counts = [count_reading_columns(variant, signal) for variant in (table, bare)]
+    lengths = sorted((length for length in spec.shape if length > 1), reverse=True)
     if len(lengths) < 2:  # a flat window
         return replace(
             signal, width=next((x for x in counts[::-1] if x and not spec.size % x), None)
         )
     widths = [spec.size // length for length in lengths]
-    return replace(signal, width=next((each for each in counts if each in widths), widths[0]))
+    return replace(signal, width=next((count for count in counts if count in widths), widths[0]))
 
 
 def _has_buffers(logs: Iterator[Log | None], spec: TensorSpec) -> bool:
@@ -302,8 +314,8 @@ def _cut_log(
     if count < window.length:
         notes.add(log.name, "is shorter than the window, so its first reading was repeated")
     rows = np.maximum(np.arange(count - steps, count), 0)
-    others = [size for axis, size in enumerate(spec.shape) if axis != window.axis]
-    hops = np.moveaxis(log.rows[rows].reshape(-1, window.hop, *others), 1, 1 + window.axis)
+    other_sizes = [size for axis, size in enumerate(spec.shape) if axis != window.axis]
+    hops = np.moveaxis(log.rows[rows].reshape(-1, window.hop, *other_sizes), 1, 1 + window.axis)
     return hops, rows[window.hop - 1 :: window.hop]
 
 
@@ -312,12 +324,12 @@ def _join_labels(labels: Sequence[Array | None]) -> tuple[dict[str, Array], str]
 
     The second result is the explanation to show if the labels are missing or prove unusable.
     """
-    known = [each for each in labels if each is not None]
-    if len(known) < len(labels):
-        return {}, "only some of its logs have a column of labels" if known else ""
-    if all(each.dtype.kind != "U" for each in known):
-        return {LABELS: np.concatenate(known)}, ""
-    return {LABELS: np.concatenate([*map(to_names, known)])}, naming.FOLDERS_NAME_CLASSES
+    label_arrays = [log_labels for log_labels in labels if log_labels is not None]
+    if len(label_arrays) < len(labels):
+        return {}, "only some of its logs have a column of labels" if label_arrays else ""
+    if all(log_labels.dtype.kind != "U" for log_labels in label_arrays):
+        return {LABELS: np.concatenate(label_arrays)}, ""
+    return {LABELS: np.concatenate([*map(to_names, label_arrays)])}, naming.FOLDERS_NAME_CLASSES
 
 
 def _join_groups(logs: Sequence[Log], name: str) -> Groups:
@@ -327,11 +339,14 @@ def _join_groups(logs: Sequence[Log], name: str) -> Groups:
     """
     files = [log.name.removeprefix(f"{name}/") for log in logs]
     kinds = [() if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs]
-    known = dict[str, int]()
+    group_numbers = dict[str, int]()
     parts = []
     for log, group in zip(logs, choose_file_groups(files, kinds), strict=True):
         by_file = Groups(np.zeros(len(log.rows), np.int64), (f"{name}/{group}",))
-        own = by_file if log.groups is None else number_groups(log.groups)
-        numbers = [known.setdefault(each, len(known)) for each in own.names]
-        parts.append(np.array(numbers, np.int64)[own.numbers])
-    return Groups(np.concatenate(parts), tuple(known))
+        log_groups = by_file if log.groups is None else number_groups(log.groups)
+        numbers = [
+            group_numbers.setdefault(group_name, len(group_numbers))
+            for group_name in log_groups.names
+        ]
+        parts.append(np.array(numbers, np.int64)[log_groups.numbers])
+    return Groups(np.concatenate(parts), tuple(group_numbers))

@@ -69,7 +69,7 @@ class Log:
     def select(self, samples: Array, rows: Array) -> Log:
         """Return a copy that holds `samples`; sample i gets the label and group of `rows[i]`."""
         labels, groups = (
-            None if each is None else each[rows] for each in (self.labels, self.groups)
+            None if per_row is None else per_row[rows] for per_row in (self.labels, self.groups)
         )
         source = self.source and LogSource(self.source.lines[rows], self.source.final_line)
         return Log(
@@ -129,7 +129,9 @@ def read_log_file(
         raise UsageError(f"{name}: holds NaN or infinity: fill in its missing values")
     for remark in arrays.remarks:
         notes.add(name, remark)
-    labels = next((arrays.get(each) for each in arrays.names if naming.is_label(each)), None)
+    labels = next(
+        (arrays.get(array_name) for array_name in arrays.names if naming.is_label(array_name)), None
+    )
     if labels is not None and labels.dtype.kind == "U" and (labels == "").all():
         labels = None
     if labels is None and file.periods is not None:
@@ -165,8 +167,8 @@ def _fill(of_rows: Array | None, of_file: np.generic | None, count: int) -> Arra
 
 def _read_rows(arrays: Arrays, file: LogFile, signal: ColumnSelection, size: int | None) -> Array:
     readable = is_table(arrays) or file.data.startswith(MAGIC)
-    given = arrays.get(naming.ANONYMOUS) if readable else None
-    rows = given if given is None or is_table(arrays) else _to_rows(given, signal.width or size)
+    array = arrays.get(naming.ANONYMOUS) if readable else None
+    rows = array if array is None or is_table(arrays) else _to_rows(array, signal.width or size)
     if rows is None:
         raise UsageError(
             f"{file.name}: is not a table or array of numbers: move it out of the folder"

@@ -39,28 +39,38 @@ def restore_merged_classes(
     if classes:
         longer = {
             file: label + middle
-            for label, own in middles.items()
-            for file, middle in own.items()
+            for label, file_middles in middles.items()
+            for file, middle in file_middles.items()
             if middle and label not in classes and label + middle in classes
         }
         return replace(labelling, labels={**labelling.labels, **longer})
-    merged = {label: own for label, own in middles.items() if _are_variants([*own.values()])}
+    merged = {
+        label: file_middles
+        for label, file_middles in middles.items()
+        if _are_variants([*file_middles.values()])
+    }
     if not merged:
         return _note_round_numbers(labelling, middles, notes)
-    label, own = min(merged.items())
-    one, other, *_ = sorted({label + str(middle) for middle in own.values()})
-    has_bare_class = any(set(own.values()) == {""} for own in middles.values())
+    label, first_middles = min(merged.items())
+    example, other, *_ = sorted({label + str(middle) for middle in first_middles.values()})
+    has_bare_class = any(set(file_middles.values()) == {""} for file_middles in middles.values())
     # People and places would recur from class to class.
-    uses = Counter(middle for own in merged.values() for middle in set(own.values()))
+    uses = Counter(
+        middle for file_middles in merged.values() for middle in set(file_middles.values())
+    )
     are_settings = all(_ROUND_NUMBER.fullmatch(middle or "") for middle in uses)
     if are_settings or (has_bare_class and (max(uses.values()) == 1 or "" in uses)):
-        longer = {x: name + str(own[x]) for name, own in merged.items() for x in own}
+        longer = {
+            x: name + str(file_middles[x])
+            for name, file_middles in merged.items()
+            for x in file_middles
+        }
         labelling = replace(labelling, labels={**labelling.labels, **longer})
-        note = f"{one} and {other} were kept apart as classes; to merge them"
+        note = f"{example} and {other} were kept apart as classes; to merge them"
         # An earlier note has the shorter name as its example.
         notes[:] = [x for x in notes if x not in labelling.name_notes]
     else:
-        note = _MERGED.format(one, other, label)
+        note = _MERGED.format(example, other, label)
     return _add_note(labelling, note, notes)
 
 
@@ -68,8 +78,8 @@ def _note_round_numbers(
     labelling: FileLabels, files: Mapping[str, Iterable[Path]], notes: list[str]
 ) -> FileLabels:
     """Add a note if the `files` of a class end in round numbers, such as 50 and 100."""
-    for label, own in sorted(files.items()):
-        stems = sorted({file.stem for file in own})
+    for label, class_files in sorted(files.items()):
+        stems = sorted({file.stem for file in class_files})
         ends = [stem[len(label) :] for stem in stems]
         if ends[1:] and all(_COUNTER.fullmatch(end) and end[-1] in "05" for end in ends):
             return _add_note(labelling, _MERGED.format(*stems[:2], label), notes)

@@ -74,7 +74,7 @@ class Clips(ABC):
         self,
         inputs: Sequence[TensorSpec],
         front_end: FrontEnd | None,
-        wanted: float | None,
+        target_rate: float | None,
         cut: CutSettings | None,
     ) -> None:
         """Resample and cut the audio to fit a model's input, and record notes for the user.
@@ -91,14 +91,18 @@ class Clips(ABC):
             )
         rates = list(self._resamplers)
         cut = cut or CutSettings()
-        if (wanted := cut.rate or wanted) is None:
+        if (target_rate := cut.rate or target_rate) is None:
             check_one_rate(self._name, rates)
             notes = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
         else:
-            near = [rate for rate in rates if needs_no_resampling(rate, wanted, front_end)]
-            others = [rate for rate in rates if rate not in ([wanted] if cut.rate else near)]
-            self._resamplers |= {rate: Resampler(rate, wanted, self._name) for rate in others}
-            notes = [resampled_note(rate, wanted) for rate in others]
+            near = [rate for rate in rates if needs_no_resampling(rate, target_rate, front_end)]
+            other_rates = [
+                rate for rate in rates if rate not in ([target_rate] if cut.rate else near)
+            ]
+            self._resamplers |= {
+                rate: Resampler(rate, target_rate, self._name) for rate in other_rates
+            }
+            notes = [resampled_note(rate, target_rate) for rate in other_rates]
         self._takes_int16 = spec.dtype is DType.INT16 and spec.quantization is None
         self._length = spec.size
         notes += self._plan_cuts(cut)
@@ -166,12 +170,12 @@ class CutRecording(Clips):
         wav = self._wav
         resampler = self._resamplers[self._wav.rate]
         first = self._first * self._length
-        wanted = count * self._length
+        sample_count = count * self._length
         before = max(self._silence - first, 0)
         first = max(first - self._silence, 0)
-        there = min(wanted - before, resampler.out_length(wav.frames) - first)
-        samples = resampler.resample_range(wav.read_mono, wav.frames, first, there)
-        return np.pad(samples, (before, wanted - before - there)).reshape(count, -1)
+        available_count = min(sample_count - before, resampler.out_length(wav.frames) - first)
+        samples = resampler.resample_range(wav.read_mono, wav.frames, first, available_count)
+        return np.pad(samples, (before, sample_count - before - available_count)).reshape(count, -1)
 
 
 class Recordings(Clips):
@@ -190,7 +194,9 @@ class Recordings(Clips):
         count = len(self._lengths)
         super().__init__(name, rates, count, int(self._lengths.mean()))
         self._hops: Array | None = None  # of each recording, for a stream
-        self.names = tuple(each for each in file.names if each not in (RATE, LENGTHS))
+        self.names = tuple(
+            array_name for array_name in file.names if array_name not in (RATE, LENGTHS)
+        )
         if LABELS in file.names and file.head(LABELS).dtype.kind == "U":
             self.unlabelled = FOLDERS_NAME_CLASSES
 
@@ -246,12 +252,14 @@ class Recordings(Clips):
         result /= 32768
         return result[:count]
 
-    def _read_recording(self, steps: Array, number: int, most: int) -> Array:
-        """Return up to `most` samples of one audio recording, resampled to the model's rate."""
-        own = steps[self._offsets[number] :][: self._lengths[number]]
+    def _read_recording(self, steps: Array, number: int, max_samples: int) -> Array:
+        """Return up to `max_samples` of one audio recording, resampled to the model's rate."""
+        recording = steps[self._offsets[number] :][: self._lengths[number]]
         resampler = self._resamplers[int(self._rates[number])]
-        count = min(resampler.out_length(len(own)), most)
-        return resampler.resample_range(lambda at, size: own[at : at + size], len(own), 0, count)
+        count = min(resampler.out_length(len(recording)), max_samples)
+        return resampler.resample_range(
+            lambda start, size: recording[start : start + size], len(recording), 0, count
+        )
 
 
 def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
@@ -290,10 +298,10 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
     return np.broadcast_to(rates, lengths.shape), lengths, offsets
 
 
-def needs_no_resampling(rate: int, wanted: float, front_end: FrontEnd | None) -> bool:
-    """Return whether audio at `rate` needs no resampling for a module that takes `wanted`."""
+def needs_no_resampling(rate: int, target_rate: float, front_end: FrontEnd | None) -> bool:
+    """Return whether audio at `rate` needs no resampling for a module that takes `target_rate`."""
     # --rate is also a budget of time, which users round.
-    return abs(rate - wanted) <= (0 if front_end else _RATE_TOLERANCE * wanted)
+    return abs(rate - target_rate) <= (0 if front_end else _RATE_TOLERANCE * target_rate)
 
 
 def check_one_rate(name: str, rates: Sequence[int]) -> None:

@@ -50,7 +50,7 @@ class Entry(NamedTuple):
     @property
     def label(self) -> str:
         """The class of the whole file; empty if it has none, or several."""
-        labels = {each.label for each in self.periods}
+        labels = {period.label for period in self.periods}
         return labels.pop() if len(labels) == 1 else ""
 
 
@@ -128,12 +128,15 @@ def read_entries(folder: Path) -> dict[Path, Entry]:
     if (path := find_list(folder)) is None:
         return {}
     try:
-        found = json.loads(read_input(path, "list of labels", MAX_FILE_BYTES))
+        document = json.loads(read_input(path, "list of labels", MAX_FILE_BYTES))
         if path.name == BOX_FILE:
-            files = [{"path": k, "boundingBoxes": v} for k, v in found["boundingBoxes"].items()]
+            files = [{"path": k, "boundingBoxes": v} for k, v in document["boundingBoxes"].items()]
         else:
-            files = found["files"]
-        return {path.parent / each["path"].replace("\\", "/"): _to_entry(each) for each in files}
+            files = document["files"]
+        return {
+            path.parent / file_record["path"].replace("\\", "/"): _to_entry(file_record)
+            for file_record in files
+        }
     except (ValueError, RecursionError, KeyError, TypeError, AttributeError, ArithmeticError):
         raise UsageError(
             f"{path}: is not Edge Impulse's list of files and labels: export it again"

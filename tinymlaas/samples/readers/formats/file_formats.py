@@ -221,7 +221,7 @@ class _NpzArrays(Npz):
 
     @property
     def names(self) -> tuple[str, ...]:
-        return tuple(each for each in super().names if each != naming.NOTES)
+        return tuple(name for name in super().names if name != naming.NOTES)
 
 
 def _open_npz(file: ExcerptReader, name: str, size: int | None) -> Arrays:
@@ -276,14 +276,14 @@ def open_arrays(
             raise _unreadable_error(name, f"it is {kind.name}; {kind.advice.format(name)}")
         return _OPENERS[kind](file, name, size)
     try:
-        table, whole = _read_table(file, rows, size, gaps, signal)
-        return split_table(table, size, signal, name, whole=whole)
+        table, is_complete = _read_table(file, rows, size, gaps, signal)
+        return split_table(table, size, signal, name, whole=is_complete)
     except NotATable as error:
         suffix = name.casefold().rpartition(".")[2]
         binary = isinstance(error, NotText) or suffix in ("npz", "npy", "zip")
         if not start or (binary and suffix not in ("csv", "tsv")):
-            why = "File is not a zip file" if start else "it is empty"
-            raise _unreadable_error(name, f"{why}; {savez_hint()} makes one") from None
+            reason = "File is not a zip file" if start else "it is empty"
+            raise _unreadable_error(name, f"{reason}; {savez_hint()} makes one") from None
         problem = EmptyTable if isinstance(error, NoNumbers) else UsageError
         raise problem(f"{name}: {one_line(str(error))[:300]}") from None
 
@@ -351,13 +351,13 @@ def line_of_label(arrays: Arrays, label: str | int | None) -> int | None:
     if label is None or not isinstance(arrays, InMemoryArrays) or arrays.labelled_lines is None:
         return None
     labels, lines = arrays.labelled_lines
-    found = lines[labels == (str(label) if labels.dtype.kind == "U" else float(label))]
-    return int(found[0]) if found.size else None
+    label_lines = lines[labels == (str(label) if labels.dtype.kind == "U" else float(label))]
+    return int(label_lines[0]) if label_lines.size else None
 
 
-def _unreadable_error(name: str, why: str) -> UsageError:
+def _unreadable_error(name: str, reason: str) -> UsageError:
     kind = "npy" if name.casefold().endswith(".npy") else "npz"
-    return UsageError(f"{name}: cannot be read as .{kind}: {why}")
+    return UsageError(f"{name}: cannot be read as .{kind}: {reason}")
 
 
 def read_any_table(
@@ -404,7 +404,9 @@ def _read_table(
 
 def _may_have_times(table: Table) -> bool:
     signs = (headings.is_time, headings.begins_like_time, headings.has_time_unit)
-    return table.clock is not None or any(sign(each) for each in table.columns for sign in signs)
+    return table.clock is not None or any(
+        sign(heading) for heading in table.columns for sign in signs
+    )
 
 
 def split_table(
@@ -435,14 +437,17 @@ def split_table(
         values = table.values
     else:
         values = table.values[:, roles.data]
-    names = tuple(table.columns[at] for at in roles.data) if table.columns else ()
+    names = tuple(table.columns[column] for column in roles.data) if table.columns else ()
     inputs = {ANONYMOUS: values}
     if (
         signal.apart
         and values.shape[1:] == (len(signal.named),)
         and (signal.columns or _are_named(names, signal))
     ):
-        inputs = {each: values[:, at : at + 1] for at, each in enumerate(signal.named)}
+        inputs = {
+            input_name: values[:, column : column + 1]
+            for column, input_name in enumerate(signal.named)
+        }
     inputs |= {} if table.groups is None else {naming.GROUPS: table.groups[rows]}
     takes = take_groups(table.takes, rows)
     span = logs.find_time_span(table, roles)
@@ -496,12 +501,12 @@ def _add_unused_columns(table: Table, signal: ColumnSelection) -> Table:
     unused = (
         signal.text_columns.get_heading(x) for x in signal.text_columns.columns if not x.categories
     )
-    lacking = tuple(each for each in unused if to_key(each) not in keys)
+    missing_headings = tuple(heading for heading in unused if to_key(heading) not in keys)
     return replace(
         table,
-        columns=table.columns + lacking,
-        values=np.pad(table.values, ((0, 0), (0, len(lacking)))),
-        places=table.places + (-1,) * len(lacking),
+        columns=table.columns + missing_headings,
+        values=np.pad(table.values, ((0, 0), (0, len(missing_headings)))),
+        places=table.places + (-1,) * len(missing_headings),
     )
 
 
@@ -544,7 +549,7 @@ def _cut_windows(
 
 def read_number(arrays: Arrays, names: tuple[str, ...]) -> float | None:
     """Return the first of the arrays `names` that is one positive number."""
-    for name in (each for each in names if each in arrays.names):
+    for name in (candidate for candidate in names if candidate in arrays.names):
         head = arrays.head(name)
         if head.bytes == head.dtype.itemsize and head.dtype.kind in "iuf":
             number = float(np.asarray(arrays.get(name)).flat[0])

@@ -52,7 +52,7 @@ def is_iterable_source(source: Any) -> bool:
 def _holds_arrays(item: object) -> bool:
     """Return whether `item` is a dictionary, or a pair of a sample and its label."""
     if isinstance(item, tuple | list) and len(item) == 2:
-        shapes = [getattr(each, "shape", ()) for each in item]
+        shapes = [getattr(part, "shape", ()) for part in item]
         return len(shapes[0]) > len(shapes[1])
     return isinstance(item, Mapping)
 
@@ -77,11 +77,11 @@ def collect_samples(
     parts: dict[str, list[Array]] = {}
     count = size = 0
     is_cut = False
-    for given in _iterate_source(source, at_random=at_random):
+    for raw_item in _iterate_source(source, at_random=at_random):
         if count >= MAX_SAMPLES or size >= MAX_BYTES:
             is_cut = True
             break
-        item = _read_item(given, name, len(inputs), from_loader=is_loader)
+        item = _read_item(raw_item, name, len(inputs), from_loader=is_loader)
         if not parts and (batched is None or hasattr(source, "element_spec")):
             # The first item decides. tf.data also makes the windows of a sample with `batch`.
             batched = _is_batch(item, inputs[0] if inputs else None, usually=batched)
@@ -96,24 +96,25 @@ def collect_samples(
         raise UsageError(
             f"{name}: yields no samples; a generator can be read only once, so make a new one"
         )
-    joined = {key: _join(each, name) for key, each in parts.items()}
+    joined = {key: _join(batches, name) for key, batches in parts.items()}
     count = len(next(iter(joined.values())))
     # Multiplying by a bool gives one note or none.
     notes = (_describe_cut(name, min(count, MAX_SAMPLES), at_random=at_random),) * (
         is_cut or count > MAX_SAMPLES
     )
-    return {key: each[:MAX_SAMPLES] for key, each in joined.items()}, notes
+    return {key: samples[:MAX_SAMPLES] for key, samples in joined.items()}, notes
 
 
 def _call_for_iterable(function: Any, name: str) -> Any:
     needed = [
-        each
-        for each in inspect.signature(function).parameters.values()
-        if each.default is each.empty and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+        parameter
+        for parameter in inspect.signature(function).parameters.values()
+        if parameter.default is parameter.empty
+        and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
     ]
-    if needed or not isinstance(made := function(), Iterable):
+    if needed or not isinstance(iterable := function(), Iterable):
         raise UsageError(f"{name}: a function must take no arguments, and yield the samples")
-    return made
+    return iterable
 
 
 def _is_indexed(source: object) -> bool:
@@ -125,14 +126,14 @@ def _is_indexed(source: object) -> bool:
 def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
     """Yield the items of `source`. `at_random` samples a long data set, which may be sorted."""
     if hasattr(source, "on_epoch_end") and hasattr(source, "__getitem__") and _has_length(source):
-        return (source[at] for at in range(len(source)))  # iterating Keras's may never end
+        return (source[index] for index in range(len(source)))  # iterating Keras's may never end
     if not _is_indexed(source):
         return iter(source)
     count = len(source)
     places: Iterable[int] = range(count)
     if at_random and count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
         places = np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
-    return (source[at] for at in places)
+    return (source[index] for index in places)
 
 
 def _has_length(source: Any) -> bool:
@@ -171,49 +172,55 @@ def _yields_batches(source: Any) -> bool | None:
     return None
 
 
-def _read_item(given: Any, name: str, count: int, *, from_loader: bool) -> _Item:
+def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _Item:
     """Convert one item of a data loader or generator to named arrays of inputs and labels.
 
     `count` is the number of the model's inputs, or 0 if unknown. An empty item raises UsageError.
     """
-    if isinstance(given, tuple | list | Mapping) and not given:
+    if isinstance(contents, tuple | list | Mapping) and not contents:
         raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
     is_batch = False
     truth = None
-    if isinstance(given, tuple) and len(given) == 2 and isinstance(given[0], str):
-        given = given[1]  # TFLite's (signature, inputs)
-    if isinstance(given, tuple | list) and not all(map(np.isscalar, given)):
-        if isinstance(given[0], tuple | list | Mapping) and _has_arrays(given[0]):
-            given, truth = given[0], given[1] if len(given) > 1 else None
+    if isinstance(contents, tuple) and len(contents) == 2 and isinstance(contents[0], str):
+        contents = contents[1]  # TFLite's (signature, inputs)
+    if isinstance(contents, tuple | list) and not all(map(np.isscalar, contents)):
+        if isinstance(contents[0], tuple | list | Mapping) and _has_arrays(contents[0]):
+            contents, truth = contents[0], contents[1] if len(contents) > 1 else None
         else:
             # TFLite's list has only inputs, but a DataLoader turns a tuple into a list too.
-            has_label = len(given) > 1 and len(getattr(given[-1], "shape", ())) < 2
-            only_inputs = isinstance(given, list) and not from_loader and not has_label
-            count = count or (len(given) if only_inputs else 1)
+            has_label = len(contents) > 1 and len(getattr(contents[-1], "shape", ())) < 2
+            only_inputs = isinstance(contents, list) and not from_loader and not has_label
+            count = count or (len(contents) if only_inputs else 1)
             is_batch = only_inputs
-            given, truth = given[:count], given[count] if len(given) > count else None
-    elif not isinstance(given, Mapping):
-        given = [given]
-    if not isinstance(given, Mapping):
-        names = map(naming.name_by_position, range(len(given)))
-        given = dict(zip(names, given, strict=True)) if given[1:] else {naming.ANONYMOUS: given[0]}
-    named = dict(sorted(given.items(), key=lambda each: naming.is_label(str(each[0]))))
+            contents, truth = contents[:count], contents[count] if len(contents) > count else None
+    elif not isinstance(contents, Mapping):
+        contents = [contents]
+    if not isinstance(contents, Mapping):
+        names = map(naming.name_by_position, range(len(contents)))
+        contents = (
+            dict(zip(names, contents, strict=True))
+            if contents[1:]
+            else {naming.ANONYMOUS: contents[0]}
+        )
+    named_parts = dict(sorted(contents.items(), key=lambda pair: naming.is_label(str(pair[0]))))
     if isinstance(truth, Mapping) and len(truth) > 1:
-        named |= {f"{naming.OF_OUTPUT}{key}": each for key, each in truth.items()}
+        named_parts |= {
+            f"{naming.OF_OUTPUT}{key}": output_truth for key, output_truth in truth.items()
+        }
     elif truth is not None:
-        label = naming.LABELS if "y" in named else "y"
-        named[label] = next(iter(truth.values())) if isinstance(truth, Mapping) else truth
-    return _Item({str(key): _to_array(each, name) for key, each in named.items()}, is_batch)
+        label = naming.LABELS if "y" in named_parts else "y"
+        named_parts[label] = next(iter(truth.values())) if isinstance(truth, Mapping) else truth
+    return _Item({str(key): _to_array(part, name) for key, part in named_parts.items()}, is_batch)
 
 
 def _has_arrays(parts: Any) -> bool:
-    return isinstance(parts, Mapping) or any(getattr(each, "shape", ()) for each in parts)
+    return isinstance(parts, Mapping) or any(getattr(part, "shape", ()) for part in parts)
 
 
-def _to_array(given: Any, name: str) -> Array:
-    if isinstance(given, bytes) or getattr(getattr(given, "dtype", None), "name", "") == "string":
-        return np.char.decode(np.asarray(given).astype(bytes))  # as TensorFlow holds text
-    return to_array(given, name)
+def _to_array(tensor: Any, name: str) -> Array:
+    if isinstance(tensor, bytes) or getattr(getattr(tensor, "dtype", None), "name", "") == "string":
+        return np.char.decode(np.asarray(tensor).astype(bytes))  # as TensorFlow holds text
+    return to_array(tensor, name)
 
 
 def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | None) -> bool:
@@ -221,29 +228,29 @@ def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | N
 
     `usually` is the answer to give if the shapes leave it open.
     """
-    x, *others = item.arrays.values()
-    if not x.ndim or any(each.shape[:1] != x.shape[:1] for each in others):
+    x, *other_arrays = item.arrays.values()
+    if not x.ndim or any(array.shape[:1] != x.shape[:1] for array in other_arrays):
         return False
     if shape is not None and None not in shape[1:]:
-        size = math.prod(each or 1 for each in shape[1:])
+        size = math.prod(length or 1 for length in shape[1:])
         if size in (x.size, math.prod(x.shape[1:])):
             return size == math.prod(x.shape[1:])
     elif shape is not None:
         return x.ndim >= len(shape)
     if usually is not None:
         return usually
-    return x.ndim > 1 and bool(item.is_batch or others or len(x) == 1)
+    return x.ndim > 1 and bool(item.is_batch or other_arrays or len(x) == 1)
 
 
 def _join(batches: Sequence[Array], name: str) -> Array:
-    shapes = list(dict.fromkeys(each.shape[1:] for each in batches))
+    shapes = list(dict.fromkeys(batch.shape[1:] for batch in batches))
     if len(shapes) == 1:
         return np.concatenate(batches)
     # Bare batches were taken for samples, until the last one turned out to be shorter.
     if len(shapes) == 2 and shapes[0][1:] == shapes[1][1:] and len(shapes[0]) > 1:
         *full, last = batches
         if last.shape[1] < full[0].shape[1] and all(x.shape == full[0].shape for x in full):
-            return np.concatenate([each[0] for each in batches])
+            return np.concatenate([batch[0] for batch in batches])
     raise UsageError(
         f"{name}: yields samples of the shapes {shapes[0]} and {shapes[1]}: a module takes one "
         "shape, so pad or cut them to it"

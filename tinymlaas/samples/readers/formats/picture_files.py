@@ -54,8 +54,8 @@ class FrameConverter:
                 f"{name}: is not a PNG or JPEG file: convert it, or remove it"
             ) from None
         except (OSError, SyntaxError, ValueError) as error:
-            why = one_line(str(error))[:200]
-            raise UsageError(f"{name}: is damaged ({why}): replace it, or remove it") from None
+            reason = one_line(str(error))[:200]
+            raise UsageError(f"{name}: is damaged ({reason}): replace it, or remove it") from None
         return self._to_camera_frame(rgb)
 
     def convert_array(self, pixels: Array) -> Array:
@@ -84,7 +84,7 @@ class FrameConverter:
             return encode_camera_frame(keys, np.asarray(picture))
         vertical, horizontal = keys.spans
         size = (horizontal.read, vertical.read)
-        how = f"pictures were scaled to {horizontal.read}×{vertical.read}"
+        scaling_remark = f"pictures were scaled to {horizontal.read}×{vertical.read}"
         scale = max(picture.width / horizontal.read, picture.height / vertical.read)
         has_same_proportions = ceil(scale) > max(
             abs(scale * horizontal.read - picture.width),
@@ -97,7 +97,7 @@ class FrameConverter:
         else:
             scaled = _letterbox(picture, size, keys.border)
         if picture.size != size:
-            self.remarks[how] = None
+            self.remarks[scaling_remark] = None
         if not has_same_proportions:
             done = {"fit": "stretched", "crop": "cropped", "letterbox": "given borders"}
             self.remarks[f"pictures of other proportions were {done[keys.resize]}"] = None

@@ -35,8 +35,10 @@ def place_boxes(
     centres = (boxes[:, 1:3] - 0.5) * scale + 0.5
     halves = boxes[:, 3:] * scale / 2
     low, high = np.clip(centres - halves, 0, 1), np.clip(centres + halves, 0, 1)
-    seen = ((centres >= 0) & (centres <= 1)).all(axis=1)
-    return np.column_stack([np.where(seen, boxes[:, 0], NO_BOX), (low + high) / 2, high - low])
+    is_visible = ((centres >= 0) & (centres <= 1)).all(axis=1)
+    return np.column_stack(
+        [np.where(is_visible, boxes[:, 0], NO_BOX), (low + high) / 2, high - low]
+    )
 
 
 def place_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:

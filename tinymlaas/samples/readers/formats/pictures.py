@@ -94,8 +94,8 @@ class Pictures:
 
     def _convert_into(self, result: Array, rows: Array) -> None:
         pixels = np.asarray(self._arrays.get(self._array, len(rows)))
-        for at, picture in enumerate(pixels):
-            result[at] = self._frame_converter.convert_array(picture)
+        for index, picture in enumerate(pixels):
+            result[index] = self._frame_converter.convert_array(picture)
 
 
 class PictureFiles(Pictures):
@@ -110,25 +110,31 @@ class PictureFiles(Pictures):
                 f"{name}: has pictures for one input, but the model has {len(inputs)}: "
                 f"{naming.savez_hint(inputs)} makes samples for all"
             )
-        made, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
+        front_end, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
         self._ends = _file_offsets(arrays, name)
-        super().__init__(arrays, ANONYMOUS, len(self._ends) - 1, made, name)
+        super().__init__(arrays, ANONYMOUS, len(self._ends) - 1, front_end, name)
         self._gives_model_input = camera is None
         self.names = (
             ANONYMOUS,
-            *(each for each in (LABELS, naming.GROUPS, *_SPATIAL_TRUTH) if each in arrays.names),
+            *(
+                array_name
+                for array_name in (LABELS, naming.GROUPS, *_SPATIAL_TRUTH)
+                if array_name in arrays.names
+            ),
         )
         if LABELS in arrays.names and arrays.head(LABELS).dtype.kind == "U":
             self.unlabelled = FOLDERS_NAME_CLASSES
         if LEFT_OUT in arrays.names:
-            too_many, others = np.asarray(arrays.get(LEFT_OUT)).tolist()
+            too_many, unsupported_count = np.asarray(arrays.get(LEFT_OUT)).tolist()
             if too_many:
                 remarks.append(
                     f"only {self._count:,} pictures were read, since they are so large: scale them "
                     "down to use more"
                 )
-            if others:
-                remarks.append(f"left out {others:,} of its pictures, which are not PNG or JPEG")
+            if unsupported_count:
+                remarks.append(
+                    f"left out {unsupported_count:,} of its pictures, which are not PNG or JPEG"
+                )
         self.remarks = (*arrays.remarks, *(f"{name}: {remark}" for remark in remarks))
 
     def head(self, name: str) -> ArrayHeader:
@@ -150,7 +156,7 @@ class PictureFiles(Pictures):
         from tinymlaas.samples.readers.formats.picture_truth import place_boxes, place_mask
 
         keys = self._camera.features
-        given = self._arrays.get(name)
+        truth = self._arrays.get(name)
         names = self._arrays.get(NAMES)
         are_boxes = name == naming.BOXES
         in_pixels = naming.IN_PIXELS in self._arrays.names
@@ -158,8 +164,8 @@ class PictureFiles(Pictures):
         ends = _file_offsets(self._arrays, self._name, array, sizes)
         fits = not are_boxes or self._arrays.head(name).shape[::2] == (self._count, 5)
         if (
-            given is None
-            or given.dtype.kind not in "fu"
+            truth is None
+            or truth.dtype.kind not in "fu"
             or len(ends) != self._count + 1
             or not fits
         ):
@@ -170,7 +176,7 @@ class PictureFiles(Pictures):
             file = self._name if names is None else f"{self._name}/{names[row]}"
             data = content[ends[row] : ends[row + 1]].tobytes()
             placed.append(
-                place_boxes(given[row], data, file, keys, in_pixels=in_pixels)
+                place_boxes(truth[row], data, file, keys, in_pixels=in_pixels)
                 if are_boxes
                 else place_mask(data, f"the mask of {file}", keys)
             )
@@ -190,11 +196,11 @@ class PictureFiles(Pictures):
         content = np.asarray(self._arrays.get(PICTURES))
         names = self._arrays.get(NAMES)
         plan = ImagePlan(self._camera.features)
-        for at, row in enumerate(rows.tolist()):
+        for index, row in enumerate(rows.tolist()):
             name = self._name if names is None else f"{self._name}/{names[row]}"
             data = content[self._ends[row] : self._ends[row + 1]].tobytes()
             frame = self._frame_converter.convert_file(data, name)
-            result[at] = (plan(frame) if self._gives_model_input else frame).reshape(
+            result[index] = (plan(frame) if self._gives_model_input else frame).reshape(
                 result.shape[1:]
             )
 
@@ -279,16 +285,20 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
         mean = steps.zero_point + (128 if spec.dtype is DType.INT8 else 0)
         deviation = 1 / steps.scale
     ends = np.array([-mean, 255 - mean]) / deviation
-    usual = [
-        each for each in _USUAL_RANGES if abs(ends - each).max() <= _RANGE_TOLERANCE * np.ptp(each)
+    matching_ranges = [
+        pixel_range
+        for pixel_range in _USUAL_RANGES
+        if abs(ends - pixel_range).max() <= _RANGE_TOLERANCE * np.ptp(pixel_range)
     ]
-    if not usual or not (spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)):
+    if not matching_ranges or not (
+        spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)
+    ):
         raise UsageError(
             f"{name}: has pictures, but the model does not show how their pixels must be scaled: "
             f"{_ADVICE}"
         )
     ((height, width, depth),) = images
-    (low, high) = usual[0]
+    (low, high) = matching_ranges[0]
     keys = {"kind": "image", "format": "rgb888", "width": width, "height": height, "resize": "fit"}
     features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})
     remark = (

@@ -103,7 +103,7 @@ def pack_samples(
         return UserFile.of(text, name + ".csv" * suffix)
     if known and (names := list_headings(samples)):
         order = find_known_order(names, known)
-        check_known_places([names[at] for at in order], known, name)
+        check_known_places([names[column] for column in order], known, name)
         samples = to_array(samples, name)[:, order]
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:
@@ -120,7 +120,7 @@ def name_inputs(samples: Any, count: int) -> Any:
     """
     if count < 2 or not _is_array_list(samples) or len(samples) != count:
         return samples
-    return {naming.name_by_position(at): each for at, each in enumerate(samples)}
+    return {naming.name_by_position(position): array for position, array in enumerate(samples)}
 
 
 def _is_one_array_per_input(samples: Any, truth: Any) -> bool:
@@ -134,11 +134,11 @@ def _is_one_array_per_input(samples: Any, truth: Any) -> bool:
     return length != (len(samples),) and length == tuple(samples[0].shape[:1])
 
 
-def _is_array_list(given: Any) -> bool:
-    """Return whether `given` is a list or tuple of arrays that are equally long."""
-    if not isinstance(given, list | tuple):
+def _is_array_list(source: Any) -> bool:
+    """Return whether `source` is a list or tuple of arrays that are equally long."""
+    if not isinstance(source, list | tuple):
         return False
-    lengths = {tuple(getattr(each, "shape", ()))[:1] for each in given}
+    lengths = {tuple(getattr(array, "shape", ()))[:1] for array in source}
     return len(lengths) == 1 and () not in lengths
 
 
@@ -167,41 +167,41 @@ def encode_npz(arrays: Any, rows: int | None = None) -> bytes:
     Raises:
         UsageError: one of them is no array of numbers.
     """
-    named = arrays if isinstance(arrays, Mapping) else {naming.ANONYMOUS: arrays}
+    named_arrays = arrays if isinstance(arrays, Mapping) else {naming.ANONYMOUS: arrays}
     converted: dict[str, Any] = {
-        str(name): to_array(each, str(name)) for name, each in named.items()
+        str(name): to_array(array, str(name)) for name, array in named_arrays.items()
     }
     if rows is not None and sum(array.nbytes for array in converted.values()) > _PACKED_WHOLE:
         count = len(np.atleast_1d(max(converted.values(), key=lambda array: array.size)))
         labels = naming.assign_roles(tuple(converted), (), lambda _: True, "samples").labels
-        kept = stratified_rows(count, rows, None if labels is None else converted[labels])
+        kept_rows = stratified_rows(count, rows, None if labels is None else converted[labels])
         converted = {
-            name: x[kept] if x.shape[:1] == (count,) else x for name, x in converted.items()
+            name: x[kept_rows] if x.shape[:1] == (count,) else x for name, x in converted.items()
         }
     file = io.BytesIO()
     np.savez(file, **converted)
     return file.getvalue()
 
 
-def to_array(given: Any, name: str) -> Array:
+def to_array(source: Any, name: str) -> Array:
     """Return a list, tensor, sparse matrix or the like as an array of numbers or of words.
 
     Raises:
         UsageError: it holds anything else, or its rows differ in length.
     """
     try:
-        if hasattr(given, "detach"):  # PyTorch
-            given = given.detach().cpu()
-        array = np.asarray(given.toarray() if hasattr(given, "toarray") else given)
+        if hasattr(source, "detach"):  # PyTorch
+            source = source.detach().cpu()
+        array = np.asarray(source.toarray() if hasattr(source, "toarray") else source)
     except (ValueError, TypeError, RuntimeError):
         raise UsageError(
             f"samples: '{name}' cannot be made one array: give samples of one shape, the pair "
             "(x, y), or a dictionary with an array for each input"
         ) from None
     if array.dtype.kind == "O" and array.ndim:
-        if all(isinstance(each, str) for each in array.flat):
+        if all(isinstance(cell, str) for cell in array.flat):
             return array.astype(str)  # as pandas and scikit-learn keep the names of classes
-        if all(isinstance(each, int | float | np.number | np.bool_) for each in array.flat):
+        if all(isinstance(cell, int | float | np.number | np.bool_) for cell in array.flat):
             return array.astype(np.float64)  # a DataFrame with columns of several types
     if array.dtype.kind not in "biufUS":
         raise UsageError(f"samples: '{name}' is not an array of numbers but {array.dtype}")
@@ -242,7 +242,7 @@ def to_text_rows(samples: Any) -> Array | None:
         cells = np.asarray(samples, object) if kind in "OU" else None
     except (ValueError, TypeError, RuntimeError, IndexError):
         return None
-    is_text = cells is not None and any(isinstance(each, str) for each in cells.flat)
+    is_text = cells is not None and any(isinstance(cell, str) for cell in cells.flat)
     return cells if cells is not None and is_text and cells.ndim in (1, 2) else None
 
 
@@ -274,9 +274,9 @@ def _check_lengths(samples: Any, truth: Array) -> None:
         )
 
 
-def _name_truth(taken: list[str]) -> str:
-    """Return a name for the truth that none of the arrays or columns `taken` competes with."""
-    return naming.LABELS if any(map(naming.is_label, taken)) else _TRUTH
+def _name_truth(used_names: list[str]) -> str:
+    """Return a name for the truth that none of the `used_names` competes with."""
+    return naming.LABELS if any(map(naming.is_label, used_names)) else _TRUTH
 
 
 def _encode_table(frame: Any, truth: Array | None, groups: Array | None) -> bytes:
@@ -295,7 +295,7 @@ def _to_group_column(groups: Array | None) -> list[Column]:
 
 def _encode_text_rows(cells: Array, truth: Array | None, groups: Array | None) -> bytes:
     """Return rows without headings as CSV; only `truth` and `groups` make these necessary."""
-    columns = [(f"column {at}", values) for at, values in enumerate(cells.T, 1)]
+    columns = [(f"column {number}", values) for number, values in enumerate(cells.T, 1)]
     text = _encode_columns(columns + _to_group_column(groups), truth, [])
     return text.partition(b"\n")[2] if truth is None and groups is None else text
 
@@ -303,7 +303,7 @@ def _encode_text_rows(cells: Array, truth: Array | None, groups: Array | None) -
 def _encode_columns(columns: list[Column], truth: Array | None, names: list[str]) -> bytes:
     if truth is not None and truth.size > len(truth):
         targets = truth.reshape(len(truth), -1).T
-        columns += [(f"target_{at}", values) for at, values in enumerate(targets, 1)]
+        columns += [(f"target_{number}", values) for number, values in enumerate(targets, 1)]
     elif truth is not None:
         # Beside x or z a column y is an axis, and words in it are never a regression's targets.
         plain = truth.dtype.kind in "biuf" and not {"x", "z"} & set(map(str.casefold, names))

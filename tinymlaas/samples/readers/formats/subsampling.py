@@ -18,20 +18,22 @@ _ENOUGH_OF_A_CLASS = 50
 _MAX_LABEL_BYTES = 64 << 20  # a larger array is more likely a model's target pictures
 
 
-def stratified_rows(count: int, most: int, labels: Array | None = None) -> Array:
-    """Choose a deterministic, stratified subsample of at `most` of `count` rows, sorted.
+def stratified_rows(count: int, max_rows: int, labels: Array | None = None) -> Array:
+    """Choose a deterministic, stratified subsample of up to `max_rows` of `count` rows, sorted.
 
     Each class of `labels` gets a minimum number of rows, and the rest is shared out by the sizes of
     the classes. Labels that are not classes, such as a regression's targets, are ignored.
     """
-    if count <= most:
+    if count <= max_rows:
         return np.arange(count)
-    classes = _class_of_each_row(labels, count, most)
+    classes = _class_of_each_row(labels, count, max_rows)
     sizes = np.bincount(classes)
-    guaranteed = np.minimum(sizes, np.clip(most // (2 * len(sizes)), 1, _ENOUGH_OF_A_CLASS))
+    guaranteed = np.minimum(sizes, np.clip(max_rows // (2 * len(sizes)), 1, _ENOUGH_OF_A_CLASS))
     remaining = sizes - guaranteed
     # Rounding the running sum, and not each share, makes the shares add up exactly.
-    shares = np.diff(np.cumsum(remaining) * (most - guaranteed.sum()) // remaining.sum(), prepend=0)
+    shares = np.diff(
+        np.cumsum(remaining) * (max_rows - guaranteed.sum()) // remaining.sum(), prepend=0
+    )
     members = np.split(np.argsort(classes, kind="stable"), np.cumsum(sizes)[:-1])
     generator = np.random.Generator(np.random.Philox(0))
     picked = []
@@ -42,20 +44,20 @@ def stratified_rows(count: int, most: int, labels: Array | None = None) -> Array
     return np.sort(np.concatenate(picked))
 
 
-def _class_of_each_row(labels: Array | None, count: int, most: int) -> Array:
-    """Return a class number for each row; 0 for all if `labels` are not at most `most` classes."""
+def _class_of_each_row(labels: Array | None, count: int, max_classes: int) -> Array:
+    """Return a class number for each row; all 0 unless `labels` has up to `max_classes` classes."""
     if labels is not None and labels.shape[:1] == (count,) and labels.size:
         flat = labels.reshape(count, -1)
         if flat.shape[1] == 1 or flat.dtype.kind in "biuf":
             column = flat[:, 0] if flat.shape[1] == 1 else flat.argmax(axis=1)
             kinds, classes = np.unique(column, return_inverse=True)
-            if len(kinds) <= most:
+            if len(kinds) <= max_classes:
                 return classes
     return np.zeros(count, np.int8)
 
 
 class SubsampledArrays:
-    """A subsample of a samples file: at `most` of its `count` samples, with indices `rows`.
+    """A subsample of a samples file: up to `max_rows` of its `count` samples, with indices `rows`.
 
     They are from the first `reach` samples, which are all unless the file is huge and compressed.
     `inputs` name the arrays of the samples, and `labels` that of their classes. `whole` has all.
@@ -68,7 +70,7 @@ class SubsampledArrays:
         inputs: Sequence[str],
         labels: str | None,
         count: int,
-        most: int,
+        max_rows: int,
     ) -> None:
         self.whole = arrays
         self._file = file
@@ -76,8 +78,10 @@ class SubsampledArrays:
         self.names = arrays.names
         self.unlabelled = arrays.unlabelled
         self.remarks = arrays.remarks
-        self.reach = max(min(available_rows(arrays, each, file, count) for each in inputs), most)
-        self.rows = stratified_rows(self.reach, most, self._all_labels(labels))
+        self.reach = max(
+            min(available_rows(arrays, input_name, file, count) for input_name in inputs), max_rows
+        )
+        self.rows = stratified_rows(self.reach, max_rows, self._all_labels(labels))
 
     def head(self, name: str) -> ArrayHeader:
         """Return the shape and type that an array has after subsampling."""

@@ -52,10 +52,10 @@ def is_wav_file(path: Path) -> bool:
         return False
 
 
-def resampled_note(rate: int, wanted: float) -> str:
-    """Return the note for a recording that was converted to the `wanted` rate."""
-    note = f"audio at {rate:,} Hz was resampled to {wanted:,.10g} Hz"
-    return note if rate > wanted else f"{note}, and has nothing above {rate / 2:,.10g} Hz"
+def resampled_note(rate: int, target_rate: float) -> str:
+    """Return the note for a recording that was converted to the `target_rate`."""
+    note = f"audio at {rate:,} Hz was resampled to {target_rate:,.10g} Hz"
+    return note if rate > target_rate else f"{note}, and has nothing above {rate / 2:,.10g} Hz"
 
 
 @dataclass(frozen=True)
@@ -85,15 +85,15 @@ class Wav:
         file.seek(0)
         if not is_wav(file.read(12)):
             raise UsageError(f"{name}: is not a WAV file")
-        at = 12
+        offset = 12
         format_chunk = b""
         rf64_length = 0
         for _ in range(_MAX_CHUNKS):
-            if at + 8 > size:
+            if offset + 8 > size:
                 break
-            file.seek(at)
+            file.seek(offset)
             kind, length = struct.unpack("<4sI", file.read(8))
-            at += 8
+            offset += 8
             if kind == b"fmt ":
                 earlier = format_chunk
                 format_chunk = file.read(min(length, 40))
@@ -103,11 +103,13 @@ class Wav:
                 rf64_length = int.from_bytes(file.read(min(length, 16))[8:], "little")
             elif kind == b"data" and len(format_chunk) >= 16:
                 length = rf64_length if length == _SEE_DS64 else length
-                if not length and _is_chunk(file.read(8), size - at):
+                if not length and _is_chunk(file.read(8), size - offset):
                     raise UsageError(f"{name}: the WAV file holds no samples")
                 # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
-                return _parse_format(file, name, format_chunk, at, min(length or size, size - at))
-            at += length + length % 2
+                return _parse_format(
+                    file, name, format_chunk, offset, min(length or size, size - offset)
+                )
+            offset += length + length % 2
         raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
 
     def mono_blocks(self, rate: float | None = None, most: int | None = None) -> Iterator[Array]:
@@ -130,10 +132,10 @@ class Wav:
         result = np.empty(count, np.float32)
         block = self.channels * self.width
         self.file.seek(self.start + start * block)
-        whole = self.file.read(count * block)  # each read of an excerpt begins the work again
+        content = self.file.read(count * block)  # each read of an excerpt begins the work again
         for first in range(0, count, _AT_ONCE):
             part = result[first : first + _AT_ONCE]
-            data = whole[first * block : (first + _AT_ONCE) * block]
+            data = content[first * block : (first + _AT_ONCE) * block]
             with np.errstate(all="ignore"):
                 part[:] = self._decode(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
         if not np.isfinite(result).all():
@@ -204,8 +206,8 @@ def _is_chunk(start: bytes, room: int) -> bool:
     return bool(_CHUNK_NAME.match(start)) and 8 + int.from_bytes(start[4:], "little") <= room
 
 
-def _header_error(name: str, what: str) -> UsageError:
+def _header_error(name: str, problem: str) -> UsageError:
     return UsageError(
-        f"{name}: the WAV header contradicts itself: {what}; correct the program that wrote it, or "
-        "import the file into an audio editor as raw data and save it again"
+        f"{name}: the WAV header contradicts itself: {problem}; correct the program that wrote it, "
+        "or import the file into an audio editor as raw data and save it again"
     )

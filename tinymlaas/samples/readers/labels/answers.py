@@ -40,7 +40,7 @@ _NAMES_BYTES = 4 << 20
 
 def read_answers(
     arrays: Arrays,
-    chosen: naming.ArrayRoles,
+    roles: naming.ArrayRoles,
     tensors: ModelTensors,
     name: str,
     rows: int | None,
@@ -49,20 +49,20 @@ def read_answers(
 ) -> tuple[Labels | None, str]:
     """Read the correct answers, such as labels, of the first `rows` samples in the file `name`.
 
-    Returns (answers, ""), or (None, why there are none). `chosen` says which array holds them, and
+    Returns (answers, ""), or (None, why there are none). `roles` says which array holds them, and
     `tensors` describes the model. Regression targets, masks and boxes are tried first. Otherwise
     `read_class_labels` reads classes, and may raise UsageError.
     """
     feeds = (tensors.camera.feeds,) if tensors.camera else tensors.inputs
     outputs = () if tensors.any_labels else tensors.outputs
-    if found := read_truth(arrays, chosen.labels, feeds, outputs, name, rows):
-        return Labels(np.zeros(0, np.int64), found[1], truth=found[0]), ""
-    return read_class_labels(arrays, chosen, tensors, name, rows, may_drop=may_drop)
+    if truth_and_output := read_truth(arrays, roles.labels, feeds, outputs, name, rows):
+        return Labels(np.zeros(0, np.int64), truth_and_output[1], truth=truth_and_output[0]), ""
+    return read_class_labels(arrays, roles, tensors, name, rows, may_drop=may_drop)
 
 
 def read_class_labels(
     arrays: Arrays,
-    chosen: naming.ArrayRoles,
+    roles: naming.ArrayRoles,
     tensors: ModelTensors,
     name: str,
     rows: int | None = None,
@@ -77,32 +77,34 @@ def read_class_labels(
     Raises:
         UsageError: an array called 'labels' holds none, or the classes belong to another output.
     """
-    if chosen.labels is None:
-        return None, arrays.unlabelled or chosen.unlabelled
+    if roles.labels is None:
+        return None, arrays.unlabelled or roles.unlabelled
     outputs = tensors.outputs
     first = 0
-    whole = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
-    named = chosen.labels.startswith(naming.OF_OUTPUT)
-    if named and outputs:
-        first = _output_named_by_labels(chosen.labels, outputs, name)
+    all_arrays = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
+    names_output = roles.labels.startswith(naming.OF_OUTPUT)
+    if names_output and outputs:
+        first = _output_named_by_labels(roles.labels, outputs, name)
         outputs = outputs[first : first + 1]
-    sure = named or chosen.labels == naming.LABELS
+    sure = names_output or roles.labels == naming.LABELS
     try:
-        array = arrays.get(chosen.labels, rows)
+        array = arrays.get(roles.labels, rows)
         assert array is not None  # noqa: S101 - it was chosen from the names
-        theirs = None if is_text(array) else read_class_names(whole, chosen)
+        file_classes = None if is_text(array) else read_class_names(all_arrays, roles)
         if tensors.any_labels:
-            found = read_unmatched_labels(array, theirs)
+            labels = read_unmatched_labels(array, file_classes)
         else:
-            found = _match_classes(array, theirs, outputs, tensors.classes, may_drop=may_drop)
-        return replace(found, output=first + found.output), ""
+            labels = _match_classes(
+                array, file_classes, outputs, tensors.classes, may_drop=may_drop
+            )
+        return replace(labels, output=first + labels.output), ""
     except NotClassLabels as error:
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
             return None, arrays.unlabelled
-        problem = f"'{chosen.labels}' {error}"
+        problem = f"'{roles.labels}' {error}"
     except UnknownClasses as error:
-        line = line_of_label(whole, error.label)
-        problem = f"line {line}: {error}" if line else f"'{chosen.labels}': {error}"
+        line = line_of_label(all_arrays, error.label)
+        problem = f"line {line}: {error}" if line else f"'{roles.labels}': {error}"
         sure = sure or outputs[0].size > 1  # else perhaps a regression's targets
     if sure and not arrays.unlabelled:  # a table's words cost the accuracy alone
         raise UsageError(f"{name}: {problem}")
@@ -111,7 +113,7 @@ def read_class_labels(
 
 def _match_classes(
     array: Array,
-    theirs: Array | None,
+    file_classes: Array | None,
     outputs: Sequence[TensorSpec],
     classes: Sequence[str],
     *,
@@ -119,36 +121,44 @@ def _match_classes(
 ) -> Labels:
     """Convert the labels in `array` to the model's class numbers; see `read_labels`.
 
-    If the file lists its own class names (`theirs`), the labels are indices into that list. With
-    `may_drop`, a few unknown labels are marked instead of refused.
+    If the file lists its own class names (`file_classes`), the labels are indices into that list.
+    With `may_drop`, a few unknown labels are marked instead of refused.
     """
     names = array
-    if theirs is not None and array.dtype.kind in "iu" and np.isin(array, range(len(theirs))).all():
-        names = theirs[array]
-    known = list_known_classes(classes, outputs) if may_drop else ()
-    if (foreign := find_foreign_labels(names, known)) is not None:
+    if (
+        file_classes is not None
+        and array.dtype.kind in "iu"
+        and np.isin(array, range(len(file_classes))).all()
+    ):
+        names = file_classes[array]
+    known_classes = list_known_classes(classes, outputs) if may_drop else ()
+    if (foreign := find_foreign_labels(names, known_classes)) is not None:
         # Samples with unknown labels borrow a valid one for now, so that all arrays stay equally
         # long.
         names = to_names(names)
         names = np.where(foreign.mask, names[~foreign.mask][0], names)
         return replace(read_labels(names, outputs, classes), foreign=foreign)
-    if theirs is not None:
-        return read_indexed_labels(array, theirs, outputs, classes)
+    if file_classes is not None:
+        return read_indexed_labels(array, file_classes, outputs, classes)
     return read_labels(array, outputs, classes)
 
 
-def read_class_names(arrays: Arrays, chosen: naming.ArrayRoles) -> Array | None:
+def read_class_names(arrays: Arrays, roles: naming.ArrayRoles) -> Array | None:
     """Return the list of class names that a samples file stores for its numeric labels."""
-    if chosen.labels is None or naming.CLASS_NAMES not in chosen.rest:
+    if roles.labels is None or naming.CLASS_NAMES not in roles.rest:
         return None
     try:
         head = arrays.head(naming.CLASS_NAMES)
     except UsageError:  # pickled
         return None
     names = head.dtype.kind in "US" and len(head.shape) == 1 and 0 < head.bytes <= _NAMES_BYTES
-    found = arrays.get(naming.CLASS_NAMES) if names else None
+    class_names = arrays.get(naming.CLASS_NAMES) if names else None
     # An array with repeated names holds each sample's label, and not the list of classes.
-    return found if found is not None and len(np.unique(found)) == len(found) else None
+    return (
+        class_names
+        if class_names is not None and len(np.unique(class_names)) == len(class_names)
+        else None
+    )
 
 
 def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
@@ -158,12 +168,12 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
         UsageError: the model has no output of that name.
     """
     names = [spec.name for spec in outputs]
-    wanted = array.removeprefix(naming.OF_OUTPUT)
-    if wanted not in names:
+    output_name = array.removeprefix(naming.OF_OUTPUT)
+    if output_name not in names:
         raise UsageError(
             f"{name}: '{array}' matches no output of the model, which has {naming.name_list(names)}"
         )
-    return names.index(wanted)
+    return names.index(output_name)
 
 
 def read_groups(

@@ -88,8 +88,10 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
         except (NotClassLabels, UnknownClasses) as error:
             problems.append(error)
     if not fitting:
-        raise next((each for each in problems if isinstance(each, UnknownClasses)), problems[0])
-    best = min(fitting, key=lambda each: _rank_output(each, outputs[each.output]))
+        raise next(
+            (problem for problem in problems if isinstance(problem, UnknownClasses)), problems[0]
+        )
+    best = min(fitting, key=lambda labels: _rank_output(labels, outputs[labels.output]))
     if len(outputs) == 1 or _rank_output(best, outputs[best.output]) == 0:
         return best
     remark = f"the labels are compared with output '{outputs[best.output].name}'"
@@ -99,9 +101,9 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
 
 
 def read_indexed_labels(
-    array: Array, theirs: Array, outputs: Sequence[TensorSpec], names: Sequence[str]
+    array: Array, file_classes: Array, outputs: Sequence[TensorSpec], names: Sequence[str]
 ) -> Labels:
-    """Read labels that are indices into `theirs`, the file's own list of class names.
+    """Read labels that are indices into `file_classes`, the file's own list of class names.
 
     If the model's `names` include all that occur, the labels are matched by name. Otherwise the
     numbers are taken for the model's class numbers, with a remark.
@@ -111,45 +113,52 @@ def read_indexed_labels(
         UnknownClasses: also if the model has only some of the names, and in other places.
     """
     numbers = _to_class_numbers(array)[0]
-    given = [str(name) for name in _flatten_labels(theirs)]
+    file_names = [str(name) for name in _flatten_labels(file_classes)]
     used = np.unique(numbers).tolist()
-    if not outputs or not used or used[0] < 0 or used[-1] >= len(given):
+    if not outputs or not used or used[0] < 0 or used[-1] >= len(file_names):
         return read_labels(array, outputs, names)
-    own = names.own if isinstance(names, UserClassNames) else ()
+    model_names = names.own if isinstance(names, UserClassNames) else ()
     place_of_name = {
-        _clean(name).casefold(): at for each in (own, names) for at, name in enumerate(each)
+        _clean(name).casefold(): place
+        for class_list in (model_names, names)
+        for place, name in enumerate(class_list)
     }
-    place_of_name |= {name: at for at, name in enumerate(names)}
+    place_of_name |= {name: place for place, name in enumerate(names)}
     places = np.array(
-        [place_of_name.get(name, place_of_name.get(_clean(name).casefold(), -1)) for name in given]
+        [
+            place_of_name.get(name, place_of_name.get(_clean(name).casefold(), -1))
+            for name in file_names
+        ]
     )
     if (places[used] >= 0).all():
         with contextlib.suppress(NotClassLabels):  # an output of one element takes no names
             return read_labels(np.array(names)[places[numbers]], outputs, names)
         return read_labels(places[numbers], outputs, names)
     if any(places[number] not in (-1, number) for number in used):
-        _class_name_indices(np.array(given)[used][places[used] < 0], names)  # raises
+        _class_name_indices(np.array(file_names)[used][places[used] < 0], names)  # raises
     labels = read_labels(array, outputs, names)
-    order = f"the file numbers its classes in the order {name_list([name[:40] for name in given])}"
+    order = (
+        f"the file numbers its classes in the order {name_list([name[:40] for name in file_names])}"
+    )
     remark = (
         f"{order}; if the model has another order, list its classes in that order with --labels"
     )
     return replace(labels, remark="; ".join(filter(None, (labels.remark, remark))))
 
 
-def read_unmatched_labels(array: Array, theirs: Array | None) -> Labels:
+def read_unmatched_labels(array: Array, file_classes: Array | None) -> Labels:
     """Return the labels as the file has them, without matching them to a model's classes.
 
     The result's `words` are the distinct labels, and its `classes` are indices into them. Numbers
-    are replaced by their names if `theirs`, the file's own list of class names, covers them all.
+    are replaced by their names if `file_classes`, the file's own class names, covers them all.
 
     Raises:
         NotClassLabels: the labels are neither words nor whole numbers.
     """
     column = _flatten_labels(array) if is_text(array) else _to_class_numbers(array)[0]
     kinds, places = np.unique(column, return_inverse=True)
-    if theirs is not None and np.isin(kinds, range(len(theirs))).all():
-        kinds = _flatten_labels(theirs)[kinds]
+    if file_classes is not None and np.isin(kinds, range(len(file_classes))).all():
+        kinds = _flatten_labels(file_classes)[kinds]
     return Labels(places, words=tuple(map(str, kinds.tolist())))
 
 
@@ -173,9 +182,13 @@ def _holds_class_number(output: TensorSpec, labels: Array) -> bool:
     """Return whether `output` holds the class's own number. Some exporters cast it to a float."""
     if _is_integer_scalar(output):
         return True
-    named = output.size == 1 and _CLASS_OUTPUT.search(output.name) is not None
+    has_class_name = output.size == 1 and _CLASS_OUTPUT.search(output.name) is not None
     # "prediction" is also what a regression calls its output.
-    return named and "predict" not in output.name.lower() and not np.isin(labels, (0, 1)).all()
+    return (
+        has_class_name
+        and "predict" not in output.name.lower()
+        and not np.isin(labels, (0, 1)).all()
+    )
 
 
 def _labels_for_output(
@@ -226,20 +239,20 @@ def _class_name_indices(texts: Array, names: Sequence[str]) -> Array:
     """Return the index of each text label among the model's class `names`."""
     kinds, inverse = np.unique(texts, return_inverse=True)
     # A table's cells are read without surrounding space, and with plain forms of characters.
-    known = {_clean(name): place for place, name in enumerate(names)}
-    folded = {name.casefold(): place for name, place in known.items()}
-    if len(folded) == len(known):  # else case tells classes apart, as with letters
-        known |= {
+    place_of_name = {_clean(name): place for place, name in enumerate(names)}
+    folded = {name.casefold(): place for name, place in place_of_name.items()}
+    if len(folded) == len(place_of_name):  # else case tells classes apart, as with letters
+        place_of_name |= {
             text: folded[key]
             for text in map(str, kinds)
             if (key := _clean(text).casefold()) in folded
         }
-    known |= {name: place for place, name in enumerate(names)}
-    places = [known.get(text, known.get(_clean(text))) for text in map(str, kinds)]
+    place_of_name |= {name: place for place, name in enumerate(names)}
+    places = [place_of_name.get(text, place_of_name.get(_clean(text))) for text in map(str, kinds)]
     if None in places:
-        shown = name_list([repr(name[:40]) for name in names])
+        class_list = name_list([repr(name[:40]) for name in names])
         unknown = str(kinds[places.index(None)])
-        problem = f"label {unknown[:40]!r} is not one of the model's classes: {shown}"
+        problem = f"label {unknown[:40]!r} is not one of the model's classes: {class_list}"
         raise UnknownClasses(problem, unknown)
     uses = Counter(names)
     if shared := [names[n] for n in places if n is not None and uses[names[n]] > 1]:
@@ -268,10 +281,10 @@ def _to_class_numbers(array: Array) -> tuple[Array, int]:
         raise NotClassLabels(f"{problem} with NaN or infinity")
     flat = array.reshape(len(array), prod(array.shape[1:]))
     if flat.shape[1] == 1:
-        whole = flat[:, 0].astype(np.int64)
-        if (wrong := flat[:, 0][whole != flat[:, 0]]).size:
+        integers = flat[:, 0].astype(np.int64)
+        if (wrong := flat[:, 0][integers != flat[:, 0]]).size:
             raise NotClassLabels(f"{problem} with {wrong[0]}")
-        return whole, 1
+        return integers, 1
     if not ((flat == 0) | (flat == 1)).all() or (flat.sum(axis=1) != 1).any():
         raise NotClassLabels(
             f"{problem}: np.argmax(…, axis=1) turns probabilities into labels; true values, "
@@ -288,16 +301,16 @@ def _check_one_hot_width(width: int, count: int) -> None:
         )
 
 
-def _check_classes_in_range(found: Array, output: TensorSpec) -> None:
+def _check_classes_in_range(classes: Array, output: TensorSpec) -> None:
     """Refuse a class that the output does not have; an output of one element has two classes."""
     count = max(output.size, 2)
-    wrong = found[(found < 0) | (found >= count)]
+    wrong = classes[(classes < 0) | (classes >= count)]
     if not wrong.size:
         return
     problem = f"label {wrong[0]} is not a class of output '{output.name}', which has {output.size}"
     if output.size == 1:
         raise UnknownClasses(f"{problem} element: its classes are 0 and 1", int(wrong[0]))
-    from_one = found.min() == 1 and found.max() == count
+    from_one = classes.min() == 1 and classes.max() == count
     hint = "; here they count from 1: save labels - 1" if from_one else ""
     raise UnknownClasses(f"{problem} elements: classes count from 0{hint}", int(wrong[0]))
 
@@ -359,12 +372,15 @@ def class_warning(outputs: Sequence[Array], labels: Array | None, output: Tensor
         return None
     if not _holds_class_number(output, labels):
         return non_probability_warning(outputs, output)
-    given, predicted, _ = map(set, zip(*confusion_counts(outputs, labels, output), strict=True))
-    if given <= predicted or predicted <= given:
+    labelled_classes, predicted, _ = map(
+        set, zip(*confusion_counts(outputs, labels, output), strict=True)
+    )
+    if labelled_classes <= predicted or predicted <= labelled_classes:
         return None
     return (
-        f"output '{output.name}' gives class {min(predicted - given)}, which no label has, and "
-        f"never {min(given - predicted)}: labels must be the model's own class numbers"
+        f"output '{output.name}' gives class {min(predicted - labelled_classes)}, which no label "
+        "has, and "
+        f"never {min(labelled_classes - predicted)}: labels must be the model's own class numbers"
     )
 
 

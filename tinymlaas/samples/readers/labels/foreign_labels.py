@@ -33,22 +33,22 @@ class ForeignLabels(NamedTuple):
 
         With `are_kept`, it says that they "were run but not scored".
         """
-        shown = name_list([repr(name[:40]) for name in self.names])
+        class_list = name_list([repr(name[:40]) for name in self.names])
         count = f"{self.mask.sum():,} of {len(self.mask):,} samples"
         done = f"{count} were run but not scored" if are_kept else f"left out {count}"
-        return f"{done}, as the model has no class {shown}"
+        return f"{done}, as the model has no class {class_list}"
 
 
 def list_known_classes(names: Sequence[str], outputs: Sequence[TensorSpec]) -> Sequence[str]:
     """Return the valid labels: the model's class `names`, or else its class numbers."""
     if names:
         return (*names, *(names.own if isinstance(names, UserClassNames) else ()))
-    sizes = [max(each.size, 2) for each in outputs]
+    sizes = [max(output.size, 2) for output in outputs]
     return [*map(str, range(sizes[0]))] if len(sizes) == 1 and sizes[0] <= 1 << 16 else ()
 
 
-def find_foreign_labels(labels: Array | None, known: Sequence[str]) -> ForeignLabels | None:
-    """Find the samples whose label is not among the model's `known` classes.
+def find_foreign_labels(labels: Array | None, known_classes: Sequence[str]) -> ForeignLabels | None:
+    """Find the samples whose label is not among the model's `known_classes`.
 
     The result is None if there are none, or if about half or more are unknown. It is None too if an
     unknown label is a number: a 3 among three classes means that they count from 1.
@@ -56,8 +56,8 @@ def find_foreign_labels(labels: Array | None, known: Sequence[str]) -> ForeignLa
     if labels is None or labels.dtype.kind not in "US" or labels.size != len(labels):
         return None
     kinds, places = np.unique(to_names(labels), return_inverse=True)
-    keys = set(map(_to_key, known))
-    is_foreign = np.array([_to_key(each) not in keys for each in kinds.tolist()], bool)
+    keys = set(map(_to_key, known_classes))
+    is_foreign = np.array([_to_key(label) not in keys for label in kinds.tolist()], bool)
     names = tuple(kinds[is_foreign].tolist())
     mask = is_foreign[places]
     if not 0 < 2 * len(names) < len(kinds) or 2 * mask.sum() > len(mask):

@@ -59,19 +59,23 @@ def read_truth(
         return None
     if array == BOXES:
         # Prefer an output that is a list of four coordinates each; among those, take the largest.
-        bare = [at for at, each in enumerate(outputs) if _BOX - 1 in _squeeze(each.shape)[-2:]]
-        listed = [at for at in bare if len(_squeeze(outputs[at].shape)) == 2]
-        largest = max(listed or range(len(outputs)), key=lambda at: outputs[at].size)
+        bare = [
+            index for index, output in enumerate(outputs) if _BOX - 1 in _squeeze(output.shape)[-2:]
+        ]
+        box_lists = [index for index in bare if len(_squeeze(outputs[index].shape)) == 2]
+        largest = max(box_lists or range(len(outputs)), key=lambda index: outputs[index].size)
         return _read_boxes(values, inputs[0], file), largest
     if array == MASK_PICTURES:
         return _fit_mask_pictures(values, outputs, file)
     values = values.reshape(len(values), *_squeeze(values.shape[1:]))
-    named = [at for at, each in enumerate(outputs) if OF_OUTPUT + each.name == array]
-    candidates = named if array.startswith(OF_OUTPUT) else range(len(outputs))
-    if not candidates or _are_classes(values, [outputs[at] for at in candidates], array):
+    named_outputs = [
+        index for index, output in enumerate(outputs) if OF_OUTPUT + output.name == array
+    ]
+    candidates = named_outputs if array.startswith(OF_OUTPUT) else range(len(outputs))
+    if not candidates or _are_classes(values, [outputs[index] for index in candidates], array):
         return None
-    found = ((_truth_for(values, outputs[at]), at) for at in candidates)
-    return next(((truth, at) for truth, at in found if truth is not None), None)
+    truths = ((_truth_for(values, outputs[index]), index) for index in candidates)
+    return next(((truth, index) for truth, index in truths if truth is not None), None)
 
 
 def _squeeze(shape: Sequence[int]) -> tuple[int, ...]:
@@ -90,11 +94,11 @@ def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bo
     if not is_whole(values):
         return False
     # Whole numbers are true values too, if a model that has one real number cannot have them.
-    if any(each.size > 1 or not _is_real(each) for each in outputs):
+    if any(output.size > 1 or not _is_real(output) for output in outputs):
         return True
     kinds = np.unique(values)
     called_classes = array.casefold() in _OF_CLASSES or array.startswith(OF_OUTPUT)
-    numbered = any(word in each.name.lower() for each in outputs for word in _CLASS_OUTPUTS)
+    numbered = any(word in output.name.lower() for output in outputs for word in _CLASS_OUTPUTS)
     few = len(kinds) <= (_MAX_CLASSES_BY_MISTAKE if called_classes else 2)
     return numbered or few
 
@@ -102,15 +106,17 @@ def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bo
 def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
     """Return `values` as the truth for `output`, by element or as masks; None if neither fits."""
     shape = _squeeze(output.shape)
-    given = values.shape[1:]
-    if given == shape or (shape and given == (output.size,)):
+    sample_shape = values.shape[1:]
+    if sample_shape == shape or (shape and sample_shape == (output.size,)):
         values = values.reshape(len(values), *shape)
         if _is_real(output):
             return _truth_for_each_element(values)
         return _as_masks(values, None) if shape else None
     layouts = ((shape[:-1], shape[-1]), (shape[1:], shape[0])) if len(shape) > 1 else ()
-    found = (_as_masks(values, classes) for positions, classes in layouts if positions == given)
-    return next(filter(None, found), None)
+    mask_truths = (
+        _as_masks(values, classes) for positions, classes in layouts if positions == sample_shape
+    )
+    return next(filter(None, mask_truths), None)
 
 
 def _truth_for_each_element(values: Array) -> Truth | None:
@@ -125,31 +131,32 @@ def _truth_for_each_element(values: Array) -> Truth | None:
 
 def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -> tuple[Truth, int]:
     """Scale masks from the size of the network's input to that of its largest output."""
-    at = max(range(len(outputs)), key=lambda each: outputs[each].size)
-    shape = _squeeze(outputs[at].shape)
+    largest = max(range(len(outputs)), key=lambda index: outputs[index].size)
+    shape = _squeeze(outputs[largest].shape)
     (height, width) = masks.shape[1:]
     grids = dict.fromkeys((shape[:2], shape[-2:])) if len(shape) in (2, 3) else {}
-    if np.isin(masks, (-1, 0, 255)).all() or (len(shape) == 2 and _is_real(outputs[at])):
+    if np.isin(masks, (-1, 0, 255)).all() or (len(shape) == 2 and _is_real(outputs[largest])):
         masks = np.minimum(masks, 1)  # white, and not a pixel to leave out
-    for down, along in sorted(grids, key=lambda each: abs(each[0] / each[1] - height / width)):
+    for down, across in sorted(grids, key=lambda grid: abs(grid[0] / grid[1] - height / width)):
         rows, columns = (
-            (2 * np.arange(a) + 1) * b // (2 * a) for a, b in ((down, height), (along, width))
+            (2 * np.arange(a) + 1) * b // (2 * a) for a, b in ((down, height), (across, width))
         )
         scaled = masks[:, rows[:, None], columns]
-        single = len(shape) == 2 and _is_real(outputs[at])
-        if truth := _truth_for(np.maximum(scaled, 0) if single else scaled, outputs[at]):
-            return truth, at
+        single = len(shape) == 2 and _is_real(outputs[largest])
+        if truth := _truth_for(np.maximum(scaled, 0) if single else scaled, outputs[largest]):
+            return truth, largest
     raise UsageError(
-        f"{file}: its masks do not suit output '{outputs[at].name[:80]}' of shape "
-        f"{outputs[at].shape}: each pixel must hold the number of a class, or 255 to leave it out"
+        f"{file}: its masks do not suit output '{outputs[largest].name[:80]}' of shape "
+        f"{outputs[largest].shape}: each pixel must hold the number of a class, or 255 to leave it "
+        "out"
     )
 
 
 def _as_masks(values: Array, classes: int | None) -> Truth | None:
     if not is_whole(values):
         return None
-    judged = values[~np.isin(values, _NOT_JUDGED)]
-    if judged.min(initial=0) < 0 or judged.max(initial=0) >= (classes or 1 << 15):
+    judged_pixels = values[~np.isin(values, _NOT_JUDGED)]
+    if judged_pixels.min(initial=0) < 0 or judged_pixels.max(initial=0) >= (classes or 1 << 15):
         return None
     return Truth(TruthKind.MASKS, values.astype(np.int16))
 

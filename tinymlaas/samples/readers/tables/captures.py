@@ -42,7 +42,7 @@ class Damage:
     def blank_out(self, body: Sequence[str], form: Dialect) -> list[str]:
         """Return the lines below the headings, with an empty one for each that is left out."""
         gone = {*self.lost, *self.messages, *self.restarts}
-        return ["" if at in gone else line for at, line in enumerate(body, form.begin + 1)]
+        return ["" if number in gone else line for number, line in enumerate(body, form.begin + 1)]
 
     def is_slight(self, lines: int) -> bool:
         """Return whether so few of a log's `lines` are left out that the others can be trusted."""
@@ -52,7 +52,7 @@ class Damage:
     def number_readings(self, row_lines: Array) -> Array:
         """Return the index that each row would have if no reading had been lost."""
         lines = sorted(self.lost)
-        lost_so_far = np.cumsum([0, *(self.lost[each] for each in lines)])
+        lost_so_far = np.cumsum([0, *(self.lost[line] for line in lines)])
         return np.asarray(
             np.arange(len(row_lines)) + lost_so_far[np.searchsorted(lines, row_lines)]
         )
@@ -65,7 +65,7 @@ class Damage:
             "repeated headings": self.restarts,
         }
         return [
-            f"left out {kind}: line {name_list([str(each) for each in lines])}"
+            f"left out {kind}: line {name_list([str(line) for line in lines])}"
             for kind, lines in kinds.items()
             if lines
         ]
@@ -99,7 +99,7 @@ def _is_failed_reading(cells: Sequence[str], form: Dialect) -> bool:
     """Return whether a row of text stands for a reading, as ``ovf,ovf,ovf`` does."""
     if len(cells) != form.width:
         return False
-    return len({cells[at] for at in form.used}) == 1 and not is_message(cells)
+    return len({cells[column] for column in form.used}) == 1 and not is_message(cells)
 
 
 def _has_moved_heading(cells: Sequence[str], names: Sequence[str]) -> bool:
@@ -116,8 +116,8 @@ def find_garbled_lines(body: Sequence[str], form: Dialect) -> list[int]:
             continue
         cells = form.split(line)
         try:
-            for at in form.used:
-                float(form.plain_number(cells[at]))
+            for column in form.used:
+                float(form.plain_number(cells[column]))
         except ValueError:
             garbled.append(number)
     return garbled
@@ -129,13 +129,13 @@ def find_cut_labels(words: Array) -> list[int]:
     lone = np.flatnonzero(changes[:-1] & changes[1:]).tolist()
     counts = Counter(words.tolist() if lone else ())
     return [
-        at
-        for at in lone
-        if words[at]
-        and counts[words[at]] <= _MAX_EQUAL_CUTS
+        row
+        for row in lone
+        if words[row]
+        and counts[words[row]] <= _MAX_EQUAL_CUTS
         and any(
             counts[other] >= ROWS_PER_DAMAGED_LINE
-            and (other.startswith(words[at]) or other.endswith(words[at]))
-            for other in words[max(at - 1, 0) : at + 2].tolist()
+            and (other.startswith(words[row]) or other.endswith(words[row]))
+            for other in words[max(row - 1, 0) : row + 2].tolist()
         )
     ]

@@ -50,20 +50,20 @@ def read_clock(heading: str, cells: Sequence[str]) -> Clock:
     """
     by_date_order = np.array([_parse_stamp(cell) for cell in cells]).reshape(-1, 2).T
     seconds = min(
-        by_date_order, key=lambda each: (np.isnan(each).sum(), np.nansum(abs(np.diff(each))))
+        by_date_order, key=lambda times: (np.isnan(times).sum(), np.nansum(abs(np.diff(times))))
     )
-    known = np.isfinite(seconds)
-    wrong = [cells[at] for at in np.flatnonzero(~known) if cells[at]]
-    unreadable = wrong[0] if len(wrong) > known.sum() else ""
-    first = cells[int(known.argmax())] if known.any() else ""
+    is_readable = np.isfinite(seconds)
+    wrong = [cells[row] for row in np.flatnonzero(~is_readable) if cells[row]]
+    unreadable = wrong[0] if len(wrong) > is_readable.sum() else ""
+    first = cells[int(is_readable.argmax())] if is_readable.any() else ""
     two_fields = re.fullmatch(r"\d+:\d+([.,]\d+)?", first)
-    steps = np.diff(seconds[known])
-    wrap_seconds = np.zeros(known.sum())
+    steps = np.diff(seconds[is_readable])
+    wrap_seconds = np.zeros(is_readable.sum())
     for period in (3600.0, DAY_SECONDS / 60) if two_fields else (DAY_SECONDS,):
-        if known.any() and seconds[known].max() < period:
+        if is_readable.any() and seconds[is_readable].max() < period:
             passed = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
             wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * passed)
-    seconds[known] += wrap_seconds
+    seconds[is_readable] += wrap_seconds
     return Clock(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
 
 
@@ -82,9 +82,11 @@ def strip_serial_monitor(lines: list[str]) -> tuple[list[str], list[str] | None]
     head = [line for line in lines[:_LOOKED_AT] if line.strip()]
     if 2 * sum(_SERIAL_MONITOR.match(line) is not None for line in head) <= len(head):
         return lines, None
-    found = list(map(_SERIAL_MONITOR.match, lines))
-    rest = [line[each.end() :] if each else line for line, each in zip(lines, found, strict=True)]
-    return rest, [each[1] if each else "" for each in found]
+    matches = list(map(_SERIAL_MONITOR.match, lines))
+    rest = [
+        line[match.end() :] if match else line for line, match in zip(lines, matches, strict=True)
+    ]
+    return rest, [match[1] if match else "" for match in matches]
 
 
 def _parse_stamp(cell: str) -> tuple[float, float]:
@@ -115,10 +117,10 @@ def _parse_stamp(cell: str) -> tuple[float, float]:
 @lru_cache(maxsize=64)
 def _parse_date(text: str) -> tuple[float, float]:
     """Return the seconds at which a date begins; see `_parse_stamp` for the two results."""
-    one, two, three = re.split(r"[-/., ]+", text.casefold())
-    if len(one) == 4 and one.isdecimal():
-        return (_start_of_day(one, two, three),) * 2
-    return _start_of_day(three, two, one), _start_of_day(three, one, two)
+    first, two, three = re.split(r"[-/., ]+", text.casefold())
+    if len(first) == 4 and first.isdecimal():
+        return (_start_of_day(first, two, three),) * 2
+    return _start_of_day(three, two, first), _start_of_day(three, first, two)
 
 
 def _start_of_day(year: str, month: str, day: str) -> float:

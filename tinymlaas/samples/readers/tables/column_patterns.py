@@ -49,8 +49,8 @@ def is_ticking(values: Array) -> bool:
 
 
 def _is_steady(steps: Array) -> bool:
-    usual = np.median(steps)
-    return bool(np.mean(np.abs(steps - usual) < _JITTER * usual) >= _STEADY)
+    median_step = np.median(steps)
+    return bool(np.mean(np.abs(steps - median_step) < _JITTER * median_step) >= _STEADY)
 
 
 def runs_one_way(values: Array) -> bool:
@@ -62,17 +62,17 @@ def runs_one_way(values: Array) -> bool:
 def follows_steps(values: Array, stamps: Array) -> bool:
     """Return whether a column is the time between the `stamps`, or the rate that they give."""
     steps = np.diff(stamps)
-    own = values[1:][steps > 0]
+    readings = values[1:][steps > 0]
     steps = steps[steps > 0]
-    if len(steps) < 3 or not np.ptp(own):
+    if len(steps) < 3 or not np.ptp(readings):
         return False
-    if is_whole(own) and np.median(steps) > 2 and (np.abs(own - steps) <= 1).all():
+    if is_whole(readings) and np.median(steps) > 2 and (np.abs(readings - steps) <= 1).all():
         return True  # the steps were rounded
     # Only uneven steps are evidence. There, a duration divided by the step is constant, as is a
     # rate multiplied by it.
     is_odd = ~np.isclose(steps, np.median(steps), rtol=0.01, atol=0)
     return bool(is_odd.any()) and any(
-        np.median(each) > 0
-        and np.isclose(each[is_odd], np.median(each), rtol=0.002, atol=0).mean() >= _STEADY
-        for each in (own / steps, own * steps)
+        np.median(ratios) > 0
+        and np.isclose(ratios[is_odd], np.median(ratios), rtol=0.002, atol=0).mean() >= _STEADY
+        for ratios in (readings / steps, readings * steps)
     )

@@ -73,35 +73,39 @@ class ColumnRoles:
 
 
 def find_text_roles(
-    names: Sequence[str], first: Sequence[str], worded: Sequence[int], named: ColumnSelection
+    names: Sequence[str], first: Sequence[str], worded: Sequence[int], selection: ColumnSelection
 ) -> TextRoles:
-    """Find a table's label and group columns: as `named` by the user, or else by guessing.
+    """Find a table's label and group columns: by the user's `selection`, or else by guessing.
 
     `names` are the headings, if any. `first` is the first row. Only the columns in `worded`, which
     hold text, are guessed.
     """
-    wanted = {"--label-column": named.label, "--group-column": named.group}
-    found = {flag: _find_named(names, len(first), x) for flag, x in wanted.items() if x}
-    has = name_list([each[:40] for each in names]) if names else f"{len(first)} without headings"
-    lacking = tuple(
-        f"has no single column '{str(wanted[flag])[:40]}' (it has {has}): give {flag} a heading, "
-        "or a number from 1"
-        for flag, at in found.items()
-        if at is None
+    requests = {"--label-column": selection.label, "--group-column": selection.group}
+    column_of_flag = {flag: _find_named(names, len(first), x) for flag, x in requests.items() if x}
+    has = (
+        name_list([heading[:40] for heading in names])
+        if names
+        else f"{len(first)} without headings"
     )
-    label, group = (found.get(flag) for flag in wanted)
-    free = [at for at in worded if at not in (label, group)]
+    problems = tuple(
+        f"has no single column '{str(requests[flag])[:40]}' (it has {has}): give {flag} a heading, "
+        "or a number from 1"
+        for flag, column in column_of_flag.items()
+        if column is None
+    )
+    label, group = (column_of_flag.get(flag) for flag in requests)
+    free = [column for column in worded if column not in (label, group)]
     is_named = label is not None
     if label is None and names:
         signs = (LABELS.__eq__, is_label, headings.may_be_label)
-        label = next((at for sign in signs for at in free if sign(names[at])), None)
-    elif label is None and named.guesses_labels:
-        words = [at for at in free if first[at] and not is_stamp(first[at])]
+        label = next((column for sign in signs for column in free if sign(names[column])), None)
+    elif label is None and selection.guesses_labels:
+        words = [column for column in free if first[column] and not is_stamp(first[column])]
         label = words[0] if len(words) == 1 else None
     if group is None and names:
-        place = headings.find_group_heading([names[at] for at in free])
+        place = headings.find_group_heading([names[column] for column in free])
         group = None if place is None else free[place]
-    return TextRoles(label, group, is_named, lacking)
+    return TextRoles(label, group, is_named, problems)
 
 
 def list_unused_columns(
@@ -110,9 +114,9 @@ def list_unused_columns(
     """Return the column indices in `among` that ``--columns`` omits, except labels and times."""
     if not signal.columns or signal.layout:
         return []
-    needed = {_find_named(names, max(among) + 1, each) for each in signal.columns}
+    needed = {_find_named(names, max(among) + 1, heading) for heading in signal.columns}
     needed |= _find_labels_and_times(names)
-    return [] if None in needed else [at for at in among if at not in needed]
+    return [] if None in needed else [column for column in among if column not in needed]
 
 
 def are_columns_spare(
@@ -125,12 +129,12 @@ def are_columns_spare(
     roles = _find_labels_and_times(names)
     if roles.intersection(doubtful):
         return False
-    if wanted := signal.columns or signal.named or signal.known_headings:
-        inputs = (each for each in wanted if not _find_labels_and_times([each]))
-        found = {_find_named(names, max(among) + 1, each) for each in inputs}
-        if signal.columns or None not in found:
-            return found.isdisjoint(doubtful)
-    axes = {at for each in headings.find_xyz_columns(names) for at in each}
+    if input_headings := signal.columns or signal.named or signal.known_headings:
+        inputs = (heading for heading in input_headings if not _find_labels_and_times([heading]))
+        input_columns = {_find_named(names, max(among) + 1, heading) for heading in inputs}
+        if signal.columns or None not in input_columns:
+            return input_columns.isdisjoint(doubtful)
+    axes = {column for triple in headings.find_xyz_columns(names) for column in triple}
     if axes.intersection(doubtful):
         return False
     if signal.takes_row_windows:  # there is no model yet
@@ -140,14 +144,14 @@ def are_columns_spare(
 
 def _find_labels_and_times(names: Sequence[str]) -> set[int]:
     signs = (is_label, headings.may_be_label, headings.is_time)
-    return {at for at, name in enumerate(names) if any(sign(name) for sign in signs)}
+    return {column for column, name in enumerate(names) if any(sign(name) for sign in signs)}
 
 
-def _find_named(names: Sequence[str], width: int, wanted: str) -> int | None:
-    if found := headings.find_heading(names, wanted):
-        return found[0] if len(found) == 1 else None
-    is_number = wanted.isdecimal() and len(wanted) < 10 and 0 < int(wanted) <= width
-    return int(wanted) - 1 if is_number else None
+def _find_named(names: Sequence[str], width: int, heading: str) -> int | None:
+    if matches := headings.find_heading(names, heading):
+        return matches[0] if len(matches) == 1 else None
+    is_number = heading.isdecimal() and len(heading) < 10 and 0 < int(heading) <= width
+    return int(heading) - 1 if is_number else None
 
 
 # ------------------------------------------------- labels, groups and true values that are numbers
@@ -171,10 +175,13 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     if not roles or len(roles) == len(table.columns):
         return table
     if (needed := _find_input_columns(table, size, signal, name)) is not None:
-        return _move_to_roles(table, {role: at for role, at in roles.items() if at not in needed})
+        return _move_to_roles(
+            table, {role: column for role, column in roles.items() if column not in needed}
+        )
     # The table does not fit as it is. Try it without all these columns, and then without each one.
     tried = [
-        _move_to_roles(table, each) for each in (roles, *({role: roles[role]} for role in roles))
+        _move_to_roles(table, subset)
+        for subset in (roles, *({role: roles[role]} for role in roles))
     ]
     return next(
         (x for x in tried if _find_input_columns(x, size, signal, name) is not None), tried[0]
@@ -187,11 +194,13 @@ def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array |
     They are only taken out if the model's `size` inputs do not need them, since y1 and y2 may as
     well be coordinates.
     """
-    for heading in (re.compile(each, re.IGNORECASE) for each in _TARGET_HEADINGS):
-        found = [at for at, name in enumerate(table.columns) if heading.fullmatch(name.strip())]
-        kept = [at for at in range(len(table.columns)) if at not in found]
-        if found and size is not None and len(kept) == size:
-            return table.keep_columns(kept), table.values[:, found]
+    for heading in (re.compile(pattern, re.IGNORECASE) for pattern in _TARGET_HEADINGS):
+        targets = [
+            column for column, name in enumerate(table.columns) if heading.fullmatch(name.strip())
+        ]
+        input_columns = [column for column in range(len(table.columns)) if column not in targets]
+        if targets and size is not None and len(input_columns) == size:
+            return table.keep_columns(input_columns), table.values[:, targets]
     return table, None
 
 
@@ -202,26 +211,37 @@ def _find_label_end(values: Array) -> int | None:
     """
     last = values.shape[1] - 1
     sides = {0: values[:, 1 : 1 + _NEIGHBOURS], last: values[:, -1 - _NEIGHBOURS : -1]}
-    found = [at for at, beside in sides.items() if last and _has_classes(values[:, at], beside)]
-    return found[0] if len(found) == 1 else None
+    label_ends = [
+        column
+        for column, neighbours in sides.items()
+        if last and _has_classes(values[:, column], neighbours)
+    ]
+    return label_ends[0] if len(label_ends) == 1 else None
 
 
-def _has_classes(column: Array, beside: Array) -> bool:
-    """Return whether `column` has a few whole numbers, unlike the columns `beside` it."""
+def _has_classes(column: Array, neighbours: Array) -> bool:
+    """Return whether `column` has a few whole numbers, unlike its `neighbours`."""
     kinds = len(np.unique(column))
     if not is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
         return False
-    return all(not is_whole(each) or len(np.unique(each)) > 3 * kinds for each in beside.T)
+    return all(
+        not is_whole(neighbour) or len(np.unique(neighbour)) > 3 * kinds
+        for neighbour in neighbours.T
+    )
 
 
 def _find_roles_by_heading(table: Table) -> dict[str, int]:
     groups = headings.find_group_heading(table.columns)
-    labels = [at for at, each in enumerate(table.columns) if headings.may_be_label(each)]
-    certain = [each for each in table.columns if is_label(each) and each.casefold() != "y"]
-    found = {} if groups is None or table.groups is not None else {GROUPS: groups}
+    labels = [
+        column for column, heading in enumerate(table.columns) if headings.may_be_label(heading)
+    ]
+    certain = [
+        heading for heading in table.columns if is_label(heading) and heading.casefold() != "y"
+    ]
+    roles = {} if groups is None or table.groups is not None else {GROUPS: groups}
     if len(labels) == 1 and table.words is None and not certain:
-        found[LABELS] = labels[0]
-    return found
+        roles[LABELS] = labels[0]
+    return roles
 
 
 def _find_input_columns(
@@ -229,11 +249,11 @@ def _find_input_columns(
 ) -> Collection[int] | None:
     """Return the indices of the columns that feed the model; None if the table does not fit it."""
     try:
-        found = assign_column_roles(table, size, signal, name)
+        roles = assign_column_roles(table, size, signal, name)
     except UnfitLog:
         return None
-    fits = len(found.data) in (signal.width, size) or (signal.apart and not found.by_name)
-    return found.data if fits or signal.columns or (found.by_name and signal.named) else None
+    fits = len(roles.data) in (signal.width, size) or (signal.apart and not roles.by_name)
+    return roles.data if fits or signal.columns or (roles.by_name and signal.named) else None
 
 
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
@@ -241,32 +261,41 @@ def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) 
     rows, width = table.values.shape
     if table.words is not None or signal.columns or not signal.guesses_labels:
         return table
-    found = None
+    label_column = None
     if signal.width == width - 1:
-        ends = [at for at in (0, width - 1) if is_stepwise(table.values[:, at])]
-        found = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
+        ends = [column for column in (0, width - 1) if is_stepwise(table.values[:, column])]
+        label_column = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
     elif size == width - 1 or (size in (None, signal.width) and width > MIN_ROW_WINDOW):
         is_open = size == width - 1 or signal.takes_row_windows
-        found = _find_label_end(table.values) if is_open and rows else None
-    return table if found is None else _move_to_roles(table, {LABELS: found})
+        label_column = _find_label_end(table.values) if is_open and rows else None
+    return table if label_column is None else _move_to_roles(table, {LABELS: label_column})
 
 
 def _move_to_roles(table: Table, roles: dict[str, int]) -> Table:
     """Return `table` with the columns in `roles` moved from its values to its labels or groups."""
     if not roles:
         return table
-    kept = [at for at in range(table.values.shape[1]) if at not in roles.values()]
-    for role, at in roles.items():
-        shown = f"'{table.columns[at][:40]}'" if table.columns else table.places[at] + 1
-        table = replace(table, remarks=(*table.remarks, f"column {shown} has the {role}"))
-        cells = table.values[:, at].copy()
+    input_columns = [
+        column for column in range(table.values.shape[1]) if column not in roles.values()
+    ]
+    for role, role_column in roles.items():
+        column_name = (
+            f"'{table.columns[role_column][:40]}'"
+            if table.columns
+            else table.places[role_column] + 1
+        )
+        table = replace(table, remarks=(*table.remarks, f"column {column_name} has the {role}"))
+        cells = table.values[:, role_column].copy()
         if role == GROUPS:
-            table = replace(table, groups=cells, group_column=table.name_column(at))
+            table = replace(table, groups=cells, group_column=table.name_column(role_column))
         else:
             table = replace(
-                table, words=cells, are_labels_settled=True, label_column=table.name_column(at)
+                table,
+                words=cells,
+                are_labels_settled=True,
+                label_column=table.name_column(role_column),
             )
-    return table.keep_columns(kept)
+    return table.keep_columns(input_columns)
 
 
 # ------------------------------------------------------------------ a model's inputs, and the time
@@ -290,67 +319,78 @@ def assign_column_roles(
             raise UnfitLog(
                 f"{name}: has other columns than most logs: leave it out with --file-pattern"
             )
-        data = [_find_column(table, wanted, name) for wanted in signal.columns]
+        data = [_find_column(table, input_heading, name) for input_heading in signal.columns]
         if signal.width and len(data) % signal.width:
             raise UnfitLog(
                 f"{name}: --columns names {len(data)} columns, but a reading has {signal.width}"
             )
-        others = [at for at in range(len(names)) if at not in data]
-        label = _find_label_column(names, others, sure=_has_axis_y(names, log=True))
-        times = _find_time_columns(table) or _find_by_time_unit(table, others)
+        spare_columns = [column for column in range(len(names)) if column not in data]
+        label = _find_label_column(names, spare_columns, sure=_has_axis_y(names, log=True))
+        times = _find_time_columns(table) or _find_by_time_unit(table, spare_columns)
         return ColumnRoles(data, label, times)
     if not names:
         return ColumnRoles(list(everything), None, [])
     if not signal.width and (data := _find_named_columns(names, signal.named, name)):
-        others = [at for at in everything if at not in data]
-        return ColumnRoles(data, _find_label_column(names, others, sure=False), [], by_name=True)
+        spare_columns = [column for column in everything if column not in data]
+        return ColumnRoles(
+            data, _find_label_column(names, spare_columns, sure=False), [], by_name=True
+        )
     order = find_known_order(names, signal.known_headings)
     is_moved = order != list(everything)
     table = table.keep_columns(order) if is_moved else table
-    found = _guess_roles(table, size, signal, name)
-    taken = [table.columns[at] for at in sorted(found.data)]
-    check_known_places(taken, signal.known_headings, name)
-    label = None if found.label is None else order[found.label]
-    data, times = ([order[at] for at in each] for each in (found.data, found.times))
+    roles = _guess_roles(table, size, signal, name)
+    input_headings = [table.columns[column] for column in sorted(roles.data)]
+    check_known_places(input_headings, signal.known_headings, name)
+    label = None if roles.label is None else order[roles.label]
+    data, times = ([order[column] for column in columns] for columns in (roles.data, roles.times))
     return ColumnRoles(data, label, times, by_name=is_moved)
 
 
-def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
-    """Return the column indices, reordered so that `known` headings are in their known order.
+def find_known_order(names: Sequence[str], known_headings: Sequence[str]) -> list[int]:
+    """Return the column indices, reordered so that `known_headings` are in their known order.
 
     All other columns keep their places.
     """
-    exact = {heading: at for at, heading in enumerate(known)}
-    loose = {to_key(heading): at for at, heading in enumerate(known)}
-    ranks = {at: exact.get(each, loose.get(to_key(each), -1)) for at, each in enumerate(names)}
-    found = [at for at, rank in ranks.items() if rank >= 0]
-    if len({ranks[at] for at in found}) < len(found):  # equal headings tell no order
+    exact = {heading: position for position, heading in enumerate(known_headings)}
+    loose = {to_key(heading): position for position, heading in enumerate(known_headings)}
+    ranks = {
+        column: exact.get(heading, loose.get(to_key(heading), -1))
+        for column, heading in enumerate(names)
+    }
+    known_columns = [column for column, rank in ranks.items() if rank >= 0]
+    if len({ranks[column] for column in known_columns}) < len(
+        known_columns
+    ):  # equal headings tell no order
         return list(ranks)
-    in_order = iter(sorted(found, key=ranks.__getitem__))
-    return [at if rank < 0 else next(in_order) for at, rank in ranks.items()]
+    in_order = iter(sorted(known_columns, key=ranks.__getitem__))
+    return [column if rank < 0 else next(in_order) for column, rank in ranks.items()]
 
 
-def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) -> None:
-    """Refuse a table that has unknown headings, and a `known` one in the wrong position.
+def check_known_places(
+    input_headings: Sequence[str], known_headings: Sequence[str], name: str
+) -> None:
+    """Refuse a table that has unknown headings, and one of `known_headings` in the wrong position.
 
-    `known` are the model's headings, and `taken` those of the columns that will be read.
+    `known_headings` are the model's headings, and `input_headings` those of the columns to read.
 
     Raises:
         UnfitLog: a known column is in the wrong position.
     """
-    keys = [*map(to_key, taken)]
+    keys = [*map(to_key, input_headings)]
     present = set(keys)
-    all_known = set(map(to_key, known))
+    all_known = set(map(to_key, known_headings))
     expected = [
-        x for x in known if to_key(x) in present or not (is_label(x) or headings.is_time(x))
+        x
+        for x in known_headings
+        if to_key(x) in present or not (is_label(x) or headings.is_time(x))
     ]
     if present <= all_known or len(expected) != len(keys):
         return
     if any(key in all_known and key != to_key(x) for key, x in zip(keys, expected, strict=True)):
-        lacking = name_list([repr(x[:40]) for x in expected if to_key(x) not in present])
+        missing_headings = name_list([repr(x[:40]) for x in expected if to_key(x) not in present])
         raise UnfitLog(
-            f"{name}: has no column of numbers {lacking}, with which the module was compiled: "
-            "rename one, or give --columns the headings in the model's order"
+            f"{name}: has no column of numbers {missing_headings}, with which the module was "
+            "compiled: rename one, or give --columns the headings in the model's order"
         )
 
 
@@ -361,17 +401,17 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     """
     names = table.columns
     everything = range(table.values.shape[1])
-    wanted = signal.width or size
-    times = _find_time_columns(table) if wanted else []
+    input_count = signal.width or size
+    times = _find_time_columns(table) if input_count else []
     likely_times = (
         [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
     )
-    if not times and wanted and likely_times:
-        without_time = _assign_roles(names, likely_times, wanted, log=True)
-        with_time = _assign_roles(names, [], wanted, log=True)
+    if not times and input_count and likely_times:
+        without_time = _assign_roles(names, likely_times, input_count, log=True)
+        with_time = _assign_roles(names, [], input_count, log=True)
         times = (
             likely_times
-            if len(with_time.data) != wanted and not len(without_time.data) % wanted
+            if len(with_time.data) != input_count and not len(without_time.data) % input_count
             else []
         )
     if signal.width:
@@ -389,23 +429,29 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     return timeless if timeless.data and not len(timeless.data) % size else plain
 
 
-def _find_named_columns(names: Sequence[str], wanted: Sequence[str], name: str) -> list[int]:
-    """Return the index in `names` of each heading in `wanted`; empty if none of them is there.
+def _find_named_columns(
+    names: Sequence[str], input_headings: Sequence[str], name: str
+) -> list[int]:
+    """Return the index in `names` of each of the `input_headings`; empty if none is there.
 
     Raises:
         UnfitLog: the table has only some of them, so that the rest might be taken in a wrong order.
     """
-    exact = {heading: at for at, heading in enumerate(names)}
+    exact = {heading: column for column, heading in enumerate(names)}
     keys = Counter(map(to_key, names))
-    loose = {key: at for at, key in enumerate(map(to_key, names)) if keys[key] == 1}
-    found = [exact.get(each, loose.get(to_key(each))) for each in wanted]
-    lacking = [repr(each[:40]) for each, at in zip(wanted, found, strict=True) if at is None]
-    if 0 < len(lacking) < len(wanted):
+    loose = {key: column for column, key in enumerate(map(to_key, names)) if keys[key] == 1}
+    columns = [exact.get(heading, loose.get(to_key(heading))) for heading in input_headings]
+    missing_headings = [
+        repr(heading[:40])
+        for heading, column in zip(input_headings, columns, strict=True)
+        if column is None
+    ]
+    if 0 < len(missing_headings) < len(input_headings):
         raise UnfitLog(
-            f"{name}: has no column of numbers {name_list(lacking)}, which the model takes: add "
-            "it, or give --columns the headings in the model's order"
+            f"{name}: has no column of numbers {name_list(missing_headings)}, which the model "
+            "takes: add it, or give --columns the headings in the model's order"
         )
-    return [at for at in found if at is not None]
+    return [column for column in columns if column is not None]
 
 
 def _assign_roles(
@@ -415,10 +461,10 @@ def _assign_roles(
 
     `width` is the number of inputs expected, if known. `log` says that rows are time steps.
     """
-    left = [at for at in range(len(names)) if at not in times]
+    left = [column for column in range(len(names)) if column not in times]
     sure = _has_axis_y(names, log=log) or len(left) == width
     label = _find_label_column(names, left, sure=sure) if len(left) > 1 else None
-    return ColumnRoles([at for at in left if at != label], label, times)
+    return ColumnRoles([column for column in left if column != label], label, times)
 
 
 def _has_axis_y(names: Sequence[str], *, log: bool) -> bool:
@@ -436,25 +482,31 @@ def _find_label_column(names: Sequence[str], among: Sequence[int], *, sure: bool
 
     With `sure`, a column headed y does not count as labels.
     """
-    found = [at for at in among if is_label(names[at])]
-    found = [at for at in found if names[at] == LABELS] or found
-    certain = [at for at in found if names[at].casefold() != "y"]
-    found = certain if certain or sure else found
-    return found[0] if len(found) == 1 else None
+    candidates = [column for column in among if is_label(names[column])]
+    candidates = [column for column in candidates if names[column] == LABELS] or candidates
+    certain = [column for column in candidates if names[column].casefold() != "y"]
+    candidates = certain if certain or sure else candidates
+    return candidates[0] if len(candidates) == 1 else None
 
 
 def _find_time_columns(table: Table) -> list[int]:
     """Return the indices of a sensor log's time stamp columns."""
-    if found := [at for at, name in enumerate(table.columns) if headings.is_time(name)]:
-        return found
-    short = [at for at, name in enumerate(table.columns) if headings.may_be_time(name)]
-    return [at for at in short if table.clock is None and _runs_like_time(table.values[:, at])][:1]
+    if time_columns := [
+        column for column, name in enumerate(table.columns) if headings.is_time(name)
+    ]:
+        return time_columns
+    short = [column for column, name in enumerate(table.columns) if headings.may_be_time(name)]
+    return [
+        column
+        for column in short
+        if table.clock is None and _runs_like_time(table.values[:, column])
+    ][:1]
 
 
 def _find_by_time_unit(table: Table, among: Sequence[int]) -> list[int]:
     """Return the first column with a unit of time in its heading whose values only rise or fall."""
-    timed = [at for at in among if headings.has_time_unit(table.columns[at])]
-    return [at for at in timed if _runs_like_time(table.values[:, at])][:1]
+    timed = [column for column in among if headings.has_time_unit(table.columns[column])]
+    return [column for column in timed if _runs_like_time(table.values[:, column])][:1]
 
 
 def _runs_like_time(values: Array) -> bool:
@@ -464,65 +516,76 @@ def _runs_like_time(values: Array) -> bool:
 
 
 def _roles_for_readings(
-    names: Sequence[str], times: list[int], width: int, known: Sequence[str], name: str
+    names: Sequence[str], times: list[int], width: int, known_headings: Sequence[str], name: str
 ) -> ColumnRoles:
     """Choose the `width` inputs of a log by its headings `names`, with axes in the order x, y, z.
 
-    The `known` headings are preferred. Raises UnfitLog, with the file's `name`, if the headings
+    The `known_headings` are preferred. Raises UnfitLog, with the file's `name`, if the headings
     show that the columns do not fit.
     """
-    found = _assign_roles(names, times, width, log=True)
-    familiar = [at for at in found.data if names[at] in known]
-    data = familiar if len(familiar) == len(known) == width else found.data
+    roles = _assign_roles(names, times, width, log=True)
+    familiar = [column for column in roles.data if names[column] in known_headings]
+    data = familiar if len(familiar) == len(known_headings) == width else roles.data
     triples = [
-        [data[at] for at in each] for each in headings.find_xyz_columns([names[at] for at in data])
+        [data[position] for position in triple]
+        for triple in headings.find_xyz_columns([names[column] for column in data])
     ]
     if len(data) == width:
-        places = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
-        return replace(found, data=[places.get(at, at) for at in data])
-    axes = headings.find_window_axes([names[at] for at in data])
+        places = {
+            column: axis
+            for triple in triples
+            for column, axis in zip(sorted(triple), triple, strict=True)
+        }
+        return replace(roles, data=[places.get(column, column) for column in data])
+    axes = headings.find_window_axes([names[column] for column in data])
     has_steps = len(axes) == width and len(data) >= MIN_ROW_WINDOW  # also as in x[0]
-    is_numbered = has_steps or all(headings.is_numbered(names[at]) for at in data)
+    is_numbered = has_steps or all(headings.is_numbered(names[column]) for column in data)
     if data and is_numbered and not len(data) % width:
         # Each row is a clip. Its headings may show that one axis follows the other.
-        steps = [data[at] for step in zip(*axes, strict=True) for at in step]
-        return replace(found, data=steps, by_name=True) if len(axes) == width else found
+        steps = [data[column] for step in zip(*axes, strict=True) for column in step]
+        return replace(roles, data=steps, by_name=True) if len(axes) == width else roles
     if 3 * len(triples) == width and len(data) <= width + _MAX_EXTRA_COLUMNS:
-        return replace(found, data=[at for each in triples for at in each])
+        return replace(roles, data=[column for triple in triples for column in triple])
     if not times and not triples:
-        return found  # the headings say nothing
+        return roles  # the headings say nothing
     columns = "1 column" if len(data) == 1 else f"{len(data)} columns"
-    has = f"has {columns} of readings ({name_list([names[at][:40] for at in data])})"
-    if found.label is not None:
-        has += f" and labels in '{names[found.label][:40]}'"
+    has = f"has {columns} of readings ({name_list([names[column][:40] for column in data])})"
+    if roles.label is not None:
+        has += f" and labels in '{names[roles.label][:40]}'"
     if len(data) < width:
-        beside = "; a time stamp is used as an input only if --columns names it" if times else ""
-        raise UnfitLog(f"{name}: {has}, but the model takes {width}{beside}")
-    example = [at for each in triples for at in each] if 3 * len(triples) > width else data
+        time_hint = "; a time stamp is used as an input only if --columns names it" if times else ""
+        raise UnfitLog(f"{name}: {has}, but the model takes {width}{time_hint}")
+    example = (
+        [column for triple in triples for column in triple] if 3 * len(triples) > width else data
+    )
     raise UnfitLog(
         f"{name}: {has}, but the model takes {width}: choose them, as in --columns "
-        + quote_argument(write_columns(names[at][:40] for at in example[:width][:12]))
+        + quote_argument(write_columns(names[column][:40] for column in example[:width][:12]))
     )
 
 
-def _find_column(table: Table, wanted: str, name: str) -> int:
-    """Return the index of the column `wanted`, given as a heading or as a number from 1.
+def _find_column(table: Table, heading: str, name: str) -> int:
+    """Return the index of the column with this `heading`, which may also be a number from 1.
 
     A heading's case and unit may differ. Raises UnfitLog unless exactly one column matches.
     """
-    found = headings.find_heading(table.columns, wanted)
-    if len(found) == 1:
-        return found[0]
-    if found:
+    matches = headings.find_heading(table.columns, heading)
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
         raise UnfitLog(
-            f"{name}: several columns are headed '{wanted[:40]}': give --columns the whole "
+            f"{name}: several columns are headed '{heading[:40]}': give --columns the whole "
             "heading, or the column's number"
         )
-    if wanted.isdecimal() and len(wanted) < 10 and int(wanted) - 1 in table.places:
-        return table.places.index(int(wanted) - 1)
-    has = name_list([each[:40] for each in table.columns]) if table.columns else "no headings"
+    if heading.isdecimal() and len(heading) < 10 and int(heading) - 1 in table.places:
+        return table.places.index(int(heading) - 1)
+    has = (
+        name_list([column_name[:40] for column_name in table.columns])
+        if table.columns
+        else "no headings"
+    )
     raise UnfitLog(
-        f"{name}: has no column of numbers '{wanted[:40]}' (it has {has}): give --columns their "
+        f"{name}: has no column of numbers '{heading[:40]}' (it has {has}): give --columns their "
         "headings, or their numbers from 1"
     )
 
@@ -553,7 +616,11 @@ def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: st
     if signal.guesses_labels or signal.label or signal.columns or tables[0].columns:
         return
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
-        column = next(at for at in range(len(tables[0].places) + 1) if at not in tables[0].places)
+        column = next(
+            position
+            for position in range(len(tables[0].places) + 1)
+            if position not in tables[0].places
+        )
         raise make_label_doubt(name, str(column + 1))
 
 
@@ -567,17 +634,23 @@ def make_label_doubt(name: str, column: str) -> UsageError:
     )
 
 
-def find_unusual_times(table: Table, found: ColumnRoles) -> list[int]:
+def find_unusual_times(table: Table, roles: ColumnRoles) -> list[int]:
     """Find a time column that has no standard heading; return a list of at most one index.
 
     The column must be unused and rising. If there are headings, its heading must speak of time.
     """
-    spare = [at for at in range(table.values.shape[1]) if at not in (*found.data, found.label)]
-    timed = [at for at in spare if not table.columns or _speaks_of_time(table.columns[at])]
-    columns = {at: table.values[:, at] for at in timed}
-    rising = [at for at, x in columns.items() if is_rising(x) or is_ticking(x)]
+    spare = [
+        column
+        for column in range(table.values.shape[1])
+        if column not in (*roles.data, roles.label)
+    ]
+    timed = [
+        column for column in spare if not table.columns or _speaks_of_time(table.columns[column])
+    ]
+    columns = {column: table.values[:, column] for column in timed}
+    rising = [column for column, x in columns.items() if is_rising(x) or is_ticking(x)]
     # A column that counts rows or takes may stand before the clock.
-    return sorted(rising, key=lambda at: np.diff(columns[at]).max() == 1)[:1]
+    return sorted(rising, key=lambda column: np.diff(columns[column]).max() == 1)[:1]
 
 
 def _speaks_of_time(heading: str) -> bool:

@@ -108,8 +108,8 @@ def begins_like_time(heading: str) -> bool:
 
 def has_time_unit(heading: str) -> bool:
     """Return whether the heading ends with a unit of time in brackets, as ``Aika (s)`` does."""
-    found = re.search(r"[(\[](\w+)[)\]]$", heading[-_MAX_HEADING_CHARS:].casefold())
-    return found is not None and _UNITS.get(found[1], "min") != "min"
+    match = re.search(r"[(\[](\w+)[)\]]$", heading[-_MAX_HEADING_CHARS:].casefold())
+    return match is not None and _UNITS.get(match[1], "min") != "min"
 
 
 def time_unit(heading: str) -> str | None:
@@ -124,8 +124,10 @@ def may_be_label(heading: str) -> bool:
 
 def find_group_heading(headings: Sequence[str]) -> int | None:
     """Return the position of the heading that most suggests groups, as ``subject`` does."""
-    keys = ["".join(_split_words(each)) for each in headings]
-    return next((at for sign in _GROUPS for at, x in enumerate(keys) if sign.fullmatch(x)), None)
+    keys = ["".join(_split_words(heading)) for heading in headings]
+    return next(
+        (position for sign in _GROUPS for position, x in enumerate(keys) if sign.fullmatch(x)), None
+    )
 
 
 def is_subject(heading: str) -> bool:
@@ -133,12 +135,12 @@ def is_subject(heading: str) -> bool:
     return any(sign.fullmatch("".join(_split_words(heading))) for sign in _GROUPS[:-1])
 
 
-def find_heading(headings: Sequence[str], wanted: str) -> list[int]:
-    """Return the columns headed `wanted`; if there are none, its case and unit may differ."""
+def find_heading(headings: Sequence[str], name: str) -> list[int]:
+    """Return the columns headed `name`; if there are none, its case and unit may differ."""
     for plain in (str, str.casefold, without_unit):
-        key = wanted if plain is str else wanted.casefold()
-        if found := [at for at, heading in enumerate(headings) if plain(heading) == key]:
-            return found
+        key = name if plain is str else name.casefold()
+        if columns := [column for column, heading in enumerate(headings) if plain(heading) == key]:
+            return columns
     return []
 
 
@@ -146,9 +148,9 @@ def find_window_axes(headings: Sequence[str]) -> list[list[int]]:
     """Return the columns of each axis, if all are headed by an axis and a step, as in ``aX0``."""
     axes = defaultdict[str, list[int]](list)
     for position, heading in enumerate(headings):
-        if (found := re.fullmatch(r"(.*?)\d+(\D*)", heading[:_MAX_HEADING_CHARS])) is None:
+        if (match := re.fullmatch(r"(.*?)\d+(\D*)", heading[:_MAX_HEADING_CHARS])) is None:
             return []
-        axes[f"{found[1]} {found[2]}"].append(position)
+        axes[f"{match[1]} {match[2]}"].append(position)
     return [*axes.values()] if len(set(map(len, axes.values()))) == 1 else []
 
 
@@ -177,8 +179,8 @@ def find_xyz_columns(headings: Sequence[str]) -> list[list[int]]:
     for position, heading in enumerate(headings):
         text = heading[:_MAX_HEADING_CHARS].casefold()
         name = _BRACKETS.sub("", text)
-        if found := next(filter(None, (pattern.search(name) for pattern in _AXIS)), None):
-            sensors[text[: found.start()], text[found.end() :]].append((found[0], position))
+        if match := next(filter(None, (pattern.search(name) for pattern in _AXIS)), None):
+            sensors[text[: match.start()], text[match.end() :]].append((match[0], position))
     return [
         [position for _, position in sorted(axes)]
         for axes in sensors.values()

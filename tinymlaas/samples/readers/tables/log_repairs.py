@@ -64,9 +64,9 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
     is_plain = len(marks) > 1 or any(
         x not in table.columns and _CLASS_PREFIX.match(x) for x in marks
     )
-    kept = [column for column, name in enumerate(table.columns) if name not in marks]
+    other_columns = [column for column, name in enumerate(table.columns) if name not in marks]
     has_labels = any(is_label(x) and x.casefold() != "y" for x in table.columns)
-    if not is_plain or has_labels or not kept or not any(map(np.any, marks.values())):
+    if not is_plain or has_labels or not other_columns or not any(map(np.any, marks.values())):
         return table
     classes = [_CLASS_PREFIX.sub("", name, count=1) for name in marks]
     patterns, numbers = np.unique(np.column_stack([*marks.values()]), axis=0, return_inverse=True)
@@ -75,7 +75,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
     if joint := [name for name, pattern in zip(names, patterns, strict=True) if pattern.sum() > 1]:
         remarks.append(f"rows with several marks have a class of their own, as {joint[0]!r}")
     return replace(
-        table.keep_columns(kept, *remarks),
+        table.keep_columns(other_columns, *remarks),
         words=np.array(names)[numbers.reshape(-1)],
         are_labels_settled=True,
         label_column=", ".join(marks),
@@ -117,7 +117,9 @@ def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
     """
     if table.columns:
         signs = (headings.is_time, headings.may_be_time, headings.has_time_unit)
-        clocks = [at for at, name in enumerate(table.columns) if any(x(name) for x in signs)]
+        clocks = [
+            position for position, name in enumerate(table.columns) if any(x(name) for x in signs)
+        ]
     else:
         forward_steps = (table.values[1:] >= table.values[:-1]).sum(axis=0)
         clocks = np.flatnonzero(forward_steps > _CLOCK_SHARE * len(table.values)).tolist()

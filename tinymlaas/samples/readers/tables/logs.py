@@ -60,64 +60,69 @@ class Stamps(NamedTuple):
     unit: str | None
 
 
-def find_stamps(table: Table, found: ColumnRoles) -> Stamps | None:
+def find_stamps(table: Table, roles: ColumnRoles) -> Stamps | None:
     """Return a log's time stamps, preferably those with a unit; None if it has none."""
     names = table.columns or [f"column {place + 1}" for place in table.places]
     clocks = [
-        Stamps(names[x], table.values[:, x], headings.time_unit(names[x])) for x in found.times
+        Stamps(names[x], table.values[:, x], headings.time_unit(names[x])) for x in roles.times
     ]
     if (clock := table.clock) is not None and not clock.unreadable:
         clocks.append(Stamps(clock.heading, clock.seconds, "s"))
-    return next((each for each in clocks if each.unit), clocks[0] if clocks else None)
+    return next((stamps for stamps in clocks if stamps.unit), clocks[0] if clocks else None)
 
 
-def find_log_rate(table: Table, found: ColumnRoles) -> tuple[float, str] | None:
+def find_log_rate(table: Table, roles: ColumnRoles) -> tuple[float, str] | None:
     """Return the rate in hertz that a log's time stamps show, and a remark if it is a guess."""
-    stamps = find_stamps(table, found)
+    stamps = find_stamps(table, roles)
     if stamps is None or (measured := measure_rate(stamps.values, stamps.unit)) is None:
         return None
     guess = f"'{stamps.heading[:40]}' was taken to be in {measured[1]}; if it is not, give --rate"
     return measured[0], "" if stamps.unit else guess
 
 
-def find_time_span(table: Table, found: ColumnRoles) -> tuple[float, float] | None:
+def find_time_span(table: Table, roles: ColumnRoles) -> tuple[float, float] | None:
     """Return a log's earliest and latest time stamp, in its own unit; None if it has none.
 
     Of several clocks, the one with the largest values is taken: a date, and not an uptime.
     """
-    clocks = [table.values[:, at] for at in found.times]
+    clocks = [table.values[:, column] for column in roles.times]
     clocks += [] if table.clock is None else [table.clock.seconds]
-    known = (each[np.isfinite(each)] for each in clocks)
-    return max(((float(x.min()), float(x.max())) for x in known if len(x)), default=None)
+    finite_clocks = (stamps[np.isfinite(stamps)] for stamps in clocks)
+    return max(((float(x.min()), float(x.max())) for x in finite_clocks if len(x)), default=None)
 
 
-def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelection) -> list[str]:
+def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelection) -> list[str]:
     """Return remarks on which columns were used, and which were not."""
     if signal.are_roles_shown:
         return []
-    names = [name[:40] for name in table.columns] or [str(at + 1) for at in table.places]
-    used = set(found.data)
-    times = [at for at in found.times if at not in used]
-    unused = [at for at in range(len(names)) if at not in used and at not in (*times, found.label)]
-    clocks = [names[at] for at in times[:1]]
+    names = [name[:40] for name in table.columns] or [str(place + 1) for place in table.places]
+    used = set(roles.data)
+    times = [column for column in roles.times if column not in used]
+    unused = [
+        column
+        for column in range(len(names))
+        if column not in used and column not in (*times, roles.label)
+    ]
+    clocks = [names[column] for column in times[:1]]
     if not clocks and table.clock is not None and np.isfinite(table.clock.seconds).any():
         clocks = [table.clock.heading[:40]]
     remarks = [f"the column '{name}' is the time and was ignored as an input" for name in clocks]
     unused = sorted((*unused, *times[1:]))
-    if found.label is not None and table.unlabelled and not table.are_labels_settled:
-        remarks.append(f"the labels are those in '{names[found.label]}': {table.unlabelled}")
-    is_moved = found.data != sorted(found.data)
-    is_log = table.columns and len(found.data) == signal.width
+    if roles.label is not None and table.unlabelled and not table.are_labels_settled:
+        remarks.append(f"the labels are those in '{names[roles.label]}': {table.unlabelled}")
+    is_moved = roles.data != sorted(roles.data)
+    is_log = table.columns and len(roles.data) == signal.width
     if signal.columns or unused or is_log or (is_moved and signal.known_headings):
-        rest = f"; not used: {name_list([names[at] for at in unused])}" if unused else ""
+        rest = f"; not used: {name_list([names[column] for column in unused])}" if unused else ""
         remarks.append(
-            f"columns used, in this order: {name_list([names[at] for at in found.data])}{rest}"
+            "columns used, in this order: "
+            f"{name_list([names[column] for column in roles.data])}{rest}"
         )
-    elif signal.tells_position and table.columns and not found.by_name:
-        taken = [table.columns[at] for at in found.data]
-        remarks += describe_use_by_position(taken, signal.known_headings)
-    if is_moved and not signal.columns and not found.by_name:
-        as_written = write_columns(names[at] for at in sorted(found.data)[:12])
+    elif signal.tells_position and table.columns and not roles.by_name:
+        input_headings = [table.columns[column] for column in roles.data]
+        remarks += describe_use_by_position(input_headings, signal.known_headings)
+    if is_moved and not signal.columns and not roles.by_name:
+        as_written = write_columns(names[column] for column in sorted(roles.data)[:12])
         remarks.append(
             "the axes were put in the order x, y, z; if the model was trained on the file's order, "
             f"give --columns {quote_argument(as_written)}"
@@ -125,30 +130,32 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
     return remarks
 
 
-def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list[str]:
-    """Return a note that columns are read by position, if some headings `taken` are not `known`."""
-    if len(taken) < 2 or {*map(to_key, taken)} <= {*map(to_key, known)}:
+def describe_use_by_position(
+    input_headings: Sequence[str], known_headings: Sequence[str]
+) -> list[str]:
+    """Return a note that columns are read by position, if some `input_headings` are unknown."""
+    if len(input_headings) < 2 or {*map(to_key, input_headings)} <= {*map(to_key, known_headings)}:
         return []
-    return [Code.READ_BY_POSITION(columns=name_list([each[:40] for each in taken]))]
+    return [Code.READ_BY_POSITION(columns=name_list([heading[:40] for heading in input_headings]))]
 
 
 def _best_time_column(
-    table: Table, found: ColumnRoles, rate: float | None
+    table: Table, roles: ColumnRoles, rate: float | None
 ) -> tuple[str, LogTiming]:
     """Choose a log's time column, preferably one with a unit; return its heading and its timing."""
-    clocks = [(table.columns[at], table.values[:, at]) for at in found.times]
+    clocks = [(table.columns[position], table.values[:, position]) for position in roles.times]
     stamps = [(heading, column, headings.time_unit(heading)) for heading, column in clocks]
     if (clock := table.clock) is not None and not clock.unreadable:
         stamps.append((clock.heading, _to_seconds(clock, rate), "s"))
     if not stamps and clock is not None:
-        why = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is not a time: write seconds"
-        return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
+        reason = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is not a time: write seconds"
+        return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps and rate is not None:
-        why = "no column has time stamps: give one the heading 'time'"
-        return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
+        reason = "no column has time stamps: give one the heading 'time'"
+        return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps or len(table.values) < 2:
         return "", LogTiming()
-    heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
+    heading, column, unit = next((candidate for candidate in stamps if candidate[2]), stamps[0])
     return heading, check_timing(column, table.lines, heading, unit, rate)
 
 
@@ -157,21 +164,21 @@ def _to_seconds(clock: Clock, rate: float | None) -> Array:
 
     A stamp like 07:30 is read as mm:ss or as hh:mm, whichever better matches the sample `rate`.
     """
-    known = clock.seconds[np.isfinite(clock.seconds)]
+    finite_seconds = clock.seconds[np.isfinite(clock.seconds)]
     if not clock.may_be_hours or rate is None:
         return clock.seconds
-    too_fast = len(known) / max(float(np.ptp(known)), 1.0) / rate
+    too_fast = len(finite_seconds) / max(float(np.ptp(finite_seconds)), 1.0) / rate
     # The ratio is near 1 for mm:ss and near 60 for hh:mm; √60 is their geometric mean.
     return clock.seconds * 60 if too_fast > 60**0.5 else clock.seconds
 
 
-def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | None:
+def compare_clock(table: Table, roles: ColumnRoles, rate: float) -> LogClock | None:
     """Compare a log's time stamps with its playback at `rate` Hz; None if they cannot be used.
 
     The two drift apart because gaps are not played, and because a sensor may be slightly off its
     rate without being resampled.
     """
-    _, timing = _best_time_column(table, found, rate)
+    _, timing = _best_time_column(table, roles, rate)
     if timing.seconds is None and table.slots is not None:  # damaged lines have taken time too
         timing = replace(timing, seconds=table.slots / (timing.rate or rate))
     if timing.seconds is None:
@@ -188,7 +195,7 @@ def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | N
 
 
 def order_and_resample(
-    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, whole: bool
 ) -> tuple[Array, Array, list[str]]:
     """Reverse a log that runs backwards, and resample it to `rate` Hz if it has another rate.
 
@@ -198,9 +205,9 @@ def order_and_resample(
     Raises:
         UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
     """
-    values = table.values[:, found.data]
+    values = table.values[:, roles.data]
     rows = np.arange(len(table.values))
-    heading, timing = _best_time_column(table, found, rate)
+    heading, timing = _best_time_column(table, roles, rate)
     remarks = [about_file(name, remark) for remark in timing.remarks]
     if timing.reversed:
         if not whole:
@@ -217,15 +224,15 @@ def order_and_resample(
         fastest = timing.rate * np.ptp(table.slots) / (len(rows) - 1)
         if timing.rate < rate <= fastest * (1 + RATE_TOLERANCE):
             return values, rows, remarks
-    shown = f"{name}: its time stamps show {timing.rate:.4g} Hz"
+    finding = f"{name}: its time stamps show {timing.rate:.4g} Hz"
     ratio = rate / timing.rate
     if not 1 / _MAX_RATIO <= ratio <= _MAX_RATIO or values.size * ratio > _MAX_VALUES:
         raise UnfitLog(
-            f"{shown}, too far from the model's {rate:g} Hz to resample it: check the unit in the "
-            f"heading '{heading[:40]}'"
+            f"{finding}, too far from the model's {rate:g} Hz to resample it: check the unit in "
+            f"the heading '{heading[:40]}'"
         )
     if not np.isfinite(values).all():
-        raise UnfitLog(f"{shown}, not {rate:g} Hz, and missing values cannot be resampled")
+        raise UnfitLog(f"{finding}, not {rate:g} Hz, and missing values cannot be resampled")
     values = resample(values, timing.rate, rate, name)
     nearest = np.rint(np.arange(len(values)) / ratio).astype(np.intp).clip(max=len(rows) - 1)
-    return values, rows[nearest], [*remarks, f"{shown}, so it was resampled to {rate:g} Hz"]
+    return values, rows[nearest], [*remarks, f"{finding}, so it was resampled to {rate:g} Hz"]

@@ -33,23 +33,23 @@ def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
     examples: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
     ambiguous: tuple[int, str] | None = None
     marks_seen: set[str] = set()
-    for count, (at, cells) in enumerate(rows):
+    for count, (line, cells) in enumerate(rows):
         for cell in cells:
             if ("." not in cell and "," not in cell) or not is_number(cell):
                 continue
             marks_seen |= {mark for mark in ".," if mark in cell}
             mark = _decimal_mark_of(cell)
             if mark:
-                examples.setdefault(mark, (at, cell))
+                examples.setdefault(mark, (line, cell))
             elif ambiguous is None:
-                ambiguous = (at, cell)
+                ambiguous = (line, cell)
         if (
             examples and count > CERTAIN_LINES
         ):  # later contradictions are found when the numbers are read
             break
     if len(examples) > 1:
-        (first, one), (second, other) = sorted(examples.values())
-        places = f"{_locate(first, one)} and {_locate(second, other)}"
+        (first, first_cell), (second, other) = sorted(examples.values())
+        places = f"{_locate(first, first_cell)} and {_locate(second, other)}"
         raise NotATable(f"{places} have different decimal marks")
     if not examples and ambiguous is not None:
         raise UnclearNumber(
@@ -71,8 +71,10 @@ def _decimal_mark_of(cell: str) -> str:
         return mark if digits.count(mark) == 1 else other
     if digits.count(mark) > 1:
         return other  # 1.234.567: a repeated mark separates thousands
-    whole, fraction = digits.split(mark)
-    grouped = len(fraction) == 3 and 1 <= len(whole) <= 3 and not whole.startswith("0")
+    integer_part, fraction = digits.split(mark)
+    grouped = (
+        len(fraction) == 3 and 1 <= len(integer_part) <= 3 and not integer_part.startswith("0")
+    )
     return "" if grouped and digits == cell.lstrip("+-") else mark
 
 

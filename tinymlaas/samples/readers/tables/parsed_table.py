@@ -73,20 +73,24 @@ class Table:
             clock=self.clock and replace(self.clock, seconds=self.clock.seconds[rows]),
         )
 
-    def keep_columns(self, kept: Sequence[int], *remarks: str) -> Table:
-        """Return the table with only the columns `kept`, in that order, and further `remarks`."""
+    def keep_columns(self, columns: Sequence[int], *remarks: str) -> Table:
+        """Return the table with only these `columns`, in that order, and further `remarks`."""
         return replace(
             self,
-            columns=tuple(self.columns[at] for at in kept) if self.columns else (),
-            values=self.values[:, list(kept)],
-            places=tuple(self.places[at] for at in kept),
+            columns=tuple(self.columns[column] for column in columns) if self.columns else (),
+            values=self.values[:, list(columns)],
+            places=tuple(self.places[column] for column in columns),
             remarks=(*self.remarks, *remarks),
         )
 
-    def name_column(self, at: int) -> str:
+    def name_column(self, column: int) -> str:
         """Return a column's heading, or its number if the heading does not tell it from others."""
-        heading = self.columns[at] if self.columns else ""
-        return heading if heading and self.columns.count(heading) == 1 else str(self.places[at] + 1)
+        heading = self.columns[column] if self.columns else ""
+        return (
+            heading
+            if heading and self.columns.count(heading) == 1
+            else str(self.places[column] + 1)
+        )
 
 
 class UnfitLog(UsageError):

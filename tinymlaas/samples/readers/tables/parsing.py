@@ -193,7 +193,7 @@ def _read_text_column(
 def _has_row_windows(form: Dialect) -> bool:
     if not form.columns:
         return len(form.used) >= MIN_ROW_WINDOW
-    names = [each for each in form.columns if any(map(str.isdigit, each))]
+    names = [heading for heading in form.columns if any(map(str.isdigit, heading))]
     return len(names) >= MIN_ROW_WINDOW and bool(find_window_axes(names))
 
 
@@ -230,9 +230,11 @@ def _find_damage(
 ) -> Damage:
     """Find the lines of a log that have caused `error`; raise that again if they are many."""
     damage = captures.find_broken_lines(body, form)
-    whole = damage.blank_out(body, form)
-    lenient = _without_odd_columns(with_decimal_mark(form, whole), whole, signal, log=True)
-    damage.lost |= dict.fromkeys(captures.find_garbled_lines(whole, lenient), 1)
+    intact_lines = damage.blank_out(body, form)
+    lenient = _without_odd_columns(
+        with_decimal_mark(form, intact_lines), intact_lines, signal, log=True
+    )
+    damage.lost |= dict.fromkeys(captures.find_garbled_lines(intact_lines, lenient), 1)
     count = sum(1 for _ in _lines(body, form))
     if damage.is_slight(count):
         return damage
@@ -252,7 +254,7 @@ def _find_odd_rows(
         odd += captures.find_cut_labels(table.words)
     if not gaps and (is_missing := ~np.isfinite(table.values)).any():
         unused = list_unused_columns(form.columns, form.used, signal)
-        unused += [at for at, name in enumerate(form.columns) if is_time(name)]
+        unused += [column for column, name in enumerate(form.columns) if is_time(name)]
         odd += np.flatnonzero(is_missing[:, ~np.isin(form.used, unused)].any(axis=1)).tolist()
     return sorted(set(odd))
 
@@ -265,7 +267,7 @@ def _find_short_rows(body: Sequence[str], form: Dialect, rows: int) -> list[int]
     if form.used[-1] == form.width - 1 or _are_all_whole(body, form, rows):
         return []
     lines = itertools.islice(_lines(body, form), rows)
-    short = [at for at, line in enumerate(lines) if len(form.split(line)) < form.width]
+    short = [row for row, line in enumerate(lines) if len(form.split(line)) < form.width]
     return short if len(short) * captures.ROWS_PER_DAMAGED_LINE <= rows else []
 
 
@@ -296,7 +298,7 @@ def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
 def _without_rows(table: Table, odd: Sequence[int], damage: Damage) -> Table:
     """Leave out the `odd` rows if they are few, and record them and the other `damage`."""
     if 0 < len(odd) * captures.ROWS_PER_DAMAGED_LINE <= len(table.values):
-        damage = replace(damage, lost=damage.lost | {int(table.lines[at]): 1 for at in odd})
+        damage = replace(damage, lost=damage.lost | {int(table.lines[row]): 1 for row in odd})
         table = table.keep_rows(np.delete(np.arange(len(table.values)), odd))
     slots = damage.number_readings(table.lines) if damage.lost else None
     return replace(table, slots=slots, remarks=(*table.remarks, *damage.describe()))
@@ -319,7 +321,9 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     """Read the label and group columns from the lines `body`; return `table` with them added."""
     roles = form.roles
     rows = len(table.values)
-    words, groups = (_read_cells_at(body, form, rows, at) for at in (roles.label, roles.group))
+    words, groups = (
+        _read_cells_at(body, form, rows, column) for column in (roles.label, roles.group)
+    )
     has_subjects = any(map(is_subject, form.columns))
     table = replace(
         table,
@@ -338,10 +342,10 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     if roles.is_label_named and words is not None:
         with suppress(ValueError):
             kinds, places = np.unique(words, return_inverse=True)
-            numbers = [float(form.plain_number(each)) for each in kinds.tolist()]
+            numbers = [float(form.plain_number(label)) for label in kinds.tolist()]
             return replace(table, words=np.array(numbers)[places])
-    why = f"column {form.quote_heading(roles.label)} holds no numbers: number the classes from 0"
-    return replace(table, words=words, unlabelled=why)
+    reason = f"column {form.quote_heading(roles.label)} holds no numbers: number the classes from 0"
+    return replace(table, words=words, unlabelled=reason)
 
 
 def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row], str]:
@@ -356,19 +360,26 @@ def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row],
     lines = split_lines(read_text(ExcerptReader(Excerpt.whole(data)), None))
     declared = find_declared_separator(lines)
     numbered = list(enumerate(lines, 1))[bool(declared) :]
-    kept = [(at, line) for at, line in numbered if line.strip(EMPTY) and not _COMMENT.match(line)]
-    head = [line for _, line in kept[:HEAD_LINES]]
+    content_lines = [
+        (number, line)
+        for number, line in numbered
+        if line.strip(EMPTY) and not _COMMENT.match(line)
+    ]
+    head = [line for _, line in content_lines[:HEAD_LINES]]
 
     def fits(separator: str) -> bool:
         rows = [row for line in head if len(row := split_line(line, separator)) > 1]
         return any(is_value(cell.strip()) for row in rows for cell in row)
 
     likely = (detect_separator(head), *SEPARATORS) if head else ()
-    separator = declared or next((each for each in likely if each != SPACE and fits(each)), "")
+    separator = declared or next(
+        (candidate for candidate in likely if candidate != SPACE and fits(candidate)), ""
+    )
     if not separator:
-        return [(at, [line.strip()]) for at, line in kept], ""
+        return [(number, [line.strip()]) for number, line in content_lines], ""
     return [
-        (at, [cell.strip() for cell in split_line(line, separator)]) for at, line in kept
+        (number, [cell.strip() for cell in split_line(line, separator)])
+        for number, line in content_lines
     ], separator
 
 
@@ -400,14 +411,14 @@ def _with_sparse_labels(form: Dialect, body: Sequence[str]) -> Dialect | None:
 
     Returns None if there is no such column.
     """
-    names = [form.columns[at] if form.columns else "" for at in form.used]
-    found = [name for name in names if is_label(name) and name.casefold() != "y"]
-    if len(found) != 1 or len(names) < 2 or form.roles.label is not None:
+    names = [form.columns[position] if form.columns else "" for position in form.used]
+    label_headings = [name for name in names if is_label(name) and name.casefold() != "y"]
+    if len(label_headings) != 1 or len(names) < 2 or form.roles.label is not None:
         return None
-    column = form.columns.index(found[0])
+    column = form.columns.index(label_headings[0])
     if all(form.split(line)[column : column + 1] != [""] for line in _lines(body, form)):
         return None
-    used = tuple(at for at in form.used if at != column)
+    used = tuple(position for position in form.used if position != column)
     return replace(form, used=used, roles=replace(form.roles, label=column))
 
 
@@ -416,17 +427,17 @@ def _drop_spare_columns_with_units(
 ) -> Dialect:
     """Return `form` without the columns of cells such as 15% or 0x1F, unless they are needed."""
     rows = map(form.split, itertools.islice(_lines(body, form), HEAD_LINES))
-    whole = [row for row in rows if len(row) == form.width]
+    full_rows = [row for row in rows if len(row) == form.width]
     doubtful = []
-    for at in form.used:
-        filled = [row[at] for row in whole if row[at].casefold() not in MISSING]
+    for column in form.used:
+        filled = [row[column] for row in full_rows if row[column].casefold() not in MISSING]
         odd = [cell for cell in filled if not is_number(cell)]
         if 2 * len(odd) > len(filled):
-            doubtful.append(at)
-    used = tuple(at for at in form.used if at not in doubtful)
+            doubtful.append(column)
+    used = tuple(position for position in form.used if position not in doubtful)
     if not (doubtful and used and are_columns_spare(doubtful, form.columns, form.used, signal)):
         return form
-    names = name_list([form.quote_heading(at) for at in doubtful])
+    names = name_list([form.quote_heading(position) for position in doubtful])
     remark = (
         f"left out columns that have units or other text: {names}; to use them, write plain numbers"
     )
@@ -437,8 +448,13 @@ def _without_unused_text(form: Dialect, body: Sequence[str], signal: ColumnSelec
     """Return `form` without the columns that --columns leaves out, if they hold text."""
     unused = list_unused_columns(form.columns, form.used, signal)
     rows = map(form.split, _lines(body, form) if unused else ())
-    worded = {at for row in rows for at in unused if at < len(row) and not is_number(row[at])}
-    return replace(form, used=tuple(at for at in form.used if at not in worded))
+    worded = {
+        column
+        for row in rows
+        for column in unused
+        if column < len(row) and not is_number(row[column])
+    }
+    return replace(form, used=tuple(column for column in form.used if column not in worded))
 
 
 # ---------------------------------------------------------------------------------- the numbers
@@ -476,8 +492,10 @@ def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:
     # No line was skipped, apart from the empty one after the last line end.
     if len(body) - (not body[-1]) == rows:
         return np.arange(rows) + form.begin + 1
-    kept = (at for at, line in enumerate(body, form.begin + 1) if not form.is_skipped_line(line))
-    return np.fromiter(itertools.islice(kept, rows), np.int64)
+    row_lines = (
+        number for number, line in enumerate(body, form.begin + 1) if not form.is_skipped_line(line)
+    )
+    return np.fromiter(itertools.islice(row_lines, rows), np.int64)
 
 
 def _read_cells_at(
@@ -489,7 +507,7 @@ def _read_cells_at(
     lines = itertools.islice(_lines(body, form), rows)
     cells = form.read_column(lines, column)
     if column == form.roles.group:
-        cells = [_hash_long_group_name(each) for each in cells]
+        cells = [_hash_long_group_name(group) for group in cells]
     return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
 
 
@@ -505,7 +523,9 @@ def is_total(cell: str) -> bool:
 
 def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
     """Return the index in `body` of the last row, if it is a spreadsheet's row of totals."""
-    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    last = next(
+        (index for index in reversed(range(len(body))) if not form.is_skipped_line(body[index])), 0
+    )
     labelled = form.roles.label == 0 or (
         form.columns and is_label(form.columns[0])
     )  # 'sum' may be a class
@@ -514,7 +534,9 @@ def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
 
 def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
     """Return the index in `body` of the last row, if the logger stopped in the middle of it."""
-    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    last = next(
+        (index for index in reversed(range(len(body))) if not form.is_skipped_line(body[index])), 0
+    )
     if not last:
         return None
     cells = form.split(body[last])
@@ -546,8 +568,8 @@ def _is_truncated_label(word: str, earlier: Sequence[str], form: Dialect) -> boo
 
 def _count_decimals(cell: str) -> tuple[int, bool]:
     """Return the number of digits after the decimal mark, and whether an exponent follows."""
-    found = re.search(r"[.,](\d*)([eE].*)?$", cell[-_MAX_LABEL_CHARS:])
-    return (len(found[1]), bool(found[2])) if found else (0, False)
+    match = re.search(r"[.,](\d*)([eE].*)?$", cell[-_MAX_LABEL_CHARS:])
+    return (len(match[1]), bool(match[2])) if match else (0, False)
 
 
 def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | None:
@@ -555,22 +577,29 @@ def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | 
 
     Returns None if there is no such column, or if another column has the time as numbers.
     """
-    times = [at for at, name in enumerate(form.columns) if is_time(name)]
-    if any(at in form.used for at in times):
+    times = [position for position, name in enumerate(form.columns) if is_time(name)]
+    if any(position in form.used for position in times):
         return None
     first = form.split(next(_lines(body, form), ""))
-    stamped = [at for at, cell in enumerate(first) if at not in form.used and is_stamp(cell)]
+    stamped = [
+        position
+        for position, cell in enumerate(first)
+        if position not in form.used and is_stamp(cell)
+    ]
     if not times and (not stamped or _may_have_numeric_time(form)):
         return None
     # If date and time of day are in separate columns, prefer the time of day.
-    column = min({*times, *stamped}, key=lambda at: (":" not in "".join(first[at : at + 1]), at))
+    column = min(
+        {*times, *stamped},
+        key=lambda candidate: (":" not in "".join(first[candidate : candidate + 1]), candidate),
+    )
     lines = itertools.islice(_lines(body, form), rows)
     cells = form.read_column(lines, column)
     return read_clock(form.columns[column] if form.columns else str(column + 1), cells)
 
 
 def _may_have_numeric_time(form: Dialect) -> bool:
-    names = [form.columns[at] for at in form.used] if form.columns else []
+    names = [form.columns[column] for column in form.used] if form.columns else []
     return any(is_time(name) or may_be_time(name) for name in names)
 
 
@@ -599,23 +628,23 @@ def _too_many_cells_message(body: Sequence[str], form: Dialect, rows: int) -> st
 
 def _parse_error_message(body: Sequence[str], form: Dialect) -> str:
     """Return an error message that names the first CSV line and cell that cannot be parsed."""
-    for at, line in enumerate(body):
+    for index, line in enumerate(body):
         if form.is_skipped_line(line):
             continue
         cells = form.split(line)
         if len(cells) != form.width:
-            return f"line {form.begin + at + 1} has {len(cells)} columns, not {form.width}"
+            return f"line {form.begin + index + 1} has {len(cells)} columns, not {form.width}"
         for column in form.used:
             cell = cells[column]
             try:
                 float(form.plain_number(cell))
             except ValueError:
                 name = form.columns[column] if form.columns else ""
-                what = f"{cell[:40]!a}, not a number" if cell else "nothing"
-                where = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
+                content = f"{cell[:40]!a}, not a number" if cell else "nothing"
+                location = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
                 axis = name.casefold() == "y" and "z" in map(str.casefold, form.columns)
                 hint = ": number the classes from 0" if cell and is_label(name) and not axis else ""
-                return f"line {form.begin + at + 1} holds {what}, {where}{hint}"
+                return f"line {form.begin + index + 1} holds {content}, {location}{hint}"
     return ""
 
 

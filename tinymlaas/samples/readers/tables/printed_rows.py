@@ -100,7 +100,9 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     sample = [line[:_MAX_LINE_CHARS] for line in sample]
     printed = lines
     if _has_decimal_commas(sample):
-        printed, sample = ([_DECIMAL_COMMA.sub(".", x) for x in own] for own in (lines, sample))
+        printed, sample = (
+            [_DECIMAL_COMMA.sub(".", x) for x in line_list] for line_list in (lines, sample)
+        )
     if (style := _find_style(sample)) is None:
         return lines, ()
     parts = [style.values.split(line) for line in printed]
@@ -160,7 +162,9 @@ def _may_be_printed(line: str) -> bool:
 def _split_cells(line: str) -> list[str]:
     """Split a line at the separator that gives the most numbers, or else at spaces."""
     line = line.rstrip(_BETWEEN_CELLS)
-    splittings = [split_line(line, each) for each in SEPARATORS if each in line] or [line.split()]
+    splittings = [split_line(line, separator) for separator in SEPARATORS if separator in line] or [
+        line.split()
+    ]
     rows = [[cell.strip(" \"'") for cell in cells] for cells in splittings]
     return max(rows, key=lambda cells: sum(map(is_number, cells)))
 
@@ -241,14 +245,14 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
     for pattern in _VALUES:
         parts = [pattern.split(line) for line in sample]
         shapes = [*map(_get_shape, parts)]
-        values = {shape: own[1::2] for shape, own in zip(shapes, parts, strict=True)}
+        values = {shape: line_parts[1::2] for shape, line_parts in zip(shapes, parts, strict=True)}
         lines = defaultdict[_Shape, list[str]](list)
         for shape, line in zip(shapes, sample, strict=True):
             lines[shape].append(line)
         printed = {
             shape
-            for shape, own in lines.items()
-            if _is_printed(own[0]) or _hides_readings(own, pattern)
+            for shape, shape_lines in lines.items()
+            if _is_printed(shape_lines[0]) or _hides_readings(shape_lines, pattern)
         }
         numeric = [
             x for x in lines if x in printed or any(map(is_number, _split_cells(lines[x][0])))
@@ -275,23 +279,23 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
     return best
 
 
-def _find_cycle(shapes: Sequence[_Shape], usual: _Shape) -> tuple[tuple[_Shape, ...], int]:
+def _find_cycle(shapes: Sequence[_Shape], usual_shape: _Shape) -> tuple[tuple[_Shape, ...], int]:
     """Return the shortest sequence of lines that repeats, and how many of the `shapes` it covers.
 
-    It begins with the `usual` line, and is only that line unless others take turns with it.
+    It begins with the `usual_shape`, and is only that line unless others take turns with it.
     """
-    starts = [index for index, shape in enumerate(shapes) if shape == usual]
+    starts = [index for index, shape in enumerate(shapes) if shape == usual_shape]
     if len(starts) >= _MIN_CYCLE_SHARE * len(shapes):
-        return (usual,), len(starts)
+        return (usual_shape,), len(starts)
     for length in range(2, min(_MAX_LINES_PER_ROW, len(shapes) // 3) + 1):
         cycle = Counter(tuple(shapes[x : x + length]) for x in starts).most_common(1)[0][0]
-        if len(cycle) == length and 2 * cycle.count(usual) <= length:
+        if len(cycle) == length and 2 * cycle.count(usual_shape) <= length:
             covered = length * len(_find_rows(cycle, shapes, range(len(shapes))))
             next_ones = [shapes[x + length] for x in starts if x + length < len(shapes)]
-            repeats = next_ones.count(usual) > _MIN_CYCLE_SHARE * len(next_ones)
+            repeats = next_ones.count(usual_shape) > _MIN_CYCLE_SHARE * len(next_ones)
             if repeats and covered >= _MIN_CYCLE_SHARE * len(shapes):
                 return cycle, covered
-    return (usual,), len(starts)
+    return (usual_shape,), len(starts)
 
 
 def _rotate_to_start(
@@ -301,12 +305,12 @@ def _rotate_to_start(
     rotations = {cycle[first:] + cycle[:first] for first in range(len(cycle))}
     ranks = dict[tuple[_Shape, ...], tuple[bool, bool, bool, int]]()
     for position, index in enumerate(filled[: HEAD_LINES * len(cycle)]):
-        own = tuple(shapes[x] for x in filled[position : position + len(cycle)])
-        if own in rotations:
+        rotation = tuple(shapes[x] for x in filled[position : position + len(cycle)])
+        if rotation in rotations:
             follows_gap = index > 0 and not lines[index - 1].strip(EMPTY)
-            is_later_axis = bool(re.match(r"\W*\w*[yz]\W*\0", own[0][1], re.IGNORECASE))
-            rank = (not follows_gap, own[0][0] > 0, is_later_axis, position)
-            ranks[own] = min(rank, ranks.get(own, rank))
+            is_later_axis = bool(re.match(r"\W*\w*[yz]\W*\0", rotation[0][1], re.IGNORECASE))
+            rank = (not follows_gap, rotation[0][0] > 0, is_later_axis, position)
+            ranks[rotation] = min(rank, ranks.get(rotation, rank))
     return min(ranks, key=ranks.__getitem__, default=cycle)
 
 
@@ -350,16 +354,16 @@ def _join_values(
     is_one_line = "\n" not in example
     result = list[str]()
     was_damaged = False
-    for line, own, text in zip(lines, parts, plain, strict=True):
+    for line, line_parts, text in zip(lines, parts, plain, strict=True):
         own_words = set(_WORD.findall(line)) if text is None else set()
-        is_piece = own[1:] and (own_words & words or all(len(x) < 2 for x in own_words))
+        is_piece = line_parts[1:] and (own_words & words or all(len(x) < 2 for x in own_words))
         is_damaged = text is None and bool(is_piece or (own_words and own_words <= words))
         if not is_damaged:
             result.append(line if text is None else text)
         elif was_damaged and not is_one_line:
             result.append(CONTINUED)
         else:  # its values may lack their names, so none must be read
-            result.append(",".join("!" * max(len(own) // 2, 1)))
+            result.append(",".join("!" * max(len(line_parts) // 2, 1)))
         was_damaged = is_damaged
     return result
 

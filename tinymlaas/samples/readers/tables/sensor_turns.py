@@ -61,21 +61,31 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     if not own_columns:
         return None
     rows = [np.flatnonzero(numbers == number) for number in range(len(kinds))]
-    counts = [len(own) for own in rows]
-    frequent = [own for own in rows if len(own) >= _STRICT_SHARE * max(counts)]
-    lead = min(frequent, key=lambda own: own[0])
+    counts = [len(sensor_rows) for sensor_rows in rows]
+    frequent = [
+        sensor_rows for sensor_rows in rows if len(sensor_rows) >= _STRICT_SHARE * max(counts)
+    ]
+    lead = min(frequent, key=lambda sensor_rows: sensor_rows[0])
     if is_mixed:
-        rows = [own[own.searchsorted(lead).clip(max=len(own) - 1)] for own in rows]
+        rows = [
+            sensor_rows[sensor_rows.searchsorted(lead).clip(max=len(sensor_rows) - 1)]
+            for sensor_rows in rows
+        ]
     elif len(set(counts)) > 1:
         raise NotATable(
             f"it has readings of the sensors {name_list(names)}, which cannot be paired: sort "
             "its rows by time, or keep those of one sensor"
         )
     joined = table.keep_rows(lead)
-    blocks = [joined.values[:, shared], *(table.values[own][:, own_columns] for own in rows)]
+    blocks = [
+        joined.values[:, shared],
+        *(table.values[sensor_rows][:, own_columns] for sensor_rows in rows),
+    ]
     values = np.hstack(blocks)
     columns = [table.columns[column] for column in shared]
-    columns += (f"{x} {table.columns[at]}" for x in names for at in own_columns if table.columns)
+    columns += (
+        f"{x} {table.columns[column]}" for x in names for column in own_columns if table.columns
+    )
     remark = f"the rows of the sensors {name_list(names)} were joined into one for each reading"
     return replace(
         joined,

@@ -150,11 +150,11 @@ class Dialect:
         if self.words:
             cell = BOOLEANS.get(cell.casefold(), cell)
         if self.grouping and self.grouping in cell:
-            whole, mark, fraction = cell.partition(self.decimal)
-            first, *groups = whole.lstrip("+-").split(self.grouping)
+            integer_part, mark, fraction = cell.partition(self.decimal)
+            first, *groups = integer_part.lstrip("+-").split(self.grouping)
             if not 1 <= len(first) <= 3 or any(len(group) != 3 for group in groups):
                 raise ValueError(cell)
-            cell = whole.replace(self.grouping, "") + mark + fraction
+            cell = integer_part.replace(self.grouping, "") + mark + fraction
         if self.decimal == ",":
             if "." in cell:
                 raise ValueError(cell)
@@ -164,14 +164,14 @@ class Dialect:
 
 def detect_dialect(
     lines: Sequence[str],
-    named: ColumnSelection,
+    selection: ColumnSelection,
     *,
     log: bool = False,
     headings: tuple[str, ...] = (),
 ) -> Dialect:
     """Find a table's separator, its header, and its columns of numbers, labels and groups.
 
-    Only the first lines are examined. `named` has the columns that the user named. A `log` may
+    Only the first lines are examined. `selection` has the columns that the user named. A `log` may
     begin with boot text. `headings` are those that its lines had beside their values.
 
     Raises:
@@ -192,7 +192,7 @@ def detect_dialect(
         (i, dialect.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head
     ]
     widths = Counter(len(row) for _, row in split_lines[boot_lines:])
-    width = max(widths, key=lambda each: (widths[each], each))
+    width = max(widths, key=lambda cell_count: (widths[cell_count], cell_count))
     if log:
         split_lines = [
             (i, [] if is_message(row, is_first=not i) else row) for i, row in split_lines
@@ -217,8 +217,10 @@ def detect_dialect(
     if (
         log and not heading_rows
     ):  # opening a port resets the board, after the rest of its last output
-        heading_rows = [row for _, row in rows if width > 1 and _are_late_headings(row, named)][:1]
-    if named.layout and not named.layout[0]:  # the data set's other logs have no headings
+        heading_rows = [row for _, row in rows if width > 1 and _are_late_headings(row, selection)][
+            :1
+        ]
+    if selection.layout and not selection.layout[0]:  # the data set's other logs have no headings
         heading_rows = [row for row in heading_rows if has_usual_headings(row)]
     if len(headings) == width:
         heading_rows = [list(headings)]
@@ -231,7 +233,7 @@ def detect_dialect(
     if log and len(above) == 1 and not (names and tuple(above[0][1]) in (names, names[1:])):
         remarks = (f"left out line {above[0][0]}, which is no whole row",)
     dialect = Dialect(dialect.separator, begin, width, names, remarks)
-    return _with_column_kinds(dialect, [row for _, row in rows], named)
+    return _with_column_kinds(dialect, [row for _, row in rows], selection)
 
 
 def _without_alike_rows(head: list[tuple[int, str]]) -> list[tuple[int, str]]:
@@ -267,12 +269,12 @@ def _count_boot_lines(lines: Sequence[str]) -> int:
     """Count the filled lines before three in a row with cells of numbers; 0 if they are few."""
     filled = (line.strip(EMPTY) for line in lines if _is_filled(line))
     first = 0
-    for at, line in enumerate(itertools.islice(filled, _MAX_BOOT_LINES)):
+    for index, line in enumerate(itertools.islice(filled, _MAX_BOOT_LINES)):
         cells = re.split(f"[{EMPTY}]+", line[:200])
         has_number = any(is_number(cell.strip()) for cell in re.split("[,;|\t]", line[:200]))
         if not has_number and 2 * sum(map(is_number, cells)) < len(cells):
-            first = at + 1
-        elif at == first + 2:
+            first = index + 1
+        elif index == first + 2:
             return first if first > _USUAL_HEADER_LINES else 0
     return 0
 
@@ -283,11 +285,11 @@ def _find_nearest_headings(above: Sequence[Row], width: int) -> list[list[str]]:
     return [list(block) for length, block in blocks if length == width][-1]
 
 
-def _are_late_headings(cells: Sequence[str], named: ColumnSelection) -> bool:
+def _are_late_headings(cells: Sequence[str], selection: ColumnSelection) -> bool:
     """Return whether a line among readings has headings. Unknown words there are a message."""
     if not all(cell[:1].isalpha() and not is_number(cell) for cell in cells):
         return False
-    expected = named.columns or named.known_headings
+    expected = selection.columns or selection.known_headings
     is_expected = bool(expected) and set(expected) <= set(cells)
     return len(set(cells)) == len(cells) and (is_expected or has_usual_headings(cells))
 
@@ -299,19 +301,23 @@ def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) 
         return False
     if first_line.lstrip().startswith('"'):
         return len(set(firsts)) == len(firsts)
-    counts = [int(each) for each in firsts if each.isdecimal() and len(each) < 10]
+    counts = [int(cell) for cell in firsts if cell.isdecimal() and len(cell) < 10]
     return counts == [*range(1, len(firsts) + 1)] and not is_time(header[0])
 
 
-def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSelection) -> Dialect:
+def _with_column_kinds(
+    form: Dialect, rows: Sequence[list[str]], selection: ColumnSelection
+) -> Dialect:
     """Return a copy of `form` that says which columns hold numbers, labels and groups.
 
-    This is judged from the headings, the first `rows`, and the columns that the user has `named`.
+    This is judged from the headings, the first `rows`, and the user's `selection` of columns.
     """
     names = form.columns
     # The name of a class may begin with a digit.
     labelled = {
-        at for at, name in enumerate(names) if name.casefold() == LABELS or may_be_label(name)
+        position
+        for position, name in enumerate(names)
+        if name.casefold() == LABELS or may_be_label(name)
     }
     worded = [
         column
@@ -323,12 +329,14 @@ def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSe
     if group is not None and group not in worded:  # such as 7, 8 and 9b
         cells = (row[group] for row in rows if row[group].casefold() not in MISSING)
         worded = worded if all(map(is_number, cells)) else sorted([*worded, group])
-    roles = find_text_roles(names, rows[0], worded, named)
-    taken = (roles.label, roles.group)
-    used = tuple(sorted(set(range(form.width)).difference(worded, taken)))
+    roles = find_text_roles(names, rows[0], worded, selection)
+    role_columns = (roles.label, roles.group)
+    used = tuple(sorted(set(range(form.width)).difference(worded, role_columns)))
     if not used:
         raise NotATable("it has no columns of numbers besides its labels and groups")
-    unread = tuple(form.name_column(at) for at in worded if at not in taken)
+    unread = tuple(
+        form.name_column(position) for position in worded if position not in role_columns
+    )
     words = any(cell.casefold() in BOOLEANS for row in rows for cell in row)
     return replace(form, used=used, roles=roles, words=words, unread=unread)
 
@@ -340,8 +348,8 @@ def _holds_text(cells: Sequence[str]) -> bool:
 
 def find_declared_separator(lines: Sequence[str]) -> str:
     """Return the separator that the first line names as a hint for Excel, or ""."""
-    found = re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n ")) if lines else None
-    return found[1] if found else ""
+    match = re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n ")) if lines else None
+    return match[1] if match else ""
 
 
 def _is_comment(line: str) -> bool:
@@ -401,7 +409,11 @@ def with_decimal_mark(form: Dialect, body: Sequence[str]) -> Dialect:
     ):
         return form
     marked = (
-        (at, line) for at, line in enumerate(body, form.begin + 1) if "." in line or "," in line
+        (number, line)
+        for number, line in enumerate(body, form.begin + 1)
+        if "." in line or "," in line
     )
-    decimal, grouping = infer_number_separators((at, form.split(line)) for at, line in marked)
+    decimal, grouping = infer_number_separators(
+        (number, form.split(line)) for number, line in marked
+    )
     return replace(form, decimal=decimal, grouping=grouping)

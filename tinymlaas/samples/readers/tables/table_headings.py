@@ -21,7 +21,7 @@ def read_headings(head: bytes) -> tuple[str, ...]:
         end = head.rfind(b"\n") + 1
         head = head[: end + (end % 2 if head.startswith(b"\xff\xfe") else 0)]
     try:
-        found = read_table(ExcerptReader(Excerpt.whole(head)), gaps=True, log=True).columns
+        headings = read_table(ExcerptReader(Excerpt.whole(head)), gaps=True, log=True).columns
     except NotATable:
         return ()
-    return found if len(found) > 1 else ()
+    return headings if len(headings) > 1 else ()

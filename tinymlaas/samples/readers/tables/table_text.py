@@ -74,9 +74,11 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if log and _CONTROL.search(text):
         text = _replace_noise(text)
-    if found := _CONTROL.search(text[:_BLOCK]):
-        line = text.count("\n", 0, found.start()) + 1
-        raise NotText(f"line {line} has the control character {found[0]!a}: save it as plain text")
+    if control := _CONTROL.search(text[:_BLOCK]):
+        line = text.count("\n", 0, control.start()) + 1
+        raise NotText(
+            f"line {line} has the control character {control[0]!a}: save it as plain text"
+        )
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
         text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
     return text if at_end else text[: text.rfind("\n") + 1]
@@ -99,13 +101,15 @@ def split_lines(text: str) -> list[str]:
     lines = text.split("\n")
     if '"' not in text and "```" not in text:
         return lines
-    for at, line in enumerate(lines):
+    for index, line in enumerate(lines):
         if line.startswith("```"):
-            lines[at] = ""
+            lines[index] = ""
         elif line.count('"') % 2 and _OPEN_QUOTE.search(line):
-            following = enumerate(lines[at + 1 : at + _MAX_CELL_LINES], at + 2)
-            end = next((after for after, each in following if each.count('"') % 2), at + 1)
-            lines[at:end] = [" ".join(lines[at:end]), *[""] * (end - at - 1)]
+            following = enumerate(lines[index + 1 : index + _MAX_CELL_LINES], index + 2)
+            end = next(
+                (after for after, later_line in following if later_line.count('"') % 2), index + 1
+            )
+            lines[index:end] = [" ".join(lines[index:end]), *[""] * (end - index - 1)]
     return lines
 
 
@@ -118,14 +122,14 @@ def strip_final_semicolons(lines: list[str]) -> list[str]:
 
 def decode_text(data: bytes, *, whole: bool) -> str:
     """Decode the `whole` of a file, or its beginning; raise `NotText` if its mark is wrong."""
-    known = next((name for mark, name in _MARKS if data.startswith(mark)), None)
+    marked_encoding = next((name for mark, name in _MARKS if data.startswith(mark)), None)
     start = data[:1024]
     is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)
-    if known is None and is_wide:  # UTF-16 digits without a byte order mark
-        known = "utf-16-be" if data[0] == 0 else "utf-16-le"
-    for encoding in (known,) if known else ("utf-8", "cp1252", "latin-1"):
+    if marked_encoding is None and is_wide:  # UTF-16 digits without a byte order mark
+        marked_encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    for encoding in (marked_encoding,) if marked_encoding else ("utf-8", "cp1252", "latin-1"):
         try:
             return codecs.getincrementaldecoder(encoding)().decode(data, final=whole)
         except UnicodeDecodeError:
             continue
-    raise NotText(f"it is not {known} text, although its first bytes suggest that")
+    raise NotText(f"it is not {marked_encoding} text, although its first bytes suggest that")

@@ -35,11 +35,11 @@ _SIMILAR_SHARE = 0.8  # of the takes
 
 def remove_take_marks(lines: list[str]) -> list[int]:
     """Blank the separator lines such as ``-,-,-`` in place; return their numbers, from 1."""
-    dashed = (at for at, line in enumerate(lines) if line.rstrip(EMPTY).endswith("-"))
-    marks = [at for at in dashed if _is_mark(lines[at])]
-    for at in marks:
-        lines[at] = ""
-    return [at + 1 for at in marks]
+    dashed = (index for index, line in enumerate(lines) if line.rstrip(EMPTY).endswith("-"))
+    marks = [index for index in dashed if _is_mark(lines[index])]
+    for mark in marks:
+        lines[mark] = ""
+    return [index + 1 for index in marks]
 
 
 def _is_mark(line: str) -> bool:
@@ -64,11 +64,13 @@ def number_takes(
         # For each reading that follows empty lines or messages, their texts without digits and
         # punctuation.
         texts = dict[int, set[str]]()
-        for at in (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist():
-            between = range(row_lines[at - 1] + 1, row_lines[at])
+        for row in (np.flatnonzero(np.diff(row_lines) > 1) + 1).tolist():
+            between = range(row_lines[row - 1] + 1, row_lines[row])
             if breaks := [x for x in between if x in messages or not lines[x - 1].strip(EMPTY)]:
                 lost = sum(damage.lost.get(x, 0) for x in between if x > breaks[0])
-                texts[int(slots[at]) - lost] = {re.sub(r"[\W\d]", "", lines[x - 1]) for x in breaks}
+                texts[int(slots[row]) - lost] = {
+                    re.sub(r"[\W\d]", "", lines[x - 1]) for x in breaks
+                }
         starts = _drop_lone_messages(texts)
         starts = _keep_regular_starts(starts, len(row_lines) + sum(damage.lost.values()))
         takes = np.searchsorted(starts, slots, "right")
@@ -81,25 +83,27 @@ def _drop_lone_messages(texts: Mapping[int, set[str]]) -> list[int]:
 
     A logger prints the same words before each take, but a warning at any time.
     """
-    counts = Counter(text for own in texts.values() for text in own)
-    usual = [row for row, own in texts.items() if any(counts[text] > 1 for text in own)]
-    return usual if 2 * len(usual) > len(texts) else list(texts)
+    counts = Counter(text for row_texts in texts.values() for text in row_texts)
+    recurring_starts = [
+        row for row, row_texts in texts.items() if any(counts[text] > 1 for text in row_texts)
+    ]
+    return recurring_starts if 2 * len(recurring_starts) > len(texts) else list(texts)
 
 
-def divide_by_columns(table: Table, found: ColumnRoles, rate: float | None) -> Table:
+def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> Table:
     """Divide a log where a spare column numbers a new take, and where its clock is interrupted."""
-    used = (*found.data, *found.times, found.label)
-    spare = [at for at in range(table.values.shape[1]) if at not in used]
-    for at in spare:
-        heading = table.name_column(at)
-        starts = find_numbered_starts(table.values[:, at], heading)
+    used = (*roles.data, *roles.times, roles.label)
+    spare = [column for column in range(table.values.shape[1]) if column not in used]
+    for spare_column in spare:
+        heading = table.name_column(spare_column)
+        starts = find_numbered_starts(table.values[:, spare_column], heading)
         table = divide_takes(table, starts, f"where '{heading[:40]}' changes")
-    counters = [at for at in spare if _counts_rows(table.values[:, at])]
-    if table.clock is not None and not found.times:
+    counters = [column for column in spare if _counts_rows(table.values[:, column])]
+    if table.clock is not None and not roles.times:
         heading = table.clock.heading
         stamps = table.clock.seconds
         unit = None if table.clock.may_be_hours else "s"
-    elif clocks := found.times or find_unusual_times(table, found) or counters:
+    elif clocks := roles.times or find_unusual_times(table, roles) or counters:
         heading = table.name_column(clocks[0])
         stamps = table.values[:, clocks[0]]
         unit = headings.time_unit(heading)
@@ -108,8 +112,8 @@ def divide_by_columns(table: Table, found: ColumnRoles, rate: float | None) -> T
     starts = find_interruptions(stamps, unit, rate)
     if not _are_long_enough(starts, len(stamps)):
         return table
-    if (known := number_recordings(table.groups, table.takes)) is not None:
-        within = np.count_nonzero(known[starts] == known[starts - 1])
+    if (recording_numbers := number_recordings(table.groups, table.takes)) is not None:
+        within = np.count_nonzero(recording_numbers[starts] == recording_numbers[starts - 1])
         if 2 * within < len(starts):  # the takes are known, so the others are stalls of the link
             starts = starts[:0]
     divided = divide_takes(table, starts, f"where '{heading[:40]}' pauses or starts anew")
@@ -145,15 +149,15 @@ def _are_long_enough(starts: Array, rows: int) -> bool:
     return bool(lengths[lengths >= _MIN_READINGS].sum() >= _SIMILAR_SHARE * rows)
 
 
-def divide_takes(table: Table, starts: Array, where: str) -> Table:
-    """Return `table` with a new take at each of the rows `starts`, and a remark on `where`."""
-    for known in (table.takes, table.groups):
-        starts = starts if known is None else starts[known[starts] == known[starts - 1]]
+def divide_takes(table: Table, starts: Array, location: str) -> Table:
+    """Return `table` with a new take at each of the rows `starts`, and a remark on `location`."""
+    for divisions in (table.takes, table.groups):
+        starts = starts if divisions is None else starts[divisions[starts] == divisions[starts - 1]]
     if not len(starts):
         return table
     takes = np.searchsorted(starts, np.arange(len(table.values)), "right")
     takes = takes if table.takes is None else takes + table.takes
-    return replace(table, takes=takes, remarks=(*table.remarks, f"{DIVIDED}, {where}"))
+    return replace(table, takes=takes, remarks=(*table.remarks, f"{DIVIDED}, {location}"))
 
 
 def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
@@ -167,10 +171,14 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     lengths = np.diff([0, *starts, rows])
     # The length that covers the most rows. A start is stray if it cuts a take of that length in
     # two.
-    usual = int(np.bincount(lengths, lengths).argmax())
-    is_stray = lengths[:-1] + lengths[1:] == usual
-    equal = np.count_nonzero(lengths == usual) + is_stray.any()
-    if usual >= _MIN_READINGS and equal >= _MIN_EQUAL_TAKES and 2 * equal * usual > rows:
+    usual_length = int(np.bincount(lengths, lengths).argmax())
+    is_stray = lengths[:-1] + lengths[1:] == usual_length
+    equal = np.count_nonzero(lengths == usual_length) + is_stray.any()
+    if (
+        usual_length >= _MIN_READINGS
+        and equal >= _MIN_EQUAL_TAKES
+        and 2 * equal * usual_length > rows
+    ):
         return _drop_strays(starts, is_stray)
     median = float(np.median(lengths))
     similar = (lengths <= median * _SIMILAR_FACTOR) & (lengths * _SIMILAR_FACTOR >= median)
@@ -185,10 +193,10 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
 
 def _drop_strays(starts: list[int], is_stray: Array) -> list[int]:
     """Drop the stray `starts`, but never two in a row: dropping the first completes a take."""
-    kept = []
+    true_starts = []
     is_dropped = False
     for start, seems_stray in zip(starts, is_stray.tolist(), strict=True):
         is_dropped = seems_stray and not is_dropped
         if not is_dropped:
-            kept.append(start)
-    return kept
+            true_starts.append(start)
+    return true_starts

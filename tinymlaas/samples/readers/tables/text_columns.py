@@ -42,7 +42,7 @@ class TextColumns:
             UnknownCategory: the model would stop with an error at one.
         """
         begin, width, places = self._find_columns(lines, split)
-        coders = {at: _Coder(column, gaps=gaps) for at, column in places.items()}
+        coders = {place: _Coder(column, gaps=gaps) for place, column in places.items()}
         encoded = lines[:begin]
         for number, line in enumerate(lines[begin:], begin + 1):
             cells = split(line)
@@ -50,9 +50,9 @@ class TextColumns:
             if is_empty or len(cells) < width or not coders:
                 encoded.append(line)
                 continue
-            for at, coder in coders.items():
-                cells[at] = coder.encode(cells[at].strip(), number)
-            encoded.append(separator.join(_quote(each, separator) for each in cells))
+            for cell_index, coder in coders.items():
+                cells[cell_index] = coder.encode(cells[cell_index].strip(), number)
+            encoded.append(separator.join(_quote(cell, separator) for cell in cells))
         return encoded
 
     def _find_columns(
@@ -63,33 +63,47 @@ class TextColumns:
         Returns the index of the first data line, the number of cells in a row, and each text column
         by its cell index.
         """
-        head = islice((each for each in enumerate(lines) if each[1].strip()), _MAX_HEADER_LINES)
-        rows = [(at, [cell.strip() for cell in split(line)]) for at, line in head]
-        wanted = {*map(to_key, (*self.headings, *map(self.get_heading, self.columns)))} - {""}
+        head = islice(
+            (numbered_line for numbered_line in enumerate(lines) if numbered_line[1].strip()),
+            _MAX_HEADER_LINES,
+        )
+        rows = [(index, [cell.strip() for cell in split(line)]) for index, line in head]
+        heading_keys = {*map(to_key, (*self.headings, *map(self.get_heading, self.columns)))} - {""}
         counts = [
-            len(wanted.intersection(to_key(cell) for cell in row if not _is_number(cell)))
+            len(heading_keys.intersection(to_key(cell) for cell in row if not _is_number(cell)))
             for _, row in rows
         ]
         if any(counts):
-            at, row = rows[counts.index(max(counts))]
-            found = {_find_heading(row, self.get_heading(each)): each for each in self.columns}
-            places = {cell: each for cell, each in found.items() if cell is not None}
-            return at + 1, len(row) - (not row[-1]), places
-        for at, row in rows:  # without the model's headings, columns are taken in their order
-            places = {self._find_place(each): each for each in self.columns}
-            places = {cell: each for cell, each in places.items() if cell < len(row)}
-            has_category = any(row[cell] in each.categories for cell, each in places.items())
+            line_index, row = rows[counts.index(max(counts))]
+            columns_by_cell = {
+                _find_heading(row, self.get_heading(column)): column for column in self.columns
+            }
+            places = {cell: column for cell, column in columns_by_cell.items() if cell is not None}
+            return line_index + 1, len(row) - (not row[-1]), places
+        for (
+            line_index,
+            row,
+        ) in rows:  # without the model's headings, columns are taken in their order
+            places = {self._find_place(column): column for column in self.columns}
+            places = {cell: column for cell, column in places.items() if cell < len(row)}
+            has_category = any(row[cell] in column.categories for cell, column in places.items())
             if has_category or any(map(_is_number, row)):
-                later = [other for number, other in rows if number >= at and len(other) == len(row)]
+                later = [
+                    other
+                    for number, other in rows
+                    if number >= line_index and len(other) == len(row)
+                ]
                 # Skip all-numeric columns: they may hold codes already, or be shifted by a row
                 # index.
                 return (
-                    at,
+                    line_index,
                     len(row),
                     {
-                        cell: each
-                        for cell, each in places.items()
-                        if any(x[cell] in each.categories or not _is_number(x[cell]) for x in later)
+                        cell: column
+                        for cell, column in places.items()
+                        if any(
+                            x[cell] in column.categories or not _is_number(x[cell]) for x in later
+                        )
                     },
                 )
         return len(lines), 0, {}
@@ -106,7 +120,7 @@ class _Coder:
     def __init__(self, column: InputColumn, *, gaps: bool) -> None:
         self._column = column
         self._gaps = gaps
-        texts = [_normalise(each) for each in column.categories]
+        texts = [_normalise(category) for category in column.categories]
         self._alike = {text for text, count in Counter(texts).items() if count > 1}
         self._codes = {text: str(code) for code, text in enumerate(texts)}
         if not any(map(_is_number, texts)):  # a device's log has the codes
@@ -124,23 +138,23 @@ class _Coder:
                 return "nan"
             if column.takes_unknown:
                 return str(UNKNOWN_CATEGORY)
-        where = f"column {column.name[:40]!r}" if column.name else f"column {column.place + 1}"
-        start = f"line {line} holds {repr(cell[:40]) if cell else 'nothing'} in {where}"
+        location = f"column {column.name[:40]!r}" if column.name else f"column {column.place + 1}"
+        start = f"line {line} holds {repr(cell[:40]) if cell else 'nothing'} in {location}"
         if cell in self._alike:
             raise UnknownCategory(
                 f"{start}, where the model has several categories that differ only in spaces or "
                 "in how a letter is encoded: merge them, and fit it again"
             )
-        known = name_list([repr(each[:40]) for each in column.categories])
-        raise UnknownCategory(f"{start}, where the model knows only {known}")
+        category_list = name_list([repr(category[:40]) for category in column.categories])
+        raise UnknownCategory(f"{start}, where the model knows only {category_list}")
 
 
 def _find_heading(row: Sequence[str], heading: str) -> int | None:
     heading = " ".join(_normalise(heading).split())
     if heading in row:
         return row.index(heading)
-    found = [at for at, cell in enumerate(row) if to_key(cell) == to_key(heading)]
-    return found[0] if len(found) == 1 else None
+    matches = [place for place, cell in enumerate(row) if to_key(cell) == to_key(heading)]
+    return matches[0] if len(matches) == 1 else None
 
 
 def _normalise(text: str) -> str:

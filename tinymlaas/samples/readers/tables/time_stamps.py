@@ -46,22 +46,22 @@ class LogTiming:
 
 
 def check_timing(
-    stamps: Array, lines: Array, heading: str, unit: str | None, wanted: float | None
+    stamps: Array, lines: Array, heading: str, unit: str | None, model_rate: float | None
 ) -> LogTiming:
-    """Check a sensor log's time `stamps` for order, gaps, and the `wanted` sample rate.
+    """Check a sensor log's time `stamps` for order, gaps, and the `model_rate`.
 
     If `unit` is None, the unit of the time stamps is guessed. `lines` are their line numbers
     in the file.
     """
     column = f"'{heading[:40]}'"
-    known = np.flatnonzero(np.isfinite(stamps))
+    stamped_rows = np.flatnonzero(np.isfinite(stamps))
     remarks = []
-    if len(known) < len(stamps):
-        if len(known) < max(len(stamps) / 2, 2):
+    if len(stamped_rows) < len(stamps):
+        if len(stamped_rows) < max(len(stamps) / 2, 2):
             return LogTiming(remarks=(f"{column} has missing values, so the time was not checked",))
         remarks.append(f"{column} has missing values, so the time was checked on the other rows")
-        rows = np.arange(known[0], known[-1] + 1)
-        stamps = np.interp(rows, known, stamps[known])
+        rows = np.arange(stamped_rows[0], stamped_rows[-1] + 1)
+        stamps = np.interp(rows, stamped_rows, stamps[stamped_rows])
     steps = np.diff(stamps)
     # A clock that was set while it logged leaves single steps in the other direction.
     backwards = runs_backwards(stamps)
@@ -73,7 +73,7 @@ def check_timing(
         return LogTiming(remarks=(f"{column} never changes, so the time was not checked",))
 
     def line_before(step: int) -> int:
-        return int(lines[known[0] + (len(steps) - 1 - step if backwards else step)])
+        return int(lines[stamped_rows[0] + (len(steps) - 1 - step if backwards else step)])
 
     if (jumps := np.flatnonzero(steps < 0)).size:
         remarks.append(
@@ -82,11 +82,11 @@ def check_timing(
             "recordings, split the file"
         )
     # Not the median: readings that arrive in packets have many short steps and a few long ones.
-    usual = _find_usual_step(steps, 0.9)
+    usual_step = _find_usual_step(steps, 0.9)
     ticks = np.flatnonzero(steps)
     repeats = bool((steps == 0).any())
-    period, measured_rows = _mean_period(steps, usual)
-    if (gaps := np.flatnonzero(steps > _GAP_FACTOR * usual)).size:
+    period, measured_rows = _mean_period(steps, usual_step)
+    if (gaps := np.flatnonzero(steps > _GAP_FACTOR * usual_step)).size:
         missing = float(steps[gaps].sum()) / period - len(gaps)
         remarks.append(
             f"{column} has a gap in {_format_places(len(gaps))}, first after line "
@@ -99,27 +99,27 @@ def check_timing(
                 "packets and none was lost, give their --rate"
             )
     changes_once = repeats and len(ticks) < 2
-    if wanted is None or changes_once:
-        why = f"{column} changes only once" if wanted else "the model does not state one"
-        remarks.append(note_unchecked_rate(wanted, why))
+    if model_rate is None or changes_once:
+        reason = f"{column} changes only once" if model_rate else "the model does not state one"
+        remarks.append(note_unchecked_rate(model_rate, reason))
         return LogTiming(backwards, None, tuple(remarks))
-    stated = unit
-    unit = unit or _guess_time_unit(stamps, period, wanted)
-    guessed = "" if stated else f"{column} was taken to be in {unit}"
+    stated_unit = unit
+    unit = unit or _guess_time_unit(stamps, period, model_rate)
+    guessed = "" if stated_unit else f"{column} was taken to be in {unit}"
     if unit is None:
-        why = f"the unit of {column} is not known: write it in the heading, as in 'time (ms)'"
-        remarks.append(note_unchecked_rate(wanted, why))
+        reason = f"the unit of {column} is not known: write it in the heading, as in 'time (ms)'"
+        remarks.append(note_unchecked_rate(model_rate, reason))
         return LogTiming(backwards, None, tuple(remarks))
     rate = 1 / (period * SECONDS_IN[unit])
     # A packet of readings with one time stamp may be late by a step; a whole second by a row.
-    late_rows = 1 if usual * SECONDS_IN[unit] >= 1 else usual / period
+    late_rows = 1 if usual_step * SECONDS_IN[unit] >= 1 else usual_step / period
     coarse_clock_tolerance = late_rows / measured_rows if repeats else 0.0
     spanned = steps[ticks[0] + 1 : ticks[-1] + 1] if repeats else steps
     rate_with_gaps = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
     seconds = None if jumps.size else (stamps - stamps[0]) * SECONDS_IN[unit]
     start = float(stamps[0]) * SECONDS_IN[unit]
     if (
-        min(abs(rate / wanted - 1), abs(rate_with_gaps / wanted - 1))
+        min(abs(rate / model_rate - 1), abs(rate_with_gaps / model_rate - 1))
         <= RATE_TOLERANCE + coarse_clock_tolerance
     ):
         return LogTiming(backwards, None, tuple(remarks), seconds, start)
@@ -146,7 +146,7 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     if unit is None and not dated and is_whole(steps) and period <= 1:
         return None  # it counts rows, or whole seconds
     slowest = 1 if is_whole(steps) else 2  # a clock of 1 Hz has jitter
-    fast = (each for each in units if period * SECONDS_IN[each] < slowest)
+    fast = (candidate for candidate in units if period * SECONDS_IN[candidate] < slowest)
     unit = unit or next(iter(dated), None) or next(fast, None)
     return None if unit is None else (1 / (period * SECONDS_IN[unit]), unit)
 
@@ -164,10 +164,10 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     steps = np.where(steps > 0, steps / np.diff(rows), steps)
     if (steps > 0).sum() < 2:
         return rows[:0]
-    usual = _find_usual_step(steps, 0.8)
-    period = _mean_period(steps, usual)[0]
+    usual_step = _find_usual_step(steps, 0.8)
+    period = _mean_period(steps, usual_step)[0]
     units_per_second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
-    pause = max(3 * usual, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
+    pause = max(3 * usual_step, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
     if rate and period * rate < units_per_second / _MAX_GUESS_RATIO:  # the stamps come in bursts
         pause = np.inf
     for overflow in (2.0**8, 2.0**16, 2.0**32):
@@ -239,9 +239,11 @@ def is_unix_time(values: Array) -> bool:
     return high < 1.02 * low and any(first < low * x < last for x in (1, 1e-3, 1e-6, 1e-9))
 
 
-def note_unchecked_rate(wanted: float | None, why: str) -> str:
-    """Return the remark that a log's rate was not compared with the `wanted` one."""
-    return Code.RATE_NOT_CHECKED(against=f" against {wanted:g} Hz" if wanted else "", why=why)
+def note_unchecked_rate(model_rate: float | None, reason: str) -> str:
+    """Return the remark that a log's rate was not compared with the `model_rate`."""
+    return Code.RATE_NOT_CHECKED(
+        against=f" against {model_rate:g} Hz" if model_rate else "", why=reason
+    )
 
 
 def _find_usual_step(steps: Array, share: float) -> float:
@@ -251,32 +253,32 @@ def _find_usual_step(steps: Array, share: float) -> float:
     return float(np.partition(forward, rank)[rank])
 
 
-def _mean_period(steps: Array, usual: float) -> tuple[float, int]:
+def _mean_period(steps: Array, usual_step: float) -> tuple[float, int]:
     """Return a log's mean sampling period, ignoring gaps, and the rows that it was measured on."""
     ticks = np.flatnonzero(steps)
-    regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP_FACTOR * usual)
+    regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP_FACTOR * usual_step)
     between = regular[1:] & regular[:-1]
     # A coarse clock tells nothing about the rows before its first tick and after its last.
     if len(ticks) < len(steps) and (rows := int(np.diff(ticks)[between].sum())):
         return float(steps[ticks[1:]][between].sum()) / rows, rows
-    even = steps[np.abs(steps) <= _GAP_FACTOR * usual]
-    return float(even.mean()) if even.sum() > 0 else usual, len(even)
+    even = steps[np.abs(steps) <= _GAP_FACTOR * usual_step]
+    return float(even.mean()) if even.sum() > 0 else usual_step, len(even)
 
 
 def _format_places(count: int) -> str:
     return "1 place" if count == 1 else f"{count:,} places"
 
 
-def _guess_time_unit(stamps: Array, period: float, wanted: float) -> str | None:
+def _guess_time_unit(stamps: Array, period: float, model_rate: float) -> str | None:
     """Guess the unit of time stamps that are `period` apart; return None if none is plausible.
 
-    The unit is the one that gives roughly the `wanted` rate in Hz, or else the one that makes the
+    The unit is the one that gives roughly the `model_rate` in Hz, or else the one that makes the
     first stamp a Unix time between 2001 and 2096.
     """
     units = ("s", "ms", "us", "ns")
 
     def distance(unit: str) -> float:
-        return abs(log(period) + log(SECONDS_IN[unit] * wanted))
+        return abs(log(period) + log(SECONDS_IN[unit] * model_rate))
 
     nearest = min(units, key=distance)
     counts_rows = bool((np.diff(stamps) == 1).all())

@@ -46,29 +46,33 @@ class ArrayRecordings:
 
 
 def read_array_recordings(
-    file: UserFile, split: str, rows: Sequence[IndexRow], options: ReadOptions, most: int
+    file: UserFile, split: str, rows: Sequence[IndexRow], options: ReadOptions, max_values: int
 ) -> ArrayRecordings:
     """Read the windows or the continuous recording in a NumPy file, with labels, groups and rate.
 
     `split` is that of its path, and `rows` are its own in the user's index, if there is one.
-    A file with more than `most` values is refused.
+    A file with more than `max_values` values is refused.
 
     Raises:
         UsageError: it cannot be read, or holds something else.
     """
     name = file.name
     arrays = open_arrays(ExcerptReader(file.whole()), file.name)
-    names = [each for each in arrays.names if each not in (*_RATES, naming.RESOLUTION, _TEST)]
+    names = [
+        array_name
+        for array_name in arrays.names
+        if array_name not in (*_RATES, naming.RESOLUTION, _TEST)
+    ]
     names = [x for x in names if x != options.regression or naming.is_label(x)]
-    chosen = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)
-    x, axes = _read_rows(arrays, chosen.inputs[0], options.axes, most, name)
+    roles = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)
+    x, axes = _read_rows(arrays, roles.inputs[0], options.axes, max_values, name)
     resolution = None if x.dtype.kind == "f" else read_number(arrays, (naming.RESOLUTION,))
     if resolution:
         x = x * np.float32(resolution)
-    labels, why = _read_truth(arrays, chosen, options, name)
+    labels, reason = _read_truth(arrays, roles, options, name)
     if labels is not None and len(labels) != len(x):
         raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
-    groups = read_groups(arrays, chosen.groups, len(x), len(x)) if chosen.groups else None
+    groups = read_groups(arrays, roles.groups, len(x), len(x)) if roles.groups else None
     log = Log(
         name_array_file(split, file),
         x,
@@ -79,8 +83,12 @@ def read_array_recordings(
     )
     rate = _read_rate(arrays, options.rate, name)
     pieces = make_indexer(log, axes, options, rate, split).list_pieces(rows)
-    rest = [each for each in chosen.rest if each not in (naming.CLASS_NAMES, naming.FILES)]
-    rest += [naming.GROUPS] if chosen.groups and groups is None else []
+    rest = [
+        array_name
+        for array_name in roles.rest
+        if array_name not in (naming.CLASS_NAMES, naming.FILES)
+    ]
+    rest += [naming.GROUPS] if roles.groups and groups is None else []
     tested = arrays.get(_TEST) if _TEST in arrays.names else None
     has_splits = bool(split) or any(row.split is not None for row in rows)
     if tested is not None and not has_splits:
@@ -91,13 +99,13 @@ def read_array_recordings(
             takes = np.searchsorted(take_starts, [piece.first for piece in pieces], "right") - 1
             splits = np.where(tested[takes], "test", "train").tolist()
             pieces = [
-                piece._replace(row=piece.row._replace(split=own))
-                for piece, own in zip(pieces, splits, strict=True)
+                piece._replace(row=piece.row._replace(split=piece_split))
+                for piece, piece_split in zip(pieces, splits, strict=True)
             ]
         else:
             rest.append(_TEST)
     recordings = list(cut_recordings(log, pieces, axes, options))
-    notes = [*arrays.remarks, *([f"no labels were read: {why}"] if why else [])]
+    notes = [*arrays.remarks, *([f"no labels were read: {reason}"] if reason else [])]
     notes += [f"left out the arrays {naming.name_list(rest)}"] if rest else []
     return ArrayRecordings(recordings, rate, notes, resolution, [piece.row for piece in pieces])
 
@@ -108,15 +116,15 @@ def name_array_file(split: str, file: UserFile) -> str:
 
 
 def _read_truth(
-    arrays: Arrays, chosen: naming.ArrayRoles, options: ReadOptions, name: str
+    arrays: Arrays, roles: naming.ArrayRoles, options: ReadOptions, name: str
 ) -> tuple[Array | None, str]:
     """Return each row's class name or regression target, or None and the reason for having none."""
     if options.regression is None:
         any_model = ModelTensors([_ANY_INPUT], any_labels=True)
-        labels, why = read_class_labels(arrays, chosen, any_model, name)
-        why += "; to predict values, give train --regression" if why else ""
-        return None if labels is None else np.array(labels.words)[labels.classes], why
-    array = chosen.labels if options.regression == USUAL_LABELS else options.regression
+        labels, reason = read_class_labels(arrays, roles, any_model, name)
+        reason += "; to predict values, give train --regression" if reason else ""
+        return None if labels is None else np.array(labels.words)[labels.classes], reason
+    array = roles.labels if options.regression == USUAL_LABELS else options.regression
     values = arrays.get(array) if array and array in arrays.names else None
     if values is not None and values.shape[:1] != (values.size,):
         raise UsageError(f"{name}: '{array}' has the shape {values.shape}: give one value a row")
@@ -124,12 +132,12 @@ def _read_truth(
 
 
 def _read_rows(
-    arrays: Arrays, array: str, axes: int | None, most: int, name: str
+    arrays: Arrays, array: str, axes: int | None, max_values: int, name: str
 ) -> tuple[Array, int]:
     """Read `array` as one row per window or time step; return it and the number of sensor axes.
 
     Raises:
-        UsageError: it has the wrong type or shape, NaN, infinity, or more than `most` values.
+        UsageError: it has the wrong type or shape, NaN, infinity, or more than `max_values` values.
     """
     head = arrays.head(array)
     shape = (*head.shape[:1], *(size for size in head.shape[1:] if size != 1))
@@ -138,8 +146,8 @@ def _read_rows(
             f"{name}: '{array}' is {head.dtype} of shape {head.shape}: give numbers as (windows, "
             "steps, axes), or a recording as (steps, axes)"
         )
-    if head.bytes > most * head.dtype.itemsize:
-        raise UsageError(f"{name}: has more than {most:,} values: give fewer")
+    if head.bytes > max_values * head.dtype.itemsize:
+        raise UsageError(f"{name}: has more than {max_values:,} values: give fewer")
     x = np.asarray(arrays.get(array)).reshape(shape)
     if not np.isfinite(x).all():
         raise UsageError(f"{name}: holds NaN or infinity: fill in its missing values")
@@ -155,8 +163,10 @@ def _read_rows(
     return x, axes
 
 
-def _read_rate(arrays: Arrays, given: float | None, name: str) -> float | None:
-    own = read_number(arrays, _RATES)
-    if own and given and own != given:
-        raise UsageError(f"{name}: is at {own:g} Hz, and arrays are not resampled: drop --rate")
-    return own or given
+def _read_rate(arrays: Arrays, requested_rate: float | None, name: str) -> float | None:
+    file_rate = read_number(arrays, _RATES)
+    if file_rate and requested_rate and file_rate != requested_rate:
+        raise UsageError(
+            f"{name}: is at {file_rate:g} Hz, and arrays are not resampled: drop --rate"
+        )
+    return file_rate or requested_rate

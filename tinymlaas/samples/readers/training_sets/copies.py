@@ -57,12 +57,12 @@ def remove_copies(data: DataSet) -> DataSet:
     Raises:
         UsageError: all classes are copies of one.
     """
-    if max(len(each.readings) for each in data.recordings) == 1:  # the rows of a table
+    if max(len(recording.readings) for recording in data.recordings) == 1:  # the rows of a table
         return data
-    runs = find_runs([_get_original(each) for each in data.recordings])
+    runs = find_runs([_get_original(recording) for recording in data.recordings])
     unique = _cut_out_repeats(data, runs, across_splits=False)
     notes = list[str]()
-    if len({is_for_testing(each.split) for each in data.recordings}) > 1:
+    if len({is_for_testing(recording.split) for recording in data.recordings}) > 1:
         strict = _cut_out_repeats(data, runs, across_splits=True)
         files = name_list(sorted(strict.copies_of_test))
         left = _count_training_readings(strict.kept)
@@ -106,9 +106,11 @@ def _list_classes(recording: Recording) -> set[int]:
 
 def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
     counts = Counter[int]()
-    for each in recordings:
-        if not is_for_testing(each.split):
-            counts.update(dict.fromkeys(_list_classes(each) or [UNLABELLED], len(each.readings)))
+    for recording in recordings:
+        if not is_for_testing(recording.split):
+            counts.update(
+                dict.fromkeys(_list_classes(recording) or [UNLABELLED], len(recording.readings))
+            )
     return counts
 
 
@@ -117,37 +119,37 @@ def _cut_out_repeats(
 ) -> _UniqueReadings:
     """Give each run to the first recording that has it, and cut it out of the later ones."""
     recordings = list(data.recordings)
-    counts = np.bincount(np.concatenate([each.ids for each in runs]))
+    counts = np.bincount(np.concatenate([recording_runs.ids for recording_runs in runs]))
     if counts.max(initial=0) < 2:
         return _UniqueReadings(recordings)
     has_groups = has_named_groups(data)
     series = _number_series(recordings, runs, has_groups=has_groups)
-    is_test = np.array([is_for_testing(each.split) for each in recordings])
-    usual_length = np.median([len(_get_original(each)) for each in recordings])
+    is_test = np.array([is_for_testing(candidate.split) for candidate in recordings])
+    usual_length = np.median([len(_get_original(candidate)) for candidate in recordings])
     # The recording that owns each run: row 0 is for training, and row 1 for the test. With
     # `across_splits`, all recordings use row 1.
     owners = np.full((2, len(counts)), _NO_OWNER)
-    parts = [[each] for each in recordings]
+    parts = [[original] for original in recordings]
     unique = _UniqueReadings()
-    for at in _rank_owners(recordings, runs, len(counts)):
-        recording = recordings[at]
-        own_runs = runs[at]
-        owner = owners[int(is_test[at] or across_splits)]
+    for index in _rank_owners(recordings, runs, len(counts)):
+        recording = recordings[index]
+        own_runs = runs[index]
+        owner = owners[int(is_test[index] or across_splits)]
         earlier = owner[own_runs.ids]
-        is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[at])
+        is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[index])
         is_shared = _mark_readings(own_runs, is_seen, len(_get_original(recording)))
         if is_shared.sum() < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
-            owner[own_runs.ids[~is_seen]] = at
+            owner[own_runs.ids[~is_seen]] = index
             continue
         partners = np.unique(earlier[is_seen])
-        if is_test[partners].any() and not is_test[at]:
+        if is_test[partners].any() and not is_test[index]:
             unique.copies_of_test.add(recording.file)
         else:
             unique.copies.add(recording.file)
-            unique.originals.update(recordings[each].file for each in partners)
+            unique.originals.update(recordings[partner].file for partner in partners)
             if not has_groups and len(partners) == 1 and is_shared.mean() >= _MIN_SAME_TAKE_SHARE:
-                recordings[at] = replace(recording, group=recordings[partners[0]].group)
-        parts[at] = []
+                recordings[index] = replace(recording, group=recordings[partners[0]].group)
+        parts[index] = []
         for first, end in [] if recording.is_window else find_stretches(is_shared, len(is_shared)):
             inside = own_runs.ids[slice(*own_runs.starts.searchsorted([first, end]))]
             # What is left around a trimmed copy is no take of its own.
@@ -155,9 +157,9 @@ def _cut_out_repeats(
                 len(inside) > _MAJORITY_SHARE * len(own_runs.ids) or end - first >= 2 * usual_length
             )
             if len(inside) and is_large and not is_shared[first]:
-                owner[inside] = at
-                parts[at].append(_cut(recordings[at], first, end))
-    unique.kept = [each for own_parts in parts for each in own_parts]
+                owner[inside] = index
+                parts[index].append(_cut(recordings[index], first, end))
+    unique.kept = [part for own_parts in parts for part in own_parts]
     _drop_remnants(unique)
     return unique
 
@@ -168,18 +170,18 @@ def _drop_remnants(unique: _UniqueReadings) -> None:
     A cut line or an aborted take is too short to be recognised. It would make each copy a group.
     """
     left = Counter[str]()
-    for each in unique.kept:
-        left[each.file] += len(_get_original(each))
+    for recording in unique.kept:
+        left[recording.file] += len(_get_original(recording))
     remnants = {file for file in unique.copies if left[file] <= _MAX_REMNANT_READINGS}
-    unique.kept = [each for each in unique.kept if each.file not in remnants]
+    unique.kept = [part for part in unique.kept if part.file not in remnants]
 
 
-def _mark_readings(runs: Runs, chosen: Array, length: int) -> Array:
-    """Mark the readings that lie in one of the `chosen` runs."""
+def _mark_readings(runs: Runs, is_selected: Array, length: int) -> Array:
+    """Mark the readings that lie in a run for which `is_selected` holds."""
     # With +1 at each start and -1 at each end, the running sum counts the runs over each reading.
     depth = np.zeros(length + 1, np.int16)
-    np.add.at(depth, runs.starts[chosen], 1)
-    np.add.at(depth, runs.ends[chosen], -1)
+    np.add.at(depth, runs.starts[is_selected], 1)
+    np.add.at(depth, runs.ends[is_selected], -1)
     return depth[:-1].cumsum(dtype=np.int16) > 0
 
 
@@ -205,9 +207,9 @@ def _number_series(
     """
     series = np.arange(len(recordings))
     blocks = defaultdict[tuple[str, str | None, str], list[int]](list)
-    for at, each in enumerate(recordings):
-        if each.is_window:
-            blocks[each.file, each.group, each.split].append(at)
+    for index, recording in enumerate(recordings):
+        if recording.is_window:
+            blocks[recording.file, recording.group, recording.split].append(index)
     for block in blocks.values():
         if has_groups:
             series[block] = block[0]
@@ -228,10 +230,10 @@ def _rank_owners(
     sizes = Counter[str]()
     ids = defaultdict[str, list[Array]](list)
     classes = defaultdict[str, frozenset[int]](frozenset)
-    for each, own in zip(recordings, runs, strict=True):
-        sizes[each.file] += len(_get_original(each))
-        ids[each.file].append(own.ids)
-        classes[each.file] |= _list_classes(each)
+    for recording, recording_runs in zip(recordings, runs, strict=True):
+        sizes[recording.file] += len(_get_original(recording))
+        ids[recording.file].append(recording_runs.ids)
+        classes[recording.file] |= _list_classes(recording)
     files = sorted(sizes, key=lambda file: (sizes[file], file))
     files_of_class = Counter(classes.values())
     smallest_holder = np.full(run_count, _NO_OWNER)
@@ -241,21 +243,21 @@ def _rank_owners(
         holders = smallest_holder[own_ids]
         is_held = holders != _NO_OWNER
         smallest_holder[own_ids[~is_held]] = number
-        sources = [classes[files[at]] for at in np.unique(holders[is_held])]
+        sources = [classes[files[holder]] for holder in np.unique(holders[is_held])]
         is_whole_class = len(sources) > max(_MAJORITY_SHARE * files_of_class[classes[file]], 1)
         if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MAJORITY_SHARE):
             combined.add(file)
 
-    def rank(at: int) -> tuple[bool, bool, bool, int, int, str, int]:
-        each = recordings[at]
+    def rank(index: int) -> tuple[bool, bool, bool, int, int, str, int]:
+        candidate = recordings[index]
         return (
-            not is_for_testing(each.split),
-            not classes[each.file],
-            each.file in combined,
-            -sizes[each.file],
-            len(each.file),  # "1.csv" before "1 (copy).csv"
-            each.file,
-            -len(each.readings),
+            not is_for_testing(candidate.split),
+            not classes[candidate.file],
+            candidate.file in combined,
+            -sizes[candidate.file],
+            len(candidate.file),  # "1.csv" before "1 (copy).csv"
+            candidate.file,
+            -len(candidate.readings),
         )
 
     return sorted(range(len(recordings)), key=rank)
@@ -264,17 +266,20 @@ def _rank_owners(
 def _drop_shuffled_files(unique: _UniqueReadings) -> None:
     """Drop each file for training whose single rows are those of other files, in another order."""
     files = defaultdict[str, list[Recording]](list)
-    for each in unique.kept:
-        if not is_for_testing(each.split):
-            files[each.file].append(each)
-    row_count = sum(len(each.readings) for each in unique.kept)
+    for recording in unique.kept:
+        if not is_for_testing(recording.split):
+            files[recording.file].append(recording)
+    row_count = sum(len(part.readings) for part in unique.kept)
     if len(files) < 2 or unique.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
         return
-    hashes = {file: np.unique(hash_rows(_join(own))) for file, own in files.items()}
-    known, counts = np.unique(np.concatenate([*hashes.values()]), return_counts=True)
+    hashes = {
+        file: np.unique(hash_rows(_join(file_recordings)))
+        for file, file_recordings in files.items()
+    }
+    distinct_hashes, counts = np.unique(np.concatenate([*hashes.values()]), return_counts=True)
 
     def is_repeated(file: str) -> bool:
-        is_elsewhere = counts[known.searchsorted(hashes[file])] > 1
+        is_elsewhere = counts[distinct_hashes.searchsorted(hashes[file])] > 1
         is_varied = len(is_elsewhere) > _MAJORITY_SHARE * sum(
             len(_get_original(x)) for x in files[file]
         )
@@ -292,22 +297,29 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
         mixed = _join(files[file])
         mixed[:, ::2] = np.roll(mixed[:, ::2], 1, axis=0)
         control = hash_rows(mixed)
-        hits = known[known.searchsorted(control).clip(max=len(known) - 1)] == control
+        hits = (
+            distinct_hashes[
+                distinct_hashes.searchsorted(control).clip(max=len(distinct_hashes) - 1)
+            ]
+            == control
+        )
         if hits.mean() < _MAX_CHANCE_HITS and is_repeated(file):
-            counts[known.searchsorted(hashes[file])] -= 1
+            counts[distinct_hashes.searchsorted(hashes[file])] -= 1
             dropped.add(file)
-    is_copied = np.zeros(len(known), bool)
+    is_copied = np.zeros(len(distinct_hashes), bool)
     for file in dropped:
-        is_copied[known.searchsorted(hashes.pop(file))] = True
+        is_copied[distinct_hashes.searchsorted(hashes.pop(file))] = True
     unique.copies |= dropped
     unique.originals.update(
-        x for x, own in hashes.items() if is_copied[known.searchsorted(own)].any()
+        x
+        for x, file_hashes in hashes.items()
+        if is_copied[distinct_hashes.searchsorted(file_hashes)].any()
     )
     unique.kept = [x for x in unique.kept if x.file not in dropped or is_for_testing(x.split)]
 
 
 def _join(recordings: Sequence[Recording]) -> Array:
-    return np.concatenate([_get_original(each) for each in recordings], dtype=np.float32)
+    return np.concatenate([_get_original(recording) for recording in recordings], dtype=np.float32)
 
 
 def _measure_disorder(recordings: Sequence[Recording]) -> tuple[int, float]:
@@ -319,8 +331,8 @@ def _measure_disorder(recordings: Sequence[Recording]) -> tuple[int, float]:
 
 def _with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
     """Return `data` with these `recordings`, and only their classes and groups."""
-    present = sorted({number for each in recordings for number in _list_classes(each)})
-    classes = tuple(data.classes[at] for at in present)
+    present = sorted({number for recording in recordings for number in _list_classes(recording)})
+    classes = tuple(data.classes[number] for number in present)
     if classes != data.classes:
         # The extra last entry is the one that the index `UNLABELLED`, -1, selects.
         numbers = np.full(len(data.classes) + 1, UNLABELLED, np.int32)
@@ -329,5 +341,5 @@ def _with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
             replace(x, labels=None if x.labels is None else numbers[x.labels], classes=classes)
             for x in recordings
         ]
-    groups = tuple(dict.fromkeys(str(each.group) for each in recordings))
+    groups = tuple(dict.fromkeys(str(recording.group) for recording in recordings))
     return replace(data, recordings=recordings, classes=classes, groups=groups)

@@ -72,8 +72,8 @@ class DataFile:
     @property
     def splits(self) -> set[str]:
         """The splits of its used rows."""
-        named = {row.split for row in self.rows if row.is_used} or {None}
-        return {self.split if name is None else name for name in named}
+        row_splits = {row.split for row in self.rows if row.is_used} or {None}
+        return {self.split if name is None else name for name in row_splits}
 
 
 @dataclass(frozen=True)
@@ -169,13 +169,17 @@ def apply_index(
     Raises:
         UsageError: there are both WAV files and logs.
     """
-    known = {file.name: file for file in by_paths.files}
-    names = [name for name in known if name in rows] + sorted(rows.keys() - known.keys())
+    files_by_name = {file.name: file for file in by_paths.files}
+    names = [name for name in files_by_name if name in rows] + sorted(
+        rows.keys() - files_by_name.keys()
+    )
     files = []
     unused = list[IndexRow]()
     for name in names:
         if any(row.is_used for row in rows[name]):
-            files.append(replace(known.get(name) or DataFile(paths[name], name), rows=rows[name]))
+            files.append(
+                replace(files_by_name.get(name) or DataFile(paths[name], name), rows=rows[name])
+            )
         else:
             unused += rows[name]
     if not files:
@@ -193,33 +197,41 @@ def apply_label_lists(
 
     With a --file-pattern (`has_pattern`), only the files that it has chosen are read.
     """
-    known = {file.name: file for file in by_paths.files}
-    rows = {name: own for name, own in labels.rows.items() if name in known or not has_pattern}
-    if not rows or _only_repeat_paths(known, rows, labels):
+    files_by_name = {file.name: file for file in by_paths.files}
+    rows = {
+        name: file_rows
+        for name, file_rows in labels.rows.items()
+        if name in files_by_name or not has_pattern
+    }
+    if not rows or _only_repeat_paths(files_by_name, rows, labels):
         return None
     sources = [name_inside(by_paths.root, path) for path in (*labels.lists, *labels.tracks[:1])]
-    more = f" and {len(labels.tracks) - 1:,} more label tracks" if labels.tracks[1:] else ""
-    notes = [f"the classes are those in {name_list(sources)}{more}", *labels.notes]
+    remainder = f" and {len(labels.tracks) - 1:,} more label tracks" if labels.tracks[1:] else ""
+    notes = [f"the classes are those in {name_list(sources)}{remainder}", *labels.notes]
     # A folder without any label track, such as one of background noise, is a class as usual.
     listed_folders = {paths[name].parent for name in rows}
-    whole = {
+    untracked_rows = {
         name: [IndexRow(name, place=name)]
-        for name, file in known.items()
+        for name, file in files_by_name.items()
         if not labels.lists and file.label is not None and file.path.parent not in listed_folders
     }
-    if whole:
-        notes.append(f"files without a label track have their folder's class, as {min(whole)}")
-    return replace(apply_index(by_paths, paths, rows | whole), notes=notes)
+    if untracked_rows:
+        notes.append(
+            f"files without a label track have their folder's class, as {min(untracked_rows)}"
+        )
+    return replace(apply_index(by_paths, paths, rows | untracked_rows), notes=notes)
 
 
 def _only_repeat_paths(
-    known: Mapping[str, DataFile], rows: Mapping[str, Sequence[IndexRow]], labels: LabelLists
+    files_by_name: Mapping[str, DataFile],
+    rows: Mapping[str, Sequence[IndexRow]],
+    labels: LabelLists,
 ) -> bool:
     """Return whether the `rows` give whole files the classes that these have, by any names."""
     pairs = set()
-    for name, own in rows.items():
-        file = known.get(name)
-        for row in own:
+    for name, file_rows in rows.items():
+        file = files_by_name.get(name)
+        for row in file_rows:
             is_cut = (row.has_rows or row.has_times) and not labels.tracks
             has_more = row.group or row.split not in (None, file and file.split) or not row.is_used
             if file is None or file.label is None or is_cut or has_more:
@@ -235,29 +247,35 @@ def _only_repeat_paths(
 
 
 def name_unused_files(
-    files: FileList, paths: Mapping[str, Path], used_lists: Collection[Path], why: str | None
+    files: FileList, paths: Mapping[str, Path], used_lists: Collection[Path], reason: str | None
 ) -> FileList:
     """Return `files` with a row for each other recording among the `paths`, and notes on them.
 
-    `why` explains the recordings; it is None if the rules for paths have done so in their notes.
+    `reason` explains the recordings; it is None if the rules for paths have done so in their notes.
     Other tables and text files are named too.
     """
     read = {file.name for file in files.files} | {row.file for row in files.unused}
-    others = [name for name, path in paths.items() if name not in read and path not in used_lists]
-    others = [name for name in others if not _ABOUT_DATA_SET.search(name)]
+    unread_names = [
+        name for name, path in paths.items() if name not in read and path not in used_lists
+    ]
+    unread_names = [name for name in unread_names if not _ABOUT_DATA_SET.search(name)]
     suffixes = {file.path.suffix.lower() for file in files.files}
     recordings = [
         name
-        for name in others
+        for name in unread_names
         if paths[name].suffix.lower() in suffixes and not is_named_as_list(paths[name])
     ]
-    unused = [IndexRow(x, is_used=False, note=why or "beside the recordings") for x in recordings]
+    unused = [
+        IndexRow(x, is_used=False, note=reason or "beside the recordings") for x in recordings
+    ]
     notes = list(files.notes)
-    if why and recordings:
-        notes.append(describe_left_out(recordings, why))
+    if reason and recordings:
+        notes.append(describe_left_out(recordings, reason))
     # The rules for paths do not look at files beside the folders of the splits.
     has_split_folders = any(file.split and "/" in file.name for file in files.files)
-    explained = {name for name in recordings if why or "/" in name or not has_split_folders}
-    if texts := [x for x in others if x.lower().endswith(_TEXT_SUFFIXES) and x not in explained]:
+    explained = {name for name in recordings if reason or "/" in name or not has_split_folders}
+    if texts := [
+        x for x in unread_names if x.lower().endswith(_TEXT_SUFFIXES) and x not in explained
+    ]:
         notes.append(f"these tables or text files were not used: {name_list(texts)}")
     return replace(files, notes=notes, unused=[*files.unused, *unused])

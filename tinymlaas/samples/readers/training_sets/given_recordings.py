@@ -62,11 +62,14 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
         data = replace(data, recordings=sort_by_time(data.recordings))
     else:
         raise UsageError("`groups` is for arrays: files take --group-column or --file-pattern")
-    for each in data.recordings:
-        if not len(each.readings) or not float(np.abs(each.readings).max()) < MAX_MAGNITUDE:
+    for recording in data.recordings:
+        if (
+            not len(recording.readings)
+            or not float(np.abs(recording.readings).max()) < MAX_MAGNITUDE
+        ):
             raise UsageError(
-                f"{each.file}: has no readings, NaN, or values beyond ±{MAX_MAGNITUDE:g}: fill in "
-                "missing values, or leave the recording out"
+                f"{recording.file}: has no readings, NaN, or values beyond ±{MAX_MAGNITUDE:g}: "
+                "fill in missing values, or leave the recording out"
             )
     data = replace(data, is_table=options.table, notes=(*data.notes, *_list_hints(data)))
     if options.table:
@@ -110,14 +113,14 @@ def read_for_training(
 
 
 def _measure_longest(data: DataSet) -> int:
-    return max(len(each.readings) for each in data.recordings)
+    return max(len(recording.readings) for recording in data.recordings)
 
 
 def _list_hints(data: DataSet) -> list[str]:
     """Return notes on data that seems meant for --table or --regression."""
     hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if _has_unrelated_rows(data) else []
-    are_numbers = all(is_number(each) for each in data.classes)
-    are_whole = all(each.removeprefix("-").isdecimal() for each in data.classes)
+    are_numbers = all(is_number(name) for name in data.classes)
+    are_whole = all(name.removeprefix("-").isdecimal() for name in data.classes)
     if are_numbers and (len(data.classes) > _MANY_NUMBERED_CLASSES or not are_whole):
         hints.append(Code.LOOKS_LIKE_VALUES(count=len(data.classes)))
     return hints
@@ -125,15 +128,15 @@ def _list_hints(data: DataSet) -> list[str]:
 
 def _has_unrelated_rows(data: DataSet) -> bool:
     """Return whether a table's rows look like independent samples, and not like a signal."""
-    longest = max(data.recordings, key=lambda each: len(each.readings))
+    longest = max(data.recordings, key=lambda recording: len(recording.readings))
     rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
     if data.rate or longest.is_window or min(rows.shape) < 2:
         return False
-    if len({each.file for each in data.recordings}) > MAX_TABLE_FILES:
+    if len({recording.file for recording in data.recordings}) > MAX_TABLE_FILES:
         return False
     labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
-    for each in np.unique(labels):
-        rows[labels == each] -= rows[labels == each].mean(axis=0)
+    for label in np.unique(labels):
+        rows[labels == label] -= rows[labels == label].mean(axis=0)
     correlations = (rows[1:] * rows[:-1]).sum(axis=0) / np.maximum((rows**2).sum(axis=0), 1e-30)
     return bool(np.median(np.abs(correlations)) < _MIN_CORRELATION)
 
@@ -143,7 +146,7 @@ def _find_resolution(data: DataSet) -> DataSet:
 
     Mono 16-bit integers at an audio rate are taken as sound instead, and scaled to [-1, 1].
     """
-    parts = [each.readings for each in data.recordings]
+    parts = [recording.readings for recording in data.recordings]
     if (data.rate or 0) >= _MIN_SOUND_RATE and all(
         x.dtype.kind == "i" and x.shape[1] == 1 and max(-int(x.min()), x.max()) <= 1 / PCM_STEP
         for x in parts
@@ -168,8 +171,8 @@ def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:
         return _read_list(x, y, groups, options)
     if isinstance(x, list | tuple):
         x = objects.to_array(x, "x")
-    given = (x, y) if groups is None else objects.add_groups((x, y), groups)
-    file = objects.pack_samples(given, "x", suffix=True)
+    samples = (x, y) if groups is None else objects.add_groups((x, y), groups)
+    file = objects.pack_samples(samples, "x", suffix=True)
     if file.name.endswith(".npz"):
         return whole.read_arrays([("", replace(file, name="x"))], options, [])
     with TemporaryDirectory() as folder:  # a table is surveyed as its file would be
@@ -184,7 +187,7 @@ def is_list_of_recordings(x: Any) -> bool:
         return False
     if any(map(objects.has_headings, x)):
         return True
-    shapes = {objects.to_array(each, "x").shape for each in x}
+    shapes = {objects.to_array(recording, "x").shape for recording in x}
     return () not in shapes and (holds_objects or len(shapes) > 1)
 
 
@@ -212,22 +215,22 @@ def _to_numbers(recording: Any, name: str) -> Array:
 
 def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> DataSet:
     """Read recordings of different lengths; `y` has a label for each, or for each of its steps."""
-    arrays = [_to_numbers(each, "x") for each in x]
+    arrays = [_to_numbers(recording, "x") for recording in x]
     truth = [None] * len(arrays) if y is None else [y] if np.isscalar(y) else list(y)
     if len(truth) != len(arrays):
         raise UsageError(f"x has {len(arrays):,} recordings, and y {len(truth):,} labels")
-    if sum(each.size for each in arrays) > whole.MAX_VALUES:
+    if sum(recording.size for recording in arrays) > whole.MAX_VALUES:
         raise UsageError(f"x has more than {whole.MAX_VALUES:,} values: give fewer")
     longest = max(arrays, key=np.size)
     axes = options.axes or (min(longest.shape) if longest.ndim > 1 else 1)
     recordings = list[Recording]()
-    for at, (array, own) in enumerate(zip(arrays, truth, strict=True)):
-        readings = to_steps(array, axes, name := f"x[{at}]")
-        labels = None if own is None else objects.to_array(own, "y").ravel()
+    for index, (array, recording_truth) in enumerate(zip(arrays, truth, strict=True)):
+        readings = to_steps(array, axes, name := f"x[{index}]")
+        labels = None if recording_truth is None else objects.to_array(recording_truth, "y").ravel()
         if labels is not None and len(labels) not in (1, len(readings)):
-            raise UsageError(f"{name} has {len(readings):,} steps, and y[{at}] {len(labels):,}")
+            raise UsageError(f"{name} has {len(readings):,} steps, and y[{index}] {len(labels):,}")
         labels = None if labels is None else np.broadcast_to(labels, len(readings))
-        group = np.broadcast_to(name if groups is None else groups[at], len(readings))
+        group = np.broadcast_to(name if groups is None else groups[index], len(readings))
         log = Log(name, readings, labels, group, has_row_labels=True)
         pieces = make_indexer(log, axes, options).list_pieces(())
         recordings += cut_recordings(log, pieces, axes, options)
@@ -248,4 +251,4 @@ def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
             f"--labels names {len(names):,} classes by their numbers from 0, and the recordings "
             f"have {', '.join(data.classes[:6]) or 'none'}: leave it out"
         )
-    return replace(data, classes=tuple(names[int(each)] for each in data.classes))
+    return replace(data, classes=tuple(names[int(number)] for number in data.classes))

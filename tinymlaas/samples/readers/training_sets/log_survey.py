@@ -90,21 +90,25 @@ def survey_logs(
     return replace(survey, tables=tables)
 
 
-def _is_parsed_alike(table: Table, asked: ColumnSelection, settled: ColumnSelection) -> bool:
-    """Return whether a log that was parsed as `asked` is the same for the `settled` columns."""
+def _is_parsed_alike(table: Table, requested: ColumnSelection, settled: ColumnSelection) -> bool:
+    """Return whether a log that was parsed as `requested` is the same for the `settled` columns."""
     if table.columns:  # they may be a message if the other logs have none
-        return settled.label == asked.label and settled.layout is None
-    return settled.label == asked.label and (asked.guesses_labels or not table.label_column)
+        return settled.label == requested.label and settled.layout is None
+    return settled.label == requested.label and (requested.guesses_labels or not table.label_column)
 
 
 def _judge_logs(
-    logs: Sequence[_PeekedLog], signal: ColumnSelection, kept: Sequence[str], *, has_samples: bool
+    logs: Sequence[_PeekedLog],
+    signal: ColumnSelection,
+    kept_columns: Sequence[str],
+    *,
+    has_samples: bool,
 ) -> Survey:
     if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
     first = logs[0].table
     name = logs[0].name
-    tables = [each.table for each in logs]
+    tables = [log.table for log in logs]
     check_label_words(tables, signal, name)
     roles = find_reading_columns(first)
     if not (has_samples or signal.columns) and _has_row_windows(first, roles):
@@ -117,11 +121,16 @@ def _judge_logs(
     rules = judge_columns(classes, roles, has_samples=has_samples)
     notes = list[str]()
     is_chosen_here = not signal.columns
-    inputs, reason = _choose_inputs(first, roles, rules, signal, kept, name)
+    inputs, reason = _choose_inputs(first, roles, rules, signal, kept_columns, name)
     if is_chosen_here and not has_samples:
         inputs = _sort_axes(first, inputs)
         signal = _settle_labels(
-            logs, roles, [at for at in roles.data if at not in inputs], rules, signal, notes
+            logs,
+            roles,
+            [column for column in roles.data if column not in inputs],
+            rules,
+            signal,
+            notes,
         )
     columns = _list_uses(first, rules, inputs, reason, signal)
     notes += _describe_choice(first, roles, rules, inputs, signal)
@@ -185,57 +194,63 @@ def _peek_usual_logs(
         layouts[table.columns, table.places].append(
             _PeekedLog(partial(open_log, number), file.name, classes[number], table)
         )
-    usual = max(layouts.values(), key=_rank_layout, default=[])
-    usual.sort(key=lambda each: -len(each.table.values))
+    usual_logs = max(layouts.values(), key=_rank_layout, default=[])
+    usual_logs.sort(key=lambda log: -len(log.table.values))
     bare = replace(guessing, width=None)
-    taken = [replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual]
-    return [each for each in taken if each.table.places == taken[0].table.places]
+    logs_with_roles = [
+        replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual_logs
+    ]
+    return [log for log in logs_with_roles if log.table.places == logs_with_roles[0].table.places]
 
 
 def _rank_layout(logs: Sequence[_PeekedLog]) -> tuple[int, bool, int]:
     """Prefer the layout of most logs. In a tie, unusual headings may be only a message."""
     names = logs[0].table.columns
     is_certain = not names or headings.has_usual_headings(names)
-    return len(logs), is_certain, sum(each.table.values.size for each in logs)
+    return len(logs), is_certain, sum(log.table.values.size for log in logs)
 
 
-def _sort_by_class(logs: Sequence[_PeekedLog], found: ColumnRoles) -> list[list[Table]]:
+def _sort_by_class(logs: Sequence[_PeekedLog], roles: ColumnRoles) -> list[list[Table]]:
     """Group the logs' tables by class: the label of a log's middle row, or else of its file."""
     classes = defaultdict[str, list[Table]](list)
     for log in logs:
-        labels = log.table.words if found.label is None else log.table.values[:, found.label]
+        labels = log.table.words if roles.label is None else log.table.values[:, roles.label]
         classes[log.label if labels is None else str(labels[len(labels) // 2])].append(log.table)
     return list(classes.values())
 
 
 def _choose_inputs(
     table: Table,
-    found: ColumnRoles,
+    roles: ColumnRoles,
     rules: Sequence[Rule],
     signal: ColumnSelection,
-    kept: Sequence[str],
+    kept_columns: Sequence[str],
     name: str,
 ) -> tuple[list[int], str]:
     """Return the indices of the inputs, and what has chosen them if the `rules` have not."""
     if signal.columns:
         return assign_column_roles(table, None, signal, name).data, "named in --columns"
-    if kept and set(kept) <= set(table.columns):
-        return sorted(map(table.columns.index, kept)), "inputs of the module"
-    if signal.width == len(found.data):
-        return found.data, "needed for the number of axes"
-    return [at for at, rule in enumerate(rules) if rule.role == "input"], ""
+    if kept_columns and set(kept_columns) <= set(table.columns):
+        return sorted(map(table.columns.index, kept_columns)), "inputs of the module"
+    if signal.width == len(roles.data):
+        return roles.data, "needed for the number of axes"
+    return [column for column, rule in enumerate(rules) if rule.role == "input"], ""
 
 
 def _sort_axes(table: Table, data: list[int]) -> list[int]:
     """Return the columns `data` with each sensor's axes in the order x, y, z."""
-    triples = headings.find_xyz_columns([table.columns[at] for at in data if table.columns])
-    places = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
-    return [data[places.get(at, at)] for at in range(len(data))]
+    triples = headings.find_xyz_columns([table.columns[column] for column in data if table.columns])
+    places = {
+        position: axis
+        for triple in triples
+        for position, axis in zip(sorted(triple), triple, strict=True)
+    }
+    return [data[places.get(position, position)] for position in range(len(data))]
 
 
 def _settle_labels(
     logs: Sequence[_PeekedLog],
-    found: ColumnRoles,
+    roles: ColumnRoles,
     spare: Sequence[int],
     rules: Sequence[Rule],
     signal: ColumnSelection,
@@ -248,13 +263,23 @@ def _settle_labels(
     """
     first = logs[0].table
     is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
-    if first.words is not None or found.label is not None or is_settled:
+    if first.words is not None or roles.label is not None or is_settled:
         return signal
-    marks = [at for at in spare if rules[at] in (SELDOM_CHANGING, COUNTED_TAKES)]
-    marks = [at for at in marks if rules[at] is SELDOM_CHANGING or is_stepwise(first.values[:, at])]
+    marks = [
+        candidate for candidate in spare if rules[candidate] in (SELDOM_CHANGING, COUNTED_TAKES)
+    ]
+    marks = [
+        candidate
+        for candidate in marks
+        if rules[candidate] is SELDOM_CHANGING or is_stepwise(first.values[:, candidate])
+    ]
     # Where paths give the classes, a flag that changes in a few logs is no rival to them.
     few = 0 if signal.guesses_labels else len(logs) // 4
-    changing = [at for at in marks if sum(np.ptp(x.table.values[:, at]) > 0 for x in logs) > few]
+    changing = [
+        candidate
+        for candidate in marks
+        if sum(np.ptp(x.table.values[:, candidate]) > 0 for x in logs) > few
+    ]
     if not changing:
         return signal
     column = first.name_column(changing[-1])
@@ -273,10 +298,10 @@ def _list_uses(
 ) -> tuple[ColumnUse, ...]:
     """Return the role of each column: the inputs in their order, and then the others."""
     uses: dict[str, tuple[ColumnRole, str]] = {}
-    for at in data:
-        uses[table.name_column(at)] = (
+    for column in data:
+        uses[table.name_column(column)] = (
             "input",
-            f"are {chosen_by}" if chosen_by else rules[at].reason,
+            f"are {chosen_by}" if chosen_by else rules[column].reason,
         )
     if table.label_column and not (table.columns or signal.guesses_labels or signal.label):
         uses[table.label_column] = ("unused", "hold text")
@@ -288,13 +313,13 @@ def _list_uses(
         uses[table.group_column] = ("group", "tell people, machines or sessions apart")
     if table.clock is not None:
         uses[table.clock.heading] = ("time", "hold time stamps")
-    for at, rule in enumerate(rules):
+    for column, rule in enumerate(rules):
         if rule.role == "input":
-            uses.setdefault(table.name_column(at), ("unused", f"are not {chosen_by}"))
+            uses.setdefault(table.name_column(column), ("unused", f"are not {chosen_by}"))
         elif rule.role == "label" and table.are_labels_settled:
-            uses.setdefault(table.name_column(at), ("unused", "hold other labels"))
+            uses.setdefault(table.name_column(column), ("unused", "hold other labels"))
         else:
-            uses.setdefault(table.name_column(at), (rule.role, rule.reason))
+            uses.setdefault(table.name_column(column), (rule.role, rule.reason))
     for name in table.text_columns:
         uses.setdefault(
             name, ("take", "name the takes") if headings.is_take(name) else ("unused", "hold text")
@@ -307,54 +332,62 @@ def _list_uses(
 
 def _describe_choice(
     table: Table,
-    found: ColumnRoles,
+    roles: ColumnRoles,
     rules: Sequence[Rule],
     data: Sequence[int],
     signal: ColumnSelection,
 ) -> list[str]:
     """Return notes on the columns that the rules have left out, or that are used against them."""
     left_out = defaultdict[tuple[str, str], list[str]](list)
-    for at in () if signal.columns else sorted(set(found.data).difference(data)):
-        if rules[at].role != "input" and table.name_column(at) != signal.label:
+    for column in () if signal.columns else sorted(set(roles.data).difference(data)):
+        if rules[column].role != "input" and table.name_column(column) != signal.label:
             # A column that is headed as a take's number is certainly no measurement.
-            is_certain = rules[at].role == "take" and not rules[at].may_be_sensor
+            is_certain = rules[column].role == "take" and not rules[column].may_be_sensor
             advice = "" if is_certain else "; if they are measurements, name them in --columns"
-            left_out[rules[at].reason, advice].append(table.name_column(at)[:40])
+            left_out[rules[column].reason, advice].append(table.name_column(column)[:40])
     notes = [
         f"left out columns that {reason}: {name_list(names)}{advice}"
         for (reason, advice), names in left_out.items()
     ]
-    if clocks := [table.name_column(at)[:40] for at in data if rules[at].role in ("time", "take")]:
+    if clocks := [
+        table.name_column(position)[:40]
+        for position in data
+        if rules[position].role in ("time", "take")
+    ]:
         notes.append(Code.CLOCK_IS_INPUT(columns=name_list(clocks)))
     return notes
 
 
 def _describe_flags(tables: Sequence[Table], inputs: Sequence[int]) -> list[str]:
     """Return a note on inputs of only 0 and 1 among others: a person may have marked a class so."""
-    flags = [at for at in inputs if all(np.isin(x.values[:, at], (0, 1)).all() for x in tables)]
+    flags = [
+        column
+        for column in inputs
+        if all(np.isin(x.values[:, column], (0, 1)).all() for x in tables)
+    ]
     if len(flags) in (0, len(inputs)):
         return []
-    names = name_list([tables[0].name_column(at)[:40] for at in flags])
+    names = name_list([tables[0].name_column(column)[:40] for column in flags])
     return [
         f"these inputs hold only 0 and 1: {names}; if they mark classes, a device will not have "
         "them, so name only the sensors in --columns"
     ]
 
 
-def _has_row_windows(table: Table, found: ColumnRoles) -> bool:
+def _has_row_windows(table: Table, roles: ColumnRoles) -> bool:
     if not table.columns:
-        return len(found.data) >= MIN_ROW_WINDOW
-    axes = headings.find_window_axes([table.columns[at] for at in found.data])
-    return bool(axes) and len(axes[0]) >= MIN_ROW_WINDOW and not found.times and not table.clock
+        return len(roles.data) >= MIN_ROW_WINDOW
+    axes = headings.find_window_axes([table.columns[column] for column in roles.data])
+    return bool(axes) and len(axes[0]) >= MIN_ROW_WINDOW and not roles.times and not table.clock
 
 
-def _survey_row_windows(table: Table, found: ColumnRoles, signal: ColumnSelection) -> Survey:
-    names = [table.columns[at] for at in found.data] if table.columns else []
+def _survey_row_windows(table: Table, roles: ColumnRoles, signal: ColumnSelection) -> Survey:
+    names = [table.columns[column] for column in roles.data] if table.columns else []
     count = signal.width or len(headings.find_window_axes(names))
     if is_guessed := count < 2 and not signal.width:
-        count = _count_interleaved_axes(table.values[:, found.data])
+        count = _count_interleaved_axes(table.values[:, roles.data])
     axes = "1 axis" if count == 1 else f"{count} axes"
-    note = f"each row is a window of {len(found.data) // count:,} readings of {axes}"
+    note = f"each row is a window of {len(roles.data) // count:,} readings of {axes}"
     note += "; if a reading has another number of values, give --axes" if is_guessed else ""
     return Survey(replace(signal, width=count), (), (note,))
 
@@ -367,23 +400,23 @@ def _count_interleaved_axes(windows: Array) -> int:
     """
     rows = np.nan_to_num(windows[:200].astype(np.float64), posinf=0, neginf=0)
     width = windows.shape[1]
-    counts = [each for each in range(1, _MAX_AXES + 1) if not width % each and width > 4 * each]
-    steps = {each: np.abs(rows[:, each:] - rows[:, :-each]).mean() for each in counts}
+    counts = [count for count in range(1, _MAX_AXES + 1) if not width % count and width > 4 * count]
+    steps = {stride: np.abs(rows[:, stride:] - rows[:, :-stride]).mean() for stride in counts}
     least = min(steps.values())
-    return next((each for each in counts if steps[each] <= 1.5 * least), 1)
+    return next((count for count in counts if steps[count] <= 1.5 * least), 1)
 
 
 def _measure_rate(
-    tables: Sequence[Table], found: ColumnRoles, signal: ColumnSelection, notes: list[str]
+    tables: Sequence[Table], roles: ColumnRoles, signal: ColumnSelection, notes: list[str]
 ) -> float | None:
     """Return the sample rate in hertz: the user's, or the median by the `tables`' time stamps.
 
     Returns None if neither is known. If the time's unit was guessed, `notes` gets a remark.
     """
-    if not found.times:
-        votes = Counter(at for table in tables for at in find_unusual_times(table, found))
-        found = replace(found, times=[at for at, _ in votes.most_common(1)])
-    measured = sorted(filter(None, (find_log_rate(table, found) for table in tables)))
+    if not roles.times:
+        votes = Counter(column for table in tables for column in find_unusual_times(table, roles))
+        roles = replace(roles, times=[column for column, _ in votes.most_common(1)])
+    measured = sorted(filter(None, (find_log_rate(table, roles) for table in tables)))
     if signal.rate or not measured:
         return signal.rate
     rate, guess = measured[len(measured) // 2]

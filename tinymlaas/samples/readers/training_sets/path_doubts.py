@@ -68,8 +68,8 @@ def describe_outer_folder(files: FileList, classes: Sequence[str]) -> list[str]:
         return []
     paths = [file.path for file in files.files]
     folder = Path(os.path.commonpath([path.parent for path in paths]))
-    shown = name_inside(files.root, folder)
-    if classes[0] not in shown.split("/"):
+    folder_name = name_inside(files.root, folder)
+    if classes[0] not in folder_name.split("/"):
         return []
     try:
         labels = label_files(folder, paths, None, [], are_long=not files.is_audio).labels
@@ -79,6 +79,6 @@ def describe_outer_folder(files: FileList, classes: Sequence[str]) -> list[str]:
     if len(inner_classes) < 2:
         return []
     return [
-        f"all recordings are in {shown}, so they have one class, {classes[0]!r}; if the "
+        f"all recordings are in {folder_name}, so they have one class, {classes[0]!r}; if the "
         f"classes are {name_list(inner_classes)}, give that folder as the data set"
     ]

@@ -164,15 +164,15 @@ class RecordingReader:
     @property
     def notes(self) -> tuple[str, ...]:
         """The remarks for the user on all that has been read."""
-        kept = (each for each in self._notes if each not in self._void_notes)
-        return (*dict.fromkeys(kept), *self._file_notes.summarise())
+        valid_notes = (note for note in self._notes if note not in self._void_notes)
+        return (*dict.fromkeys(valid_notes), *self._file_notes.summarise())
 
     def add_note(self, file: str, remark: str) -> None:
         """Record a `remark` on one of the files."""
         self._file_notes.add(file, remark)
 
-    def iter_recordings(self, most: int | None = None) -> Iterator[Recording]:
-        """Yield all recordings in the order of their files; of a WAV file, up to `most` samples.
+    def iter_recordings(self, max_samples: int | None = None) -> Iterator[Recording]:
+        """Yield all recordings in the order of their files; of a WAV file, up to `max_samples`.
 
         Raises:
             UsageError: many files are damaged, half of them have other columns than the rest, or
@@ -186,7 +186,9 @@ class RecordingReader:
             for file in files:
                 try:
                     log = (
-                        self._read_wav(file, most) if self._list.is_audio else self._read_log(file)
+                        self._read_wav(file, max_samples)
+                        if self._list.is_audio
+                        else self._read_log(file)
                     )
                 except UnfitLog as error:
                     unfit.append(error)
@@ -283,23 +285,23 @@ class RecordingReader:
         is_whole = np.asarray(np.isfinite(log.rows).all(axis=1))
         if log.labels is not None and log.labels.dtype.kind == "f":
             is_whole &= np.isfinite(log.labels)
-        if lacking := np.count_nonzero(~is_whole):
-            self.add_note(log.name, f"left out {lacking:,} rows with missing values")
+        if incomplete_count := np.count_nonzero(~is_whole):
+            self.add_note(log.name, f"left out {incomplete_count:,} rows with missing values")
         return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
-    def _read_wav(self, file: DataFile, most: int | None) -> Log:
+    def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
         with open_wav(file.path) as wav:
-            samples = np.concatenate(list(wav.mono_blocks(self.rate, most)))
+            samples = np.concatenate(list(wav.mono_blocks(self.rate, max_samples)))
             original = None
             if self.rate and wav.rate != self.rate:
                 self.add_note(file.name, resampled_note(wav.rate, self.rate))
-                if most is None and self._original_room >= wav.frames:
+                if max_samples is None and self._original_room >= wav.frames:
                     self._original_room -= wav.frames
                     nearest = np.linspace(0, wav.frames - 1, len(samples), dtype=np.int32)
                     original = Original(wav.read_mono(0, wav.frames)[:, None], nearest)
         labels, groups = (
-            None if each is None else np.broadcast_to(each, len(samples))
-            for each in (file.label, file.group)
+            None if name is None else np.broadcast_to(name, len(samples))
+            for name in (file.label, file.group)
         )
         return Log(
             file.name, samples[:, None], labels, groups, has_row_labels=False, original=original
@@ -443,20 +445,20 @@ def _read_values(log: Log, pieces: Sequence[Piece]) -> Array:
     Raises:
         UsageError: it has none, or they are text or too large.
     """
-    stated = [piece for piece in pieces if piece.row.is_used and piece.row.label]
-    if not stated and not log.has_row_labels:
+    labelled_pieces = [piece for piece in pieces if piece.row.is_used and piece.row.label]
+    if not labelled_pieces and not log.has_row_labels:
         raise UsageError(f"{log.name}: has no values to predict: give --regression their column")
     values = np.full(len(log.rows), np.nan)
-    where = log.name
+    location = log.name
     try:
         if log.labels is not None and any(x.row.is_used and not x.row.label for x in pieces):
             values[:] = (log.labels[:1] if is_constant(log.labels) else log.labels).astype("f8")
-        for piece in stated:
-            where = piece.row.place or log.name
+        for piece in labelled_pieces:
+            location = piece.row.place or log.name
             values[piece.first : piece.end] = float(str(piece.row.label).replace(",", "."))
     except ValueError:
         raise UsageError(
-            f"{where}: --regression needs numbers to predict, but found text: name a column of "
+            f"{location}: --regression needs numbers to predict, but found text: name a column of "
             "classes with --label-column instead"
         ) from None
     if (np.abs(values) > MAX_MAGNITUDE).any():

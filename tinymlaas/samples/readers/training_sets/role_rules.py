@@ -55,10 +55,10 @@ class Column:
 
     def holds_for_tables(self, test: Callable[[Table], object]) -> bool:
         """Return the same for a `test` that needs other columns too."""
-        for own in self.classes:
-            failures = (table for table in own if not test(table))
+        for tables in self.classes:
+            failures = (table for table in tables if not test(table))
             # Skip the tolerated failures; one more decides, and the other logs need no test.
-            if any(islice(failures, int(_MAX_ODD_SHARE * len(own)), None)):
+            if any(islice(failures, int(_MAX_ODD_SHARE * len(tables)), None)):
                 return False
         return bool(self.classes)
 
@@ -71,7 +71,7 @@ class Column:
     @property
     def values(self) -> list[Array]:
         """Its values in each log."""
-        return [table.values[:, self.at] for own in self.classes for table in own]
+        return [table.values[:, self.at] for tables in self.classes for table in tables]
 
 
 @dataclass(frozen=True)
@@ -123,14 +123,16 @@ def _rises(column: Column) -> bool:
 
 def _follows_clock(column: Column) -> bool:
     def follows(table: Table) -> bool:
-        own = table.values[:, column.at]
-        return any(patterns.follows_steps(own, table.values[:, x]) for x in column.by_heading.times)
+        readings = table.values[:, column.at]
+        return any(
+            patterns.follows_steps(readings, table.values[:, x]) for x in column.by_heading.times
+        )
 
     return column.holds_for_tables(follows)
 
 
 def _is_constant_in_each_file(column: Column) -> bool:
-    levels = {float(each[0]) for each in column.values}
+    levels = {float(readings[0]) for readings in column.values}
     return len(levels) > 1 and column.holds(lambda x: not np.ptp(x))
 
 
@@ -188,24 +190,30 @@ RULES = (
 
 
 def judge_columns(
-    classes: Sequence[Sequence[Table]], found: ColumnRoles, *, has_samples: bool
+    classes: Sequence[Sequence[Table]], roles: ColumnRoles, *, has_samples: bool
 ) -> list[Rule]:
     """Return the rule for each column of tables with one layout, which are given by class."""
     first = classes[0][0]
-    lengths = [len(table.values) for own in classes for table in own]
+    lengths = [len(table.values) for tables in classes for table in tables]
     min_rows = _MIN_ROWS
     if sum(lengths) >= 2 * _MIN_ROWS:
         min_rows = int(np.clip(np.median(lengths), 4, _MIN_ROWS))
-    judged = [[table for table in own if len(table.values) >= min_rows] for own in classes]
-    judged = [own for own in judged if own]
-    axes = {at for each in headings.find_xyz_columns(first.columns) for at in each}
+    judged_classes = [
+        [table for table in tables if len(table.values) >= min_rows] for tables in classes
+    ]
+    judged_classes = [tables for tables in judged_classes if tables]
+    axes = {position for triple in headings.find_xyz_columns(first.columns) for position in triple}
     rules = [x for x in RULES if (x.for_samples if has_samples else x.for_logs)]
-    chosen = []
-    for at in range(first.values.shape[1]):
-        column = Column(at, first.name_column(at), judged, found, is_axis=at in axes)
+    column_rules = []
+    for index in range(first.values.shape[1]):
+        column = Column(
+            index, first.name_column(index), judged_classes, roles, is_axis=index in axes
+        )
         with np.errstate(all="ignore"):
-            chosen.append(next(rule for rule in rules if rule.test(column)))
-    if any(rule.role == "input" for rule in chosen):
-        return chosen
-    spared = [at for at, rule in enumerate(chosen) if rule.may_be_sensor] or found.data
-    return [READING if at in spared else rule for at, rule in enumerate(chosen)]
+            column_rules.append(next(rule for rule in rules if rule.test(column)))
+    if any(rule.role == "input" for rule in column_rules):
+        return column_rules
+    spared = [
+        position for position, rule in enumerate(column_rules) if rule.may_be_sensor
+    ] or roles.data
+    return [READING if position in spared else rule for position, rule in enumerate(column_rules)]

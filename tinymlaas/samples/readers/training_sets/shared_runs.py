@@ -56,12 +56,15 @@ def find_runs(signals: Sequence[Array]) -> list[Runs]:
         hasher.hash_signal(signal, _adapt_resolution(usual_resolution, signal, smallest))
         for signal, smallest in zip(signals, smallest_steps, strict=True)
     ]
-    hashes = np.concatenate([each.ids for each in hashed])
+    hashes = np.concatenate([runs.ids for runs in hashed])
     ids = np.arange(len(hashes))
     if _has_repeats(hashes):
         ids = np.unique(hashes, return_inverse=True)[1]
-    parts = np.split(ids, np.cumsum([len(each.ids) for each in hashed[:-1]], dtype=int))
-    return [Runs(own, x.starts, x.ends) for own, x in zip(parts, hashed, strict=True)]
+    parts = np.split(ids, np.cumsum([len(runs.ids) for runs in hashed[:-1]], dtype=int))
+    return [
+        Runs(ids_of_signal, x.starts, x.ends)
+        for ids_of_signal, x in zip(parts, hashed, strict=True)
+    ]
 
 
 class _RunHasher:
@@ -76,14 +79,14 @@ class _RunHasher:
     def hash_signal(self, signal: Array, resolution: Array) -> Runs:
         firsts = range(0, len(signal), _CHUNK_READINGS)
         chunks = [self._hash_chunk(signal, first, resolution) for first in firsts]
-        hashes = np.concatenate([each.ids for each in chunks])
-        starts = np.concatenate([each.starts for each in chunks])
-        ends = np.concatenate([each.ends for each in chunks])
-        kept = ~_is_periodic(hashes, starts)
+        hashes = np.concatenate([chunk.ids for chunk in chunks])
+        starts = np.concatenate([chunk.starts for chunk in chunks])
+        ends = np.concatenate([chunk.ends for chunk in chunks])
+        is_kept = ~_is_periodic(hashes, starts)
         if self._stride > 1:  # the runs beside the kept ones are probably shared too
             starts = np.maximum(starts - 4 * self._stride, 0)
             ends = np.minimum(ends + 4 * self._stride, len(signal))
-        return Runs(hashes[kept], starts[kept], ends[kept])
+        return Runs(hashes[is_kept], starts[is_kept], ends[is_kept])
 
     def _hash_chunk(self, signal: Array, first: int, resolution: Array) -> Runs:
         """Return the runs that start in the chunk at reading `first`, with hashes as `ids`."""
@@ -104,8 +107,10 @@ class _RunHasher:
         hashes = (sums.take(ends, mode="clip") - sums[:count]) * self._inverses[:count]
         # NumPy divides by one number, and selects by indices, far faster than with % and a mask.
         upper_halves = hashes >> np.uint64(32)
-        kept = np.flatnonzero(fits & (upper_halves // self._stride * self._stride == upper_halves))
-        return Runs(hashes[kept], starts[kept] + first, ends[kept] + first)
+        kept_runs = np.flatnonzero(
+            fits & (upper_halves // self._stride * self._stride == upper_halves)
+        )
+        return Runs(hashes[kept_runs], starts[kept_runs] + first, ends[kept_runs] + first)
 
 
 def _list_steps(signal: Array) -> Array:
@@ -126,20 +131,22 @@ def _measure_resolution(smallest_steps: Array) -> Array:
     return np.array([np.quantile(axis, 0.1) if len(axis) else np.inf for axis in moving])
 
 
-def _adapt_resolution(usual: Array, signal: Array, smallest: Array) -> Array:
-    """Raise the `usual` resolution for a coarse `signal`, such as 8-bit sound among 16-bit sounds.
+def _adapt_resolution(usual_resolution: Array, signal: Array, smallest: Array) -> Array:
+    """Raise the `usual_resolution` for a coarse `signal`, such as 8-bit among 16-bit sounds.
 
     The flicker of its last bit would otherwise count as lively. The factor is a power of two, so
     that a copy gets the same one. `smallest` has the signal's smallest steps.
     """
-    is_coarse = smallest > _MIN_COARSE_FACTOR * usual
+    is_coarse = smallest > _MIN_COARSE_FACTOR * usual_resolution
     if not is_coarse.any():
-        return usual
+        return usual_resolution
     steps = _list_steps(signal)
     on_grid = np.count_nonzero((steps > 0) & (steps < 1.5 * smallest), axis=0)
     is_coarse &= on_grid >= np.maximum(np.count_nonzero(steps, axis=0) / 2, _MIN_GRID_STEPS)
-    resolution = usual.copy()
-    resolution[is_coarse] *= 2 ** np.rint(np.log2(smallest[is_coarse] / usual[is_coarse]))
+    resolution = usual_resolution.copy()
+    resolution[is_coarse] *= 2 ** np.rint(
+        np.log2(smallest[is_coarse] / usual_resolution[is_coarse])
+    )
     return resolution
 
 

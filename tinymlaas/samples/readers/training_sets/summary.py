@@ -21,56 +21,56 @@ class Share(NamedTuple):
     readings: int
 
 
-def summarise_recordings(found: DataSet) -> DataSetSummary:
+def summarise_recordings(data_set: DataSet) -> DataSetSummary:
     """Return the classes, takes, rate, columns and notes of a data set."""
-    shares = list(_iter_shares(found))
-    recordings = found.recordings
-    lengths = sorted(len(each.readings) for each in recordings)
+    shares = list(_iter_shares(data_set))
+    recordings = data_set.recordings
+    lengths = sorted(len(recording.readings) for recording in recordings)
     return DataSetSummary(
-        kind="audio" if found.is_audio else "sensor",
-        files=len({each.file for each in recordings}),
+        kind="audio" if data_set.is_audio else "sensor",
+        files=len({recording.file for recording in recordings}),
         recordings=len(recordings),
-        splits=tuple(dict.fromkeys(each.split for each in recordings if each.split)),
-        classes=found.classes,
-        groups=found.groups,
-        rate=found.rate,
+        splits=tuple(dict.fromkeys(recording.split for recording in recordings if recording.split)),
+        classes=data_set.classes,
+        groups=data_set.groups,
+        rate=data_set.rate,
         width=recordings[0].readings.shape[1],
-        axes=found.axes,
-        columns=found.columns,
+        axes=data_set.axes,
+        columns=data_set.columns,
         lengths=(lengths[0], lengths[len(lengths) // 2], lengths[-1]),
-        parts=sum_shares(shares, found.classes),
+        parts=sum_shares(shares, data_set.classes),
         notes=(
-            *found.notes,
-            *_list_doubts(shares, has_labels=bool(found.classes) or found.has_values),
+            *data_set.notes,
+            *_list_doubts(shares, has_labels=bool(data_set.classes) or data_set.has_values),
         ),
     )
 
 
-def _iter_shares(found: DataSet) -> Iterator[Share]:
-    for each in found.recordings:
-        if each.labels is None:
-            yield Share(each.split, "", str(each.group), len(each.readings))
+def _iter_shares(data_set: DataSet) -> Iterator[Share]:
+    for recording in data_set.recordings:
+        if recording.labels is None:
+            yield Share(recording.split, "", str(recording.group), len(recording.readings))
             continue
-        for label, count in zip(*np.unique(each.labels, return_counts=True), strict=True):
-            name = found.classes[label] if label >= 0 else ""
-            yield Share(each.split, name, str(each.group), int(count))
+        for label, count in zip(*np.unique(recording.labels, return_counts=True), strict=True):
+            name = data_set.classes[label] if label >= 0 else ""
+            yield Share(recording.split, name, str(recording.group), int(count))
 
 
 def sum_shares(shares: Iterable[Share], classes: Sequence[str]) -> tuple[DataSetPart, ...]:
     """Add up the `shares` for each class and split."""
     parts = defaultdict[tuple[str, str], list[Share]](list)
-    for each in shares:
-        parts[each.split, each.label].append(each)
-    order = {name: at for at, name in enumerate(classes)}
+    for share in shares:
+        parts[share.split, share.label].append(share)
+    order = {name: position for position, name in enumerate(classes)}
     return tuple(
         DataSetPart(
             split=split,
             label=label,
-            recordings=len(own),
-            readings=sum(each.readings for each in own),
-            groups=len({each.group for each in own} - {""}),
+            recordings=len(part_shares),
+            readings=sum(member.readings for member in part_shares),
+            groups=len({member.group for member in part_shares} - {""}),
         )
-        for (split, label), own in sorted(
+        for (split, label), part_shares in sorted(
             parts.items(), key=lambda x: (order.get(x[0][1], -1), x[0][0])
         )
     )
@@ -83,9 +83,9 @@ def _list_doubts(shares: Sequence[Share], *, has_labels: bool) -> Iterator[str]:
             "no labels were found: name their column with --label-column, or their place in the "
             "files' paths with --file-pattern '{label}_*'"
         )
-    pairs = {(each.group, each.split) for each in shares}
+    pairs = {(share.group, share.split) for share in shares}
     if shared := sorted(
         x for x, count in Counter(group for group, _ in pairs).items() if count > 1
     ):
-        more = f" and {len(shared) - 1:,} more are" if shared[1:] else " is"
-        yield f"the group {shared[0]}{more} in several splits, so a test on them is too easy"
+        remainder = f" and {len(shared) - 1:,} more are" if shared[1:] else " is"
+        yield f"the group {shared[0]}{remainder} in several splits, so a test on them is too easy"

@@ -141,7 +141,10 @@ class DataSet:
     @property
     def window(self) -> int | None:
         """The window length, if all recordings are pre-cut windows of one length; else None."""
-        lengths = {len(each.readings) if each.is_window else None for each in self.recordings}
+        lengths = {
+            len(recording.readings) if recording.is_window else None
+            for recording in self.recordings
+        }
         return lengths.pop() if len(lengths) == 1 else None
 
     def cut_windows(self, length: int, step: int | None = None, *, pad: bool = False) -> Windows:
@@ -157,7 +160,7 @@ class DataSet:
         width = self.recordings[0].readings.shape[1]
         if length < 1 or step < 1:
             raise UsageError("a window and its step have at least one reading each")
-        sizes = np.array([len(each.readings) for each in self.recordings])
+        sizes = np.array([len(member.readings) for member in self.recordings])
         counts = np.maximum((sizes - length) // step + 1, int(pad))
         if (total := int(counts.sum())) * length * width > MAX_VALUES:
             raise UsageError(
@@ -176,14 +179,18 @@ class DataSet:
         is_mixed = np.zeros(len(x), bool)
         values = np.zeros(len(x), np.float32) if self.has_values else None
         edges = np.searchsorted(owners, range(len(starts) + 1))
-        for at, (recording, own) in enumerate(zip(self.recordings, starts, strict=True)):
-            rows = slice(edges[at], edges[at + 1])
-            _copy_windows(recording, own, x[rows], labels[rows], is_mixed[rows])
+        for index, (recording, window_starts) in enumerate(
+            zip(self.recordings, starts, strict=True)
+        ):
+            rows = slice(edges[index], edges[index + 1])
+            _copy_windows(recording, window_starts, x[rows], labels[rows], is_mixed[rows])
             if values is not None and recording.values is not None:
-                values[rows] = recording.values[np.minimum(own + length, sizes[at]) - 1]
-        numbers = {name: at for at, name in enumerate(self.groups)}
-        groups = np.array([numbers[each.group or ""] for each in self.recordings])
-        is_test = np.array([is_for_testing(each.split) for each in self.recordings])
+                values[rows] = recording.values[
+                    np.minimum(window_starts + length, sizes[index]) - 1
+                ]
+        numbers = {name: number for number, name in enumerate(self.groups)}
+        groups = np.array([numbers[member.group or ""] for member in self.recordings])
+        is_test = np.array([is_for_testing(member.split) for member in self.recordings])
         overlap = max(length / step, 1.0) if counts.max() > 1 else 1.0
         return Windows(
             x, labels, groups[owners], owners, is_test[owners], is_mixed, overlap, values
@@ -211,18 +218,20 @@ def has_named_groups(data: DataSet) -> bool:
     the groups were stated.
     """
     recordings = data.recordings
-    groups = {each.group for each in recordings}
+    groups = {recording.group for recording in recordings}
     if (
         data.groups_are_takes
         or len(groups) < 2
-        or all(each.group == each.file for each in recordings)
+        or all(recording.group == recording.file for recording in recordings)
     ):
         return False
     if data.has_stated_groups or recordings[0].is_window:
         return True
-    if any(each.labels is not None and np.ptp(each.labels) for each in recordings):
+    if any(recording.labels is not None and np.ptp(recording.labels) for recording in recordings):
         return True
-    return len({(each.group, each.file, class_of(each)) for each in recordings}) > len(groups)
+    return len(
+        {(recording.group, recording.file, class_of(recording)) for recording in recordings}
+    ) > len(groups)
 
 
 def _copy_windows(
@@ -259,13 +268,15 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         if unpacked.is_dir() and options.folder_choice.takes_lists:
             labels = _find_label_lists(root, everything, options)
         splits = _open_splits_leniently(unpacked, options, labels, notes)
-        if arrays := [(x.name, own.pack()) for x, own in splits if isinstance(own, ArrayFolder)]:
+        if arrays := [
+            (x.name, folder.pack()) for x, folder in splits if isinstance(folder, ArrayFolder)
+        ]:
             return read_arrays(arrays, options, notes)
         files = _list_files(unpacked, paths, splits, labels, options, notes)
         reader = RecordingReader(files, options)
         recordings = _collect(reader.iter_recordings(), path)
-    if reader.is_audio and (others := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
-        notes.append(describe_left_out(others, "only WAV files are read, so convert them"))
+    if reader.is_audio and (other_sounds := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
+        notes.append(describe_left_out(other_sounds, "only WAV files are read, so convert them"))
     if archives := [*filter(file_types.NPZ.has_suffix, paths)]:
         notes.append(describe_left_out(archives, "a .npz file is read only if it is given alone"))
     if not recordings:
@@ -337,7 +348,7 @@ def _list_files(
         UsageError: they are not all WAV files or all logs, or a row of the index is wrong.
     """
     root = path if path.is_dir() else path.parent
-    usable = [(x, own) for x, own in splits if isinstance(own, Folder | LogFolder)]
+    usable = [(x, folder) for x, folder in splits if isinstance(folder, Folder | LogFolder)]
     files = data_set_files.list_by_paths(root, usable)
     files = replace(files, notes=[*notes, *files.notes])
     notes.clear()
@@ -351,20 +362,20 @@ def _list_files(
         index_notes += find_sensor_doubts(files, has_pattern=True)
         files = replace(files, notes=index_notes, is_exact=True)
         return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
-    if any(isinstance(own, PictureFolder) for _, own in splits):
+    if any(isinstance(folder, PictureFolder) for _, folder in splits):
         raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
-    if len(usable) < len(splits) or len({type(own) for _, own in usable}) > 1:
+    if len(usable) < len(splits) or len({type(folder) for _, folder in usable}) > 1:
         raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
     has_pattern = options.file_pattern is not None
-    listed = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
-    if listed is None:
+    listed_files = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
+    if listed_files is None:
         files = replace(files, notes=[*files.notes, *(() if labels.rows else labels.notes)])
         used_lists = set()
-    files = listed or files
+    files = listed_files or files
     doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=options.as_in_0_5)
     files = replace(files, doubts=doubts)
-    why = "no list or track gives a class" if listed else None
-    return data_set_files.name_unused_files(files, paths, used_lists, why)
+    reason = "no list or track gives a class" if listed_files else None
+    return data_set_files.name_unused_files(files, paths, used_lists, reason)
 
 
 def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
@@ -383,7 +394,9 @@ def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
 
 
 def _are_short(recordings: Sequence[Recording], rate: float | None) -> bool:
-    seconds = np.median([len(each.readings) for each in recordings]) / (rate or _USUAL_RATE)
+    seconds = np.median([len(recording.readings) for recording in recordings]) / (
+        rate or _USUAL_RATE
+    )
     return bool(seconds <= _MAX_TAKE_SECONDS)
 
 
@@ -404,16 +417,18 @@ def open_splits(
         UsageError: see `open_samples`.
     """
     if path.is_dir():
-        splits = sorted(list_splits(path, notes), key=lambda each: not each.is_training)
+        splits = sorted(list_splits(path, notes), key=lambda candidate: not candidate.is_training)
         splits = [replace(split, without=without) for split in splits]
         choice = replace(options.folder_choice, labelled=labelled)
         return [(split, open_split(split, "data set", choice, [])) for split in splits]
     if not path.exists():
         raise UsageError(f"there is no file or folder {path}")
-    whole = Split("", path.parent)
+    only_split = Split("", path.parent)
     if is_wav_file(path):
-        return [(whole, Folder.from_files(path.parent, [path], "data set", None, spread=False))]
-    return [(whole, LogFolder(path.parent, [path], None))]
+        return [
+            (only_split, Folder.from_files(path.parent, [path], "data set", None, spread=False))
+        ]
+    return [(only_split, LogFolder(path.parent, [path], None))]
 
 
 def read_arrays(
@@ -439,29 +454,33 @@ def read_arrays(
             continue
         read = read_array_recordings(file, split, own_rows, options, MAX_VALUES // len(files))
         index += read.index
-        for each in read.recordings:
-            has_groups |= each.group is not None
-            is_own_group = each.split and each.group is None
+        for recording in read.recordings:
+            has_groups |= recording.group is not None
+            is_own_group = recording.split and recording.group is None
             recordings.append(
-                replace(each, group=f"{each.split}/{file.name}") if is_own_group else each
+                replace(recording, group=f"{recording.split}/{file.name}")
+                if is_own_group
+                else recording
             )
         rate = rate or read.rate
         notes = notes + read.notes
         resolution = resolution or read.resolution
-    if len({each.readings.shape[1] for each in recordings}) > 1:
+    if len({member.readings.shape[1] for member in recordings}) > 1:
         raise UsageError(f"{files[0][1].name}: its splits have different numbers of axes")
-    found = replace(
+    data_set = replace(
         number_classes_and_groups(recordings), has_stated_groups=has_groups, index=index
     )
-    return replace(found, rate=rate, resolution=resolution, notes=(*notes, *found.notes))
+    return replace(data_set, rate=rate, resolution=resolution, notes=(*notes, *data_set.notes))
 
 
 def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
     collected = []
     value_count = 0
-    for each in recordings:
-        collected.append(replace(each, readings=each.readings.astype(np.float32, copy=False)))
-        if (value_count := value_count + each.readings.size) > MAX_VALUES:
+    for recording in recordings:
+        collected.append(
+            replace(recording, readings=recording.readings.astype(np.float32, copy=False))
+        )
+        if (value_count := value_count + recording.readings.size) > MAX_VALUES:
             raise UsageError(
                 f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
                 "--file-pattern, or give a lower --rate"
@@ -476,40 +495,46 @@ def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
     """
     recordings, notes = _unify_spellings(recordings)
     # If any log has a label column, only the labels in such columns count as classes.
-    trusted = [each for each in recordings if each.has_row_labels] or recordings
-    names = {name for each in trusted for name in each.classes} - {""}
+    trusted = [recording for recording in recordings if recording.has_row_labels] or recordings
+    names = {name for recording in trusted for name in recording.classes} - {""}
     recordings = [x if names & {*x.classes} else replace(x, labels=None) for x in recordings]
     are_numbers = all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in names)
     classes = tuple(sorted(names, key=int) if are_numbers else sorted(names))
-    numbers = {name: at for at, name in enumerate(classes)}
+    numbers = {name: number for number, name in enumerate(classes)}
     result = []
-    for each, group in zip(recordings, _choose_groups(recordings), strict=True):
-        labels = each.labels
+    for original, group in zip(recordings, _choose_groups(recordings), strict=True):
+        labels = original.labels
         if labels is not None:
-            table = np.array([numbers.get(name, UNLABELLED) for name in each.classes], np.int32)
+            table = np.array([numbers.get(name, UNLABELLED) for name in original.classes], np.int32)
             is_constant = len(table) == 1
             labels = np.broadcast_to(table, labels.shape) if is_constant else table[labels]
-        result.append(replace(each, labels=labels, classes=classes, group=group))
-    groups = tuple(dict.fromkeys(str(each.group) for each in result))
-    lacking = [x.file for x in recordings if classes and (x.labels is None or "" in x.classes)]
-    notes += [f"left out readings without a label, first in {lacking[0]}"] if lacking else []
+        result.append(replace(original, labels=labels, classes=classes, group=group))
+    groups = tuple(dict.fromkeys(str(recording.group) for recording in result))
+    unlabelled_files = [
+        x.file for x in recordings if classes and (x.labels is None or "" in x.classes)
+    ]
+    notes += (
+        [f"left out readings without a label, first in {unlabelled_files[0]}"]
+        if unlabelled_files
+        else []
+    )
     return DataSet(result, tuple(map(path_text, classes)), groups, None, notes=tuple(notes))
 
 
 def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], list[str]]:
     """Give classes and groups that differ only in letter case their first spelling; add a note."""
-    classes = _find_respellings(name for each in recordings for name in each.classes)
-    groups = _find_respellings(each.group for each in recordings if each.group)
+    classes = _find_respellings(name for recording in recordings for name in recording.classes)
+    groups = _find_respellings(recording.group for recording in recordings if recording.group)
     if not (both := classes | groups):
         return list(recordings), []
     other, first = next(iter(both.items()))
     return [
         replace(
-            each,
-            classes=tuple(classes.get(name, name) for name in each.classes),
-            group=each.group and groups.get(each.group, each.group),
+            recording,
+            classes=tuple(classes.get(name, name) for name in recording.classes),
+            group=recording.group and groups.get(recording.group, recording.group),
         )
-        for each in recordings
+        for recording in recordings
     ], [path_text(f"names such as {first!r} and {other!r} were treated as one name")]
 
 
@@ -517,16 +542,20 @@ def _find_respellings(names: Iterable[str]) -> dict[str, str]:
     firsts = dict[str, str]()
     # The case of a single letter may be what tells two gestures apart.
     words = (name for name in dict.fromkeys(names) if not _SINGLE_LETTER.search(name))
-    found = {name: firsts.setdefault(name.casefold(), name) for name in words}
-    return {name: first for name, first in found.items() if name != first}
+    spellings = {name: firsts.setdefault(name.casefold(), name) for name in words}
+    return {name: first for name, first in spellings.items() if name != first}
 
 
 def _choose_groups(recordings: Sequence[Recording]) -> list[str]:
     """Return a group name for each recording: its own `group`, or else its file or folder."""
-    paths = [each.file.removeprefix(f"{each.split}/") for each in recordings]
-    chosen = choose_file_groups(paths, [each.classes for each in recordings])
+    paths = [recording.file.removeprefix(f"{recording.split}/") for recording in recordings]
+    file_groups = choose_file_groups(paths, [recording.classes for recording in recordings])
     return [
         # A file keeps its split in its group's name, and a folder does not.
-        each.group if each.group is not None else each.file if own == path else own
-        for each, path, own in zip(recordings, paths, chosen, strict=True)
+        recording.group
+        if recording.group is not None
+        else recording.file
+        if file_group == path
+        else file_group
+        for recording, path, file_group in zip(recordings, paths, file_groups, strict=True)
     ]
