@@ -416,8 +416,16 @@ AnyFolder = Folder | PictureFolder | LogFolder | ArrayFolder
 class FolderChoice:
     """Which files of a folder are read, and how they are labelled; see `open_samples`.
 
-    With `names_are_classes`, one log may be a class although no model confirms its name. With
-    `as_in_0_5`, lists of labels are not read, and classes that file names merge stay merged.
+    Attributes:
+        most: The largest number of files to read; None for all.
+        labelled: Whether the files get classes.
+        spread: Whether the files come from all over the folder, and are not its first.
+        classes: The model's classes, if they are known.
+        pattern: The user's ``--file-pattern``.
+        grouped: Whether the groups in the files' paths are read.
+        names_are_classes: Whether one log may be a class although no model confirms its name.
+        as_in_0_5: Whether lists of labels are ignored, and classes that file names merge stay
+            merged.
     """
 
     most: int | None = None

@@ -70,14 +70,21 @@ MAX_OUT_BYTES = 256 << 20  # of samples that leave the sandbox to be run
 
 @dataclass(frozen=True)
 class Samples:
-    """Samples, each with one array for each input, in its shape; `labels` has one class per sample.
+    """Samples for a model, with their labels and what else is known about them.
 
-    `remarks` tell the user how the file was read. `unlabelled` says why possible labels were not
-    read. `output` is the number of the output that the labels are for. If they are windows of a
-    recording, each of its steps is in `overlap` of them. If they come from several files, these
-    begin at the samples `starts`, before which a stream is reset. `columns` are the headings of
-    a table's values, in the order in which the model gets them. `groups` have the person,
-    machine or recording that goes with each label, as an index into `group_names`.
+    Attributes:
+        samples: For each sample, one array for each input, in its shape.
+        labels: One class for each sample.
+        remarks: Notes for the user on how the file was read.
+        unlabelled: Why possible labels were not read.
+        output: The number of the output that the labels are for.
+        overlap: In how many samples each step of a recording is, if they are its windows.
+        starts: The samples at which files begin, if there are several; a stream is reset there.
+        words: If not empty, the `labels` are indices into these; see `Labels`.
+        truth: In place of `labels`, if it is more than one class for each sample.
+        columns: The headings of a table's values, in the order in which the model gets them.
+        groups: The person, machine or recording of each label, as an index into `group_names`.
+        group_names: The names of the groups.
     """
 
     samples: list[list[Array]]
@@ -87,8 +94,8 @@ class Samples:
     output: int = 0
     overlap: float = 1.0
     starts: tuple[int, ...] = ()
-    words: tuple[str, ...] = ()  # see `Labels`
-    truth: Truth | None = None  # in place of `labels`, if it is more than one class each
+    words: tuple[str, ...] = ()
+    truth: Truth | None = None
     columns: tuple[str, ...] = ()
     groups: Array | None = None
     group_names: tuple[str, ...] = ()
@@ -110,9 +117,25 @@ class Samples:
 
 @dataclass(frozen=True)
 class LoadResult:
-    """The result of loading samples in the sandbox: one array for each model input.
+    """The result of loading samples in the sandbox.
 
-    If the sandbox needs another part of the file first, `lack` has that byte range instead.
+    Attributes:
+        inputs: One array for each model input, with a row for each sample.
+        labels: One class for each sample.
+        remarks: Notes for the user on how the file was read.
+        unlabelled: Why possible labels were not read.
+        lack: The byte range that the sandbox needs first; there is then no other result.
+        output: The number of the output that the labels are for.
+        places: The samples' numbers in the file, unless they are its first.
+        overlap: In how many samples each step of a recording is, if they are its windows.
+        starts: The samples at which the files of a folder begin.
+        by_rows: Whether the labels come from the logs' rows, and not from their paths.
+        total: The number of samples in all parts of one audio file.
+        words: If not empty, the `labels` are indices into these; see `Labels`.
+        truth: In place of `labels`, if it is more than one class for each sample.
+        columns: The headings of a table's values, in the order in which the model gets them.
+        groups: The person, machine or recording of each label, as an index into `group_names`.
+        group_names: The names of the groups.
     """
 
     inputs: list[Array]
@@ -121,10 +144,10 @@ class LoadResult:
     unlabelled: str = ""
     lack: MissingRange | None = None
     output: int = 0
-    places: Array | None = None  # the samples' numbers in the file, unless they are its first
+    places: Array | None = None
     overlap: float = 1.0
-    starts: Array | None = None  # see `Clips`
-    by_rows: bool = False  # see `LogFiles`
+    starts: Array | None = None
+    by_rows: bool = False
     total: int = 0
     words: tuple[str, ...] = ()
     truth: Truth | None = None

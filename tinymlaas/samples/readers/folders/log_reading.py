@@ -47,12 +47,19 @@ class LogFile:
 
 @dataclass(frozen=True)
 class Log:
-    """The `rows` of a sensor's log, with what is known about each.
+    """The rows of a sensor's log, with what is known about each.
 
-    `labels` has each row's class, `groups` its person or machine, and `takes` its repetition.
-    `span` has the earliest and the latest time stamp. `original` is set if it was resampled.
-    `has_row_labels` and `has_row_groups` say that these come from columns, and not from its path.
-    `source` is None unless it is a table.
+    Attributes:
+        name: The file's name, for messages.
+        rows: Its readings or samples, as [rows, values].
+        labels: Each row's class.
+        groups: Each row's person or machine.
+        has_row_labels: Whether the labels come from a column, and not from its path.
+        takes: Each row's repetition.
+        span: The earliest and the latest time stamp, in the log's own unit.
+        original: Its readings as they were, if it was resampled.
+        has_row_groups: Whether the groups come from a column, and not from its path.
+        source: Where the rows are in the file; None unless it is a table.
     """
 
     name: str

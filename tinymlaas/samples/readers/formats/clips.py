@@ -30,13 +30,18 @@ _RATE_TOLERANCE = 0.02
 
 @dataclass(frozen=True)
 class CutSettings:
-    """How recordings are cut: into the hops of a `window`, or else into clips.
+    """How recordings are cut: into the hops of a window, or else into clips.
 
-    `limit` counts the files of a folder, or the hops or clips of one file. Of one file only a part
-    may be read: from the hop or clip number `first` on, about `at_once` of the file's samples.
-    A `stream` without a window takes hops too. An `aligned` file has silence put before it so that
-    it ends with a hop, as the files of a folder do; a `padded` one has it put after it. Audio is
-    played at exactly `rate` Hz, if that is given.
+    Attributes:
+        window: The window of a streaming module, if it has one.
+        limit: The largest number of a folder's files, or of one file's hops or clips.
+        first: The number of the hop or clip at which reading one file begins.
+        at_once: About how many of that file's samples are read; None for all.
+        stream: Whether the module is a stream, which takes hops even without a window.
+        aligned: Whether silence is put before a file so that it ends with a hop, as a folder's
+            files do.
+        padded: Whether that silence is put after it.
+        rate: The exact rate in hertz at which audio is played, if the user gave one.
     """
 
     window: Window | None = None

@@ -60,9 +60,18 @@ def resampled_note(rate: int, target_rate: float) -> str:
 
 @dataclass(frozen=True)
 class Wav:
-    """An open WAV file, with `frames` of one sample per channel from byte `start` on.
+    """An open WAV file.
 
-    A sample takes `width` bytes, of which the lowest `unused` are padding.
+    Attributes:
+        file: The file to read from.
+        name: Its name, for messages.
+        rate: Its sample rate in hertz.
+        channels: The number of its channels.
+        width: The bytes that one sample takes.
+        floats: Whether the samples are floats, and not integers.
+        start: The offset in bytes of the first frame.
+        frames: The number of frames, each with one sample for each channel.
+        unused: How many of a sample's lowest bytes are padding.
     """
 
     file: _SeekableFile

@@ -49,11 +49,17 @@ _MAX_AXES = 12
 
 @dataclass(frozen=True)
 class Survey:
-    """What a look at a data set's logs has found: the columns and the rate to read (`signal`).
+    """What a look at a data set's logs has found.
 
-    `axes` are the names of those columns, and `notes` explain the choice to the user. `columns`
-    has the role of every column. `tables` are the logs that need not be parsed again, by their
-    names. See `Table` for the others.
+    Attributes:
+        signal: The columns and the rate to read.
+        axes: The names of those columns.
+        notes: Explanations of that choice for the user.
+        is_sound: Whether the logs declare their values to be 16-bit audio.
+        columns: The role of every column.
+        has_subjects: Whether a heading names people or machines.
+        group_column: The heading or number of the column of groups, if there is one.
+        tables: The logs that need not be parsed again, by their names.
     """
 
     signal: ColumnSelection
