@@ -193,7 +193,7 @@ def test_unknown_setup_part_is_refused(machine: Machine) -> None:
     ran = machine.run("setup.sh", "desktop")
     assert ran.returncode == 2
     assert (
-        "unknown argument desktop (laptop, demo, quick, farm, test, motion, all, torch)"
+        "unknown argument desktop (laptop, demo, quick, farm, test, motion, containers, all, torch)"
         in ran.stderr
     )
 
