@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-import requests  # type: ignore[import-untyped]
+import requests
 
 from tinymlaas.system.routes import Pools, Route, format_status
 
 
-class TraceSession(requests.Session):  # type: ignore[misc]
+class TraceSession(requests.Session):
     """An HTTP session that sends traces with the proxy and the certificates of a `Route`.
 
     `failure` says why the last request has failed, and is empty after a success.
@@ -47,7 +47,7 @@ class TraceSession(requests.Session):  # type: ignore[misc]
         return proxies
 
 
-class _RoutedAdapter(requests.adapters.HTTPAdapter):  # type: ignore[misc]
+class _RoutedAdapter(requests.adapters.HTTPAdapter):
     def __init__(self, route: Route) -> None:
         super().__init__()
         self._pools = Pools(route)

@@ -17,7 +17,7 @@ def route_to_collector() -> Route:
 
     They come from the environment. Raises UsageError if the proxy's URL is malformed.
     """
-    from requests.certs import where  # type: ignore[import-untyped]
+    from requests.certs import where  # type: ignore[attr-defined]
 
     def read(*names: str) -> str | None:
         return next(filter(None, (os.environ.get(name, "").strip() for name in names)), None)
