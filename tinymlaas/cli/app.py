@@ -55,7 +55,10 @@ _COMMANDS = {
             "audit",
             "List the stored modules that a faulty compiler, model or data set has made.",
         ),
-        "recheck": ("audit", "Verify the stored modules again; list those that fail."),
+        "recheck": (
+            "audit",
+            "Verify the stored modules again; list those that fail, or hold training data.",
+        ),
     },
     "On a farm": {
         "submit": ("jobs", "Submit a model to a farm; print the job's id without waiting."),
