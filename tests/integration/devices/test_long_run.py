@@ -20,6 +20,7 @@ from tests.integration.devices.lives.device import (
     build_firmware,
     list_chips,
 )
+from tests.integration.devices.lives.key_events import THIEFS_VERSION
 from tests.integration.devices.lives.life import (
     LINKED,
     MAX_HANGS_WITHOUT_CRASHED,
@@ -196,6 +197,28 @@ def test_module_whose_key_no_list_names_is_reported_and_kept(
     assert (device.shared.fault, device.shared.fault_version) == (Fault.DAMAGED, 2)
     write_firmware(device, product, Keyring(1, (0, 1)))
     assert work(device) == 2
+
+
+@pytest.mark.parametrize("kind", ["weights", "code"])
+def test_download_that_a_lost_journal_interrupts_may_come_again_after_a_theft(
+    products: Callable[[str], Product], kind: str
+) -> None:
+    product = products(kind)
+    device = Device(product.firmware, list_chips()["rpi-pico"], rejected_version=THIEFS_VERSION)
+    write_firmware(device, product, Keyring())
+    assert (device.install(product.sign_image(2)), work(device)) == (0, 2)
+    assert device.install(product.sign_image(THIEFS_VERSION)) == 0
+    device.start()  # so that the whole self-test runs in the next call
+    assert (work(device), device.shared.fault) == (2, Fault.REJECTED)
+    keyring = Keyring(1, (1,), revoked=(0,))
+    assert device.act(Action.TRUST, product.sign_key_list(keyring, 2)) == 0
+    image = product.sign_image(3, key=1)
+    assert device.act(Action.WRITE, image[: len(image) // 2]) == 0
+    write_firmware(device, product, keyring)
+    assert device.install(product.sign_image(2, key=1)) == Result.NOT_NEWER
+    assert device.install(image) == 0
+    device.start()
+    assert work(device) == 3
 
 
 class Mutation(NamedTuple):

@@ -106,14 +106,16 @@ uint32_t restore_key_list(struct tinymlaas_agent *agent)
     if (agent->key_list == 0) {
         return UINT32_MAX;
     }
-    *list = *agent->key_list;
+    copy = agent->key_list;
+    *list = *copy;
     agent->key_list = list;
     /* The firmware knows of later lists. The version stays, so that the server sends them. */
     if (port->keys.version > list->version && port->keys.count <= sizeof list->keys / sizeof *list->keys) {
         list->count = port->keys.count;
         memcpy(list->keys, port->keys.keys, list->count * sizeof *list->keys);
     }
-    return prepare_for_journal(port, list, signers);
+    (void)prepare_for_journal(port, list, signers);
+    return copy->newest;
 }
 
 #endif

@@ -18,7 +18,7 @@ INTERNAL void copy_key_list(const struct tinymlaas_port *port, uint32_t slot, co
 INTERNAL void move_key_copies(const struct tinymlaas_port *port, uint32_t slot);
 
 /* Takes the copies in the order in which the lists came, and leaves the last in force, in RAM. Returns the highest
- * version that it knows to be the owner's.
+ * version that this list names as the owner's. The slots' headers do not raise it: an image may be unfinished.
  *
  * Lists that the firmware knows count too: only they name the retired key that may have signed an image. */
 INTERNAL uint32_t restore_key_list(struct tinymlaas_agent *agent);
