@@ -231,7 +231,7 @@ class Mutation(NamedTuple):
 
 
 _MUTATIONS = {
-    "no tombstone": Mutation("write_tombstone(agent, slot);", "", "has returned|highest version"),
+    "no tombstone": Mutation("write_tombstone(agent, slot);", "", "a fault is not reported"),
     "no trial": Mutation(
         "slot | ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL", "slot", "hanging|returned|another"
     ),
@@ -257,7 +257,7 @@ _MUTATIONS = {
         "!erase_flash(port, place, port->page_bytes)", "true", "refused|replayed|another|returned"
     ),
     "a padded slot is not erased": Mutation(
-        "(void)erase_flash(port, page, page_bytes);", "", "other keys|has returned|another"
+        "(void)erase_flash(port, page, page_bytes);", "", "ERASED_FLASH_ONLY"
     ),
 }
 
