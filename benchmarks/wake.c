@@ -86,6 +86,7 @@ int main(void)
 {
     start_board();
     MEASURE("nothing", );
+    lose_ram(false); /* which also gives the inference its agent */
     tinymlaas_updater_start(&agent, &port);
     install(1);
     measure_start("the first wake after a write to a slot", true);
