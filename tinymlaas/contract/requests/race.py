@@ -97,6 +97,10 @@ class Race(Model):
     weights: Annotated[dict[Objective, Weight], Field(max_length=3)] = {}
     limits: Limits = Limits()
 
+    def __hash__(self) -> int:
+        # pydantic copies a default without a hash, which costs a scheduler 1 kB for each order.
+        return hash(frozenset(self.weights.items()))
+
     def of(self, objective: Objective) -> dict[Objective, float]:
         """Return the objectives' weights normalised to sum to 1; by default only `objective`."""
         weights = self.weights or {objective: 1.0}
