@@ -222,8 +222,7 @@ class CommandCompiler:
             )
         except CompilerCrashed as error:
             prefixed_reasons = (
-                reason if reason.startswith(subject) else f"{subject}: {reason}"
-                for reason in error.reasons
+                line if line.startswith(subject) else f"{subject}: {line}" for line in error.reasons
             )
             raise CompilerCrashed(*prefixed_reasons) from None
         return ended
