@@ -133,7 +133,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
     if wrong is None:
         left_out = {"calibration", "device", "deadline", "reply", "reference", "budget", "data"}
         left_out |= {"classes", "stream", "time_axis", "state", "rate", "features"}
-        left_out |= {"fastest", "student", "prepared", "training"}
+        left_out |= {"fastest", "student", "prepared", "training", "index"}
         return key in {*left_out, "signature", "labels", "meanings", "columns", "detector"}
     if wrong is True:
         return key in {"first", "sequence", "measure"}

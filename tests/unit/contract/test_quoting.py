@@ -66,7 +66,9 @@ def test_advice_can_be_pasted_into_a_shell(refuse: Callable[[str], object], want
         with pytest.raises(UsageError) as raised:
             refuse(name)
         value = re.search(r"--\w+ (.*?)(, a number|$)", str(raised.value))[1]
-        assert paste(value) == [wanted.format(name)]
+        is_csv_cell = wanted == "{},z" and ("," in name or name.startswith('"'))
+        cell = '"{}"'.format(name.replace('"', '""')) if is_csv_cell else name  # RFC 4180
+        assert paste(value) == [wanted.format(cell)]
 
 
 @pytest.mark.parametrize("name", NAMES)

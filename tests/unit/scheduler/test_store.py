@@ -104,7 +104,7 @@ def _built(**changes: object) -> JobEnded:
     module = keys.tenant_copy("a", keys.module_archive(sha256(ARCHIVE))).path
     result = CompileResult(status=ResultStatus.DONE, module=module, chosen=0, candidates=(report,))
     end = {**dict(RECORD.data), "state": JobState.DONE, "result": result, **changes}
-    return RECORD.model_copy(update={"data": JobEnd.model_validate(end)})
+    return JobEnded.model_validate(dict(RECORD) | {"data": JobEnd.model_validate(end)})
 
 
 def test_oversized_worker_objects_are_not_read() -> None:
