@@ -127,7 +127,7 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
     "integration/stored_modules/test_stored_modules.py": WHOLE_FILE,
 }
 
-# Folders of tests/unit and tests/integration, or of tests.
+# Folders of tests/unit and tests/integration, or of tests; or single files, without `.py`.
 AREAS = {
     "farm": "broker farm scheduler workers/tasks",
     "cluster": "cluster",
@@ -135,6 +135,7 @@ AREAS = {
     "codegen": "compiler graph",
     "operators": "compiler/operators",
     "commands": "checks cli reports tools",
+    "max_loss": "cli/test_max_loss cli/test_max_loss_combined",
     "clients": "client journeys portable web",
     "modules": "module stored_modules targets toolchain verify workers/boards workers/build",
     "training": "accuracy compression evaluate frameworks models quantise samples training",
@@ -158,7 +159,7 @@ def find_areas(file: str) -> list[str]:
     """Return the areas of the innermost listed folder that holds a file; there should be one."""
     path = re.sub(r"^tests/(unit/|integration/)?", "", file)
     listed = (folder for folders in AREAS.values() for folder in folders.split())
-    holders = [folder for folder in listed if path.startswith(f"{folder}/")]
+    holders = [folder for folder in listed if path.startswith((f"{folder}/", f"{folder}.py"))]
     innermost = max(holders, key=len, default=None)
     return [area for area, folders in AREAS.items() if innermost in folders.split()]
 

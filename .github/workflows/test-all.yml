@@ -29,6 +29,7 @@ jobs:
           - AREA=codegen
           - AREA=operators
           - AREA=commands
+          - AREA=max_loss
           - AREA=clients
           - AREA=modules
           - AREA=training
