@@ -256,6 +256,7 @@ class Core:
     def on_deactivated(self) -> None:
         """Drop all jobs and pending effects, since another scheduler may have these jobs now."""
         self.known = self.known.copy_without_descriptions()  # pools may change meanwhile
+        self.known.on_cut_off(self._clock.seconds())
         self._drop_jobs()
         self._effects.clear()
         self.faults.requests.clear()
@@ -478,6 +479,8 @@ class Core:
         """Check deadlines, retries and silent workers. Called about every second."""
         self.away = away
         now = self._clock.seconds()
+        if away.broker is not None:
+            self.known.on_cut_off(now)
         self.faults.tick(now, self.actions)
         self._term.silent_workers = self._term.heard_workers.list_silent(now)
         self._term.outages.tick(self.away)

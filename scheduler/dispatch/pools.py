@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -29,6 +30,7 @@ from tinymlaas.scheduler.work_items import WorkItem
 _RENEWAL_INTERVAL = timedelta(minutes=15)  # of the time in a stored description
 # A share of the time after which a worker counts as gone: two heartbeats are missing.
 _OVERDUE_SHARE = 2 / 3
+_RECONNECT_TIMES = 2  # times `worker_seconds`: once to connect again, and once to be heard
 
 
 @dataclass(slots=True)
@@ -253,6 +255,7 @@ class KnownPools:
         self._described: tuple[CompilerDescription, ...] | None = None
         # When a job first waited for a missing pool.
         self._since: float | None = None
+        self._cut_off_at = -math.inf
         self.has_read_store = False
         self.not_installed = not_installed
 
@@ -364,6 +367,14 @@ class KnownPools:
     def last_heard_at(self, pool: str) -> datetime | None:
         """Return when a worker last described `pool`. Earlier releases did not store that."""
         return self._heard_at.get(pool)
+
+    def on_cut_off(self, now: float) -> None:
+        """Record that no heartbeat can arrive now, since the broker or the lock is lost."""
+        self._cut_off_at = now
+
+    def workers_may_be_reconnecting(self, now: float) -> bool:
+        """Return whether the broker is back for too short a time to tell which workers are gone."""
+        return now - self._cut_off_at < _RECONNECT_TIMES * self._policy.worker_seconds
 
     def on_pool_empty(self, pool: str) -> None:
         """Plan for the version that was stored, whichever worker was the last to go."""

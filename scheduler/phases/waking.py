@@ -38,15 +38,20 @@ def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) 
     """Note in the job's result which of the pools `names`, on which it rests, have no worker.
 
     Only a worker can tell whether its compiler has changed. So a pool that has slept for long is
-    also woken, for later jobs: this one does not wait.
+    also woken, for later jobs: this one does not wait. Workers that an outage keeps away are not
+    asleep.
     """
     compiler_names = {compiler.name for compiler in shared.pools.all_compilers()}
     noted = shared.pools.overdue_pools_for(plan.order.compiler)
     for name in sorted(compiler_names.intersection(names).difference(noted)):
         heard_at = shared.pools.last_heard_at(name)
-        if heard_at is None or shared.actions.pool(name).workers.count():
+        workers = shared.actions.pool(name).workers
+        if heard_at is None or workers.count() or workers.any_blocked():
+            continue
+        is_outdated = shared.clock.utc() - heard_at > _MAX_DESCRIPTION_AGE
+        if not is_outdated and shared.pools.workers_may_be_reconnecting(shared.clock.seconds()):
             continue
         time = f"{heard_at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
         plan.notes += (Code.POOL_ASLEEP(pool=name, time=time),)
-        if shared.clock.utc() - heard_at > _MAX_DESCRIPTION_AGE:
+        if is_outdated:
             shared.actions.wake(name)

@@ -9,16 +9,22 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.test_outages import wait
+from tests.unit.scheduler.test_outages import BROKER, wait
 from tests.unit.scheduler.test_rolling_update import NEW, Updating
 from tests.unit.scheduler.world import SERVICE, Worker, board, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, TaskStatus
+from tinymlaas.contract.job.pool_messages import (
+    PREPARE_POOL,
+    PoolDescription,
+    TaskStatus,
+    WorkerStanding,
+)
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
+from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.pool_descriptions import is_signed_by_pool, sign_description
@@ -197,6 +203,37 @@ def test_a_sleeping_pool_does_not_serve_its_old_builds_for_ever(
     world.run()
     assert world.build_of("awake") != world.build_of("before")
     assert not world.records["a", "awake"].notes
+
+
+@pytest.mark.parametrize("loses_lock", [False, True])
+def test_a_pool_is_not_asleep_while_its_workers_reconnect(
+    world: Upgrading, loses_lock: bool
+) -> None:
+    world.workers.clear()
+    if loses_lock:
+        world.core.on_deactivated()
+        world.core.on_activated()
+    else:
+        world.away = Unreachable(broker=BROKER)
+        wait(world, 120, step=10)
+        world.away = Unreachable()
+    wait(world, 5)
+    world.send("soon")
+    assert not world.records["a", "soon"].notes
+    wait(world, 60, step=10)
+    world.send("later")
+    assert "pool-asleep" in world.records["a", "later"].notecodes
+
+
+def test_a_pool_is_not_asleep_while_its_workers_lack_the_store(world: Upgrading) -> None:
+    worker = next(worker for worker in world.workers if worker.pool == "cc")
+    world.workers.remove(worker)
+    heartbeat = WorkerStanding(
+        worker=worker.name, pool="cc", service=SERVICE, leaving=True, has_store=False
+    )
+    world.core.on_heartbeat(heartbeat)
+    world.send("cached")
+    assert not world.records["a", "cached"].notes
 
 
 def test_a_sleeping_pool_does_not_refuse_for_ever(world: Upgrading) -> None:
