@@ -15,8 +15,8 @@ from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
-from tinymlaas.tools.running.profiles import profile_of
 
 CORES = ("m4", "m55", "m0+", "rv32")
 LIMIT = 0.8  # of Arm's cycles

@@ -48,11 +48,11 @@ from tinymlaas.contract.compiler_names import choice_selecting_only
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.model_preparation import this_machine
 from tinymlaas.module.archive import read_archive
 from tinymlaas.reports import report_text
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
-from tinymlaas.tools.model_tools import this_machine
-from tinymlaas.tools.running.profiles import profile_of
 
 MODELS = ("ad_int8", "kws_int8", "ic_int8", "vww_int8")
 # A board with room for every model, for each core that can be simulated.

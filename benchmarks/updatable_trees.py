@@ -21,11 +21,11 @@ from xgboost import XGBClassifier
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog, speed
 from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.tools.inputs.model_files import serialise_model
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin
 

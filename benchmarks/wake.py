@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 
 import tinymlaas
 from tinymlaas.contract.device import Core
+from tinymlaas.devices import images
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
@@ -27,7 +28,6 @@ from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain import linker_scripts
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import startup_sources
-from tinymlaas.tools.module_tools import images
 
 DIGITS = Path(__file__).resolve().parents[1] / "examples/digits/digits_int8.tflite"
 BOARD = "nucleo-l4r5zi"

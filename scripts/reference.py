@@ -20,7 +20,7 @@ from scripts import (
     reference_times,
 )
 from tinymlaas.module.exports.tflm_layout import MICRO_SPEECH_KERNEL
-from tinymlaas.tools.outputs.tflm_front_end import MICRO_SPEECH, generate_front_end_kernel
+from tinymlaas.outputs.tflm_front_end import MICRO_SPEECH, generate_front_end_kernel
 
 FOLDER = Path(__file__).parents[1] / "docs" / "reference"
 PAGES: dict[str, Callable[[], str]] = {

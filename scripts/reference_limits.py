@@ -22,6 +22,7 @@ from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m
 from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
+from tinymlaas.features import extraction
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
@@ -34,7 +35,6 @@ from tinymlaas.scheduler.jobs import cancellations
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
-from tinymlaas.tools.features import extraction
 from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
 from tinymlaas.web.status import http
 from tinymlaas.webhooks import registry

@@ -6,6 +6,8 @@ import json
 import sys
 from pathlib import Path
 
+from tinymlaas.checks.audit.affected import Affected
+from tinymlaas.checks.audit.evidence import Evidence
 from tinymlaas.checks.gate.verdict import CheckReport
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
@@ -74,10 +76,8 @@ from tinymlaas.contract.webhooks import (
     WebhookEvent,
     WebhookList,
 )
+from tinymlaas.outputs.exporting import Exports
 from tinymlaas.signing.keyring import Keyring
-from tinymlaas.tools.audit.affected import Affected
-from tinymlaas.tools.audit.evidence import Evidence
-from tinymlaas.tools.outputs.exporting import Exports
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {

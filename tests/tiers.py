@@ -14,6 +14,7 @@ import re
 # or need the full set-up. Most of those of the farm, signing, the sandbox, the quantiser and
 # the agent stay in the short tier even so: a fault costs most there. So do the seeded searches.
 COSTLY_UNIT_FILES = {
+    "checks": "new_signatures",
     "cli": "cache_folder imports keys_commands",
     "client": "following orders store_gc timeouts",
     "client/embedded": "race",
@@ -48,6 +49,7 @@ COSTLY_UNIT_FILES = {
         "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
         "trained_quantised"
     ),
+    "inputs": "class_files",
     "models": "file_check integer_interpreter mlperf_tiny summary",
     "models/onnx": "ml resampling upgrade",
     "models/tflite": "checks tensor_lists",
@@ -66,7 +68,6 @@ COSTLY_UNIT_FILES = {
     "targets": "find parts profiles",
     "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
     "toolchain/naming": "names",
-    "tools": "class_files new_signatures",
     "training": (
         "capacity near_copies packing previews search tables time_order verdict whole_takes"
     ),
@@ -134,7 +135,7 @@ AREAS = {
     "storage": "contract observability signing storage system webhooks",
     "codegen": "compiler graph",
     "operators": "compiler/operators",
-    "commands": "checks cli reports tools",
+    "commands": "checks cli inputs rebuild reports",
     "max_loss": "cli/test_max_loss cli/test_max_loss_combined",
     "clients": "client journeys portable web",
     "modules": "module stored_modules targets toolchain verify workers/boards workers/build",

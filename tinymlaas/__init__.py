@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
+    from tinymlaas.checks.detect.evaluation import evaluate_detector
     from tinymlaas.checks.fit.interface import boards, fit
     from tinymlaas.client.client import Client
     from tinymlaas.client.compilation import compile
@@ -71,14 +72,13 @@ if TYPE_CHECKING:
         RunReport,
     )
     from tinymlaas.devices.management.fleet import Fleet
+    from tinymlaas.features.comparison import check_features
+    from tinymlaas.features.extraction import compute_features, read_features, read_wav
+    from tinymlaas.features.training_files import write_features
+    from tinymlaas.inputs.data_set_summary import inspect_data
+    from tinymlaas.outputs.exporting import Export
+    from tinymlaas.running.modules import run_samples
     from tinymlaas.storage.port import StoreUnavailable
-    from tinymlaas.tools.detect.evaluation import evaluate_detector
-    from tinymlaas.tools.features.comparison import check_features
-    from tinymlaas.tools.features.extraction import compute_features, read_features, read_wav
-    from tinymlaas.tools.features.training_files import write_features
-    from tinymlaas.tools.inputs.data_set_summary import inspect_data
-    from tinymlaas.tools.modules import run_samples
-    from tinymlaas.tools.outputs.exporting import Export
 
 __version__ = "0.6.0"
 
@@ -126,9 +126,9 @@ _MODULES = (
     "tinymlaas.client.training",
     "tinymlaas.client.http.client",
     "tinymlaas.devices.management.fleet",
-    "tinymlaas.tools.modules",
-    "tinymlaas.tools.detect.evaluation",
-    "tinymlaas.tools.outputs.exporting",
+    "tinymlaas.running.modules",
+    "tinymlaas.checks.detect.evaluation",
+    "tinymlaas.outputs.exporting",
     "tinymlaas.contract.results.fit",
     "tinymlaas.checks.fit.interface",
     "tinymlaas.client.quantisation",
@@ -140,10 +140,10 @@ _FEATURE_NAMES = (
     *("inspect_data", "DataSetSummary"),
 )
 _FEATURE_MODULES = (
-    "tinymlaas.tools.features.extraction",
-    "tinymlaas.tools.features.comparison",
-    "tinymlaas.tools.features.training_files",
-    "tinymlaas.tools.inputs.data_set_summary",
+    "tinymlaas.features.extraction",
+    "tinymlaas.features.comparison",
+    "tinymlaas.features.training_files",
+    "tinymlaas.inputs.data_set_summary",
 )
 
 # In a clone these are links to folders beside this one.

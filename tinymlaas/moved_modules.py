@@ -39,6 +39,11 @@ _MOVED = {
         "audit detect features inputs model_tools module_tools modules outputs python_interface "
         "running"
     ),
+    ("tools", "checks"): "audit detect",
+    ("tools", "contract"): "python_interface",
+    ("tools", "running"): "modules",
+    ("tools.model_tools", "checks"): "chip_check",
+    ("tools.module_tools", "devices"): "images probe_runs",
     ("client", "reports"): "progress report_text",
     ("cli", "reports"): "render terminal",
     ("client.devices", "client"): "fleet_images",
@@ -98,6 +103,7 @@ _MOVED |= {
     for package, names in _READERS.items()
 }
 # The present name of each module or package that has moved, by its former name.
+# A name that moved twice leads to its second name, which the import hook then resolves in turn.
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "models.samples.folders": "samples.readers.folder_samples",
@@ -108,6 +114,13 @@ _PRESENT_NAMES = {
     "client.reports": "reports",
     "client.devices": "devices.management",
     "scheduler.race": "scheduler.rules",
+    "tools": "running",
+    "tools.features": "features",
+    "tools.inputs": "inputs",
+    "tools.model_tools": "model_preparation",
+    "tools.module_tools": "rebuild",
+    "tools.outputs": "outputs",
+    "tools.running": "running",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

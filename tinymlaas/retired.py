@@ -36,13 +36,13 @@ def _local() -> _Names:
 
 
 def _modules() -> _Names:
-    from tinymlaas.tools.modules import run_samples
+    from tinymlaas.running.modules import run_samples
 
     return {"run_samples": run_samples}
 
 
 def _quantising() -> _Names:
-    from tinymlaas.tools.model_tools.quantisation import quantise_file, write_quantised_model
+    from tinymlaas.model_preparation.quantisation import quantise_file, write_quantised_model
 
     return {"quantise_file": quantise_file, "write": write_quantised_model}
 

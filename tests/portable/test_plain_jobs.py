@@ -21,9 +21,9 @@ import pytest
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UsageError
+from tinymlaas.outputs.delivery import write_module
 from tinymlaas.system import files, guardian
 from tinymlaas.system.sandbox_choice import bind_choice, use_sandbox
-from tinymlaas.tools.outputs.delivery import write_module
 
 PATIENCE = 300
 # It holds a connection for as long as it lives.

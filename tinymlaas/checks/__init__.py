@@ -1,1 +1,1 @@
-"""Checks that run whole jobs: of a project in CI, of an installation, and of a compiler plugin."""
+"""Checks of a project in CI, an installation, a plugin, a detector, and stored modules."""

@@ -15,8 +15,8 @@ from tinymlaas.cli.store import LocalOption, open_store
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
+    from tinymlaas.checks.audit.affected import Affected, Module
     from tinymlaas.storage.port import ObjectStore
-    from tinymlaas.tools.audit.affected import Affected, Module
 
 
 def evidence(
@@ -42,14 +42,14 @@ def evidence(
     file_pattern: GivenPattern = None,
 ) -> None:
     """Test and rebuild a module; put the results in one signed file."""
+    from tinymlaas.checks.audit import evidence as audit
+    from tinymlaas.outputs.delivery import check_file, write_file
+    from tinymlaas.rebuild.model_origin import GivenFiles
+    from tinymlaas.running import modules
     from tinymlaas.settings import from_environment
     from tinymlaas.settings.sandbox import require_job_runner
     from tinymlaas.signing.ready import new_key_notice
     from tinymlaas.signing.signer_process import UserSigner
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.audit import evidence as audit
-    from tinymlaas.tools.module_tools.model_origin import GivenFiles
-    from tinymlaas.tools.outputs.delivery import check_file, write_file
 
     output = Output(as_json)
     if verify:
@@ -133,7 +133,7 @@ def affected(
     ] = None,
 ) -> None:
     """List the stored modules that a faulty compiler, model or data set has made."""
-    from tinymlaas.tools.audit.affected import keep_made_from, write_modules
+    from tinymlaas.checks.audit.affected import keep_made_from, write_modules
 
     output = Output(as_json)
     if not compiler and (source is None or version):
@@ -174,9 +174,9 @@ def recheck(
     as_json: JsonOption = False,
 ) -> None:
     """Verify the stored modules again; list those that fail, or hold training data."""
+    from tinymlaas.checks.audit import recheck as audit
     from tinymlaas.settings import from_environment
     from tinymlaas.settings.sandbox import configure_sandbox
-    from tinymlaas.tools.audit import recheck as audit
 
     output = Output(as_json)
     configure_sandbox()
@@ -216,8 +216,8 @@ def _describe_module(module: Module) -> str:
 
 
 def _search_stored_modules(local: bool, *criteria: str) -> tuple[ObjectStore, Affected]:
+    from tinymlaas.checks.audit.affected import search
     from tinymlaas.storage.directory import DirectoryStore
-    from tinymlaas.tools.audit.affected import search
 
     store, name = open_store(local)
     try:

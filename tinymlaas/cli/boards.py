@@ -86,9 +86,9 @@ def boards_show(
 
 def _write_profile(board: Board, file: Path) -> None:
     """Write the board's profile to `file`, renamed after the file as `boards check` requires."""
+    from tinymlaas.outputs.delivery import check_file, write_file
     from tinymlaas.targets.derived_profiles import to_board_name
     from tinymlaas.targets.profile_files import is_profile
-    from tinymlaas.tools.outputs.delivery import check_file, write_file
 
     if not is_profile(file.name):
         raise UsageError(f"-o {file}: a board profile's name ends in .toml")
@@ -104,8 +104,8 @@ def boards_check(
     file: Annotated[Path, typer.Argument(metavar="FILE.toml", readable=False)],
 ) -> None:
     """List all mistakes of a board profile, each with its line."""
+    from tinymlaas.checks.chip_check import check_chip
     from tinymlaas.targets import check
-    from tinymlaas.tools.model_tools.chip_check import check_chip
 
     mistakes = [*check.check_file(file, check_chip), *check.find_profile_warnings(file)]
     for mistake in mistakes:

@@ -256,8 +256,8 @@ def _ota_warnings(result: CompileResult) -> list[str]:
         return []
     if any(map(Code.UNRUN_WRAPPER.matches, result.notes)):  # the advice would be our compiler
         return []
+    from tinymlaas.devices.images import find_ota_obstacle
     from tinymlaas.module.archive import read_archive
-    from tinymlaas.tools.module_tools.images import find_ota_obstacle
 
     reason = find_ota_obstacle(read_archive(Path(result.module).read_bytes()))
     return [f"this module cannot be installed over the air: {reason}"] if reason else []
@@ -275,8 +275,8 @@ def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
     from tinymlaas.module.archive import read_archive
+    from tinymlaas.running.profiles import profile_of
     from tinymlaas.targets.cores import record_of
-    from tinymlaas.tools.running.profiles import profile_of
 
     archive = read_archive(Path(module).read_bytes())
     module_profile = profile_of(archive, board)
@@ -347,7 +347,7 @@ def _point_to_details(result: CompileResult) -> str:
 
 def check_report_file(file: Path | None) -> None:
     """Raise UsageError if the file of ``--report`` cannot be written."""
-    from tinymlaas.tools.outputs.delivery import check_report_path
+    from tinymlaas.outputs.delivery import check_report_path
 
     if file is not None:
         check_report_path(file, "--report")
@@ -368,8 +368,8 @@ def write_report(
     if file is None or done.order is None:
         return
     from tinymlaas.client.compiled_model import JobRecord
+    from tinymlaas.outputs.delivery import write_file
     from tinymlaas.reports.reproduction import find_typed_values
-    from tinymlaas.tools.outputs.delivery import write_file
 
     typed = find_typed_values(*job_arguments) | ({"index": index} if index else {})
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)

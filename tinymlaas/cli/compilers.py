@@ -18,8 +18,8 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the compilers and what each can do."""
     if context.invoked_subcommand is not None:
         return
+    from tinymlaas.model_preparation import this_machine
     from tinymlaas.reports.render import catalog as render_catalog
-    from tinymlaas.tools.model_tools import this_machine
 
     output = Output(as_json)
     compiler_list = this_machine.list_compilers()

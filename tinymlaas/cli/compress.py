@@ -73,11 +73,11 @@ def compress(
     """
     from tinymlaas.cli import compression_plot
     from tinymlaas.cli.plot import check_plot_path
+    from tinymlaas.model_preparation import compression
+    from tinymlaas.model_preparation.quantisation import write_model
     from tinymlaas.reports.render import compression as render
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
-    from tinymlaas.tools.model_tools import compression
-    from tinymlaas.tools.model_tools.quantisation import write_model
 
     is_default_board = board is None
     board = _DEFAULT_BOARD if board is None else board

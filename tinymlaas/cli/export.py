@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.device import Core
     from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.exports.systems import BuildSystem
-    from tinymlaas.tools.outputs.exporting import Export
+    from tinymlaas.outputs.exporting import Export
 
 SYSTEMS = (
     "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide, micropython or tflm"
@@ -56,8 +56,8 @@ def export(
     """
     from tinymlaas.module.exports.package import Metadata
     from tinymlaas.module.exports.systems import TFLM, find_build_systems
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.outputs import exporting as writing
+    from tinymlaas.outputs import exporting as writing
+    from tinymlaas.running import modules
 
     output = Output(as_json)
     build_systems = find_build_systems(systems)
@@ -135,7 +135,7 @@ def export_compiled(
     from tinymlaas.module.archive import read_archive
     from tinymlaas.module.exports.esp32_memory import ExportTooLarge
     from tinymlaas.module.exports.package import Metadata
-    from tinymlaas.tools.outputs import exporting as writing
+    from tinymlaas.outputs import exporting as writing
 
     module = Path(result.module)
     array = model if model.suffix.lower() in _SOURCE_SUFFIXES else None

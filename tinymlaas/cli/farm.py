@@ -167,7 +167,7 @@ def token(
 ) -> None:
     """Make a token of the HTTP API, and print it once; the file gets only its digest."""
     from tinymlaas.contract.quantities import parse
-    from tinymlaas.tools.outputs.delivery import write_file
+    from tinymlaas.outputs.delivery import write_file
     from tinymlaas.web.api.access_file import to_expiry, with_new_token
 
     scopes = [word for text in scope for word in text.replace(",", " ").split()]

@@ -58,8 +58,8 @@ def check(
 
     If they differ, it looks for the settings that make them match, and the exit status is 2.
     """
-    from tinymlaas.tools.features.comparison import check_features
-    from tinymlaas.tools.python_interface import with_cli_flags
+    from tinymlaas.contract.python_interface import with_cli_flags
+    from tinymlaas.features.comparison import check_features
 
     console = Output(as_json)
     report = with_cli_flags(check_features)(described, clip, expected, columns=columns)
@@ -92,8 +92,8 @@ def write(
     as_json: JsonOption = False,
 ) -> None:
     """Write the features of a folder of recordings to an .npz file, for training."""
-    from tinymlaas.tools.features.training_files import write_features
-    from tinymlaas.tools.python_interface import with_cli_flags
+    from tinymlaas.contract.python_interface import with_cli_flags
+    from tinymlaas.features.training_files import write_features
 
     console = Output(as_json)
     target = output or Path(f"{folder.resolve().name}.npz")

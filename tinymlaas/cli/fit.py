@@ -52,9 +52,9 @@ def fit(
         preload.preload_estimator()
     from tinymlaas.checks.fit.estimates import find_board_fits
     from tinymlaas.contract.results.fit import Verdict
+    from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render.fit import board_fits
     from tinymlaas.targets import catalog
-    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     output = Output(as_json)
     silence_logs()
@@ -92,9 +92,9 @@ def fit(
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
     from tinymlaas.contract.results.fit import FitReport
+    from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render.comparison import render_board_comparison
     from tinymlaas.scheduler.rules.fitting import fit_from_result
-    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
     names = CLASSES if boards is None else parse_boards(boards)

@@ -56,8 +56,8 @@ def image(
     The image for an updatable module holds only weights: its own, or those of a new model.
     New weights must meet the module's limits, unless you give others.
     """
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.module_tools import images
+    from tinymlaas.devices import images
+    from tinymlaas.running import modules
 
     printer = Output(as_json)
     try:

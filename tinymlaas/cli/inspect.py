@@ -55,8 +55,8 @@ def inspect(
     as_json: JsonOption = False,
 ) -> None:
     """Show a model's operators and size, or what a data set holds."""
-    from tinymlaas.tools.inputs.data_set_summary import inspect_data, is_data_set, is_new_index
-    from tinymlaas.tools.python_interface import with_cli_flags
+    from tinymlaas.contract.python_interface import with_cli_flags
+    from tinymlaas.inputs.data_set_summary import inspect_data, is_data_set, is_new_index
 
     output = Output(as_json)
     options = options.checked(flag)
@@ -96,7 +96,7 @@ def _inspect_own_file(path: Path, output: Output) -> bool:
     Raises:
         UsageError: it is another file that tinymlaas has written.
     """
-    from tinymlaas.tools.inputs.own_files import IMAGE, MODULE, identify_own_file
+    from tinymlaas.inputs.own_files import IMAGE, MODULE, identify_own_file
 
     kind = identify_own_file(path)
     if kind is None:
@@ -115,8 +115,8 @@ def _inspect_own_file(path: Path, output: Output) -> bool:
 
 
 def _inspect_model(model: Path, options: Options, output: Output) -> None:
+    from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render import reports as render
-    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     inspection = LocalMachine().inspect(model, options)
     output.notices(inspection.notes)

@@ -28,7 +28,7 @@ def integer_io(
 
     They take a quarter of the RAM. The module's header has their scales and zero points.
     """
-    from tinymlaas.tools.model_tools import quantisation
+    from tinymlaas.model_preparation import quantisation
 
     console = Output(as_json)
     target = output or Path(f"{model.stem}_int8_io.onnx")

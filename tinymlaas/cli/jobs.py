@@ -67,8 +67,8 @@ def submit(
     as_json: JsonOption = False,
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
+    from tinymlaas.contract.python_interface import with_cli_flags
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
-    from tinymlaas.tools.python_interface import with_cli_flags
 
     options = options.checked(flag)
     if options.data is not None and not is_folder_or_zipped(options.data):

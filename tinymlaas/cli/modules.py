@@ -45,8 +45,8 @@ if TYPE_CHECKING:
     from tinymlaas.contract.module.manifest import Verification
     from tinymlaas.contract.module.measurement import Measurement
     from tinymlaas.contract.results.report import VerifyReport
-    from tinymlaas.tools.module_tools.probe_runs import ProbeRunner
-    from tinymlaas.tools.modules import CheckedModule
+    from tinymlaas.devices.probe_runs import ProbeRunner
+    from tinymlaas.running.modules import CheckedModule
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 _HITS = "Hits in a stream"
@@ -154,10 +154,10 @@ def run(
     Show the first outputs and, with labels or --original, how well it does its job.
     """
     from tinymlaas.contract.front_ends.stream import Detector
+    from tinymlaas.contract.python_interface import with_cli_flags
     from tinymlaas.reports.render import reports as render
     from tinymlaas.reports.render.evaluation import evaluation_table
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.python_interface import with_cli_flags
+    from tinymlaas.running import modules
     from tinymlaas.verify.replay.archive_run import make_serial_runner
 
     output = Output(as_json)
@@ -225,7 +225,7 @@ def _set_up_probe(
     yes: bool,
 ) -> ProbeRunner:
     """Prepare to run a module through a debug probe, then ask for consent to use the board."""
-    from tinymlaas.tools.module_tools.probe_runs import ProbeRunner
+    from tinymlaas.devices.probe_runs import ProbeRunner
 
     runs = ProbeRunner(checked, module, connection, board, profile=profile)
     confirm_board_use(connection.safety_warning(checked.archive.manifest.target, runs.device), yes)
@@ -333,8 +333,7 @@ def verify(
     The module's outputs are computed again only with --rerun, or on a board.
     """
     from tinymlaas.reports.render import reports as render
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.running import profiles
+    from tinymlaas.running import modules, profiles
 
     timeout_seconds = parse(parse_positive_seconds, timeout, "--timeout")
     connection = probe_connection(
@@ -440,8 +439,8 @@ def _show_verification(verification: Verification | None, heading: str, output: 
 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
     require_job_runner()
+    from tinymlaas.rebuild import layer_comparison
     from tinymlaas.reports.render import layers as render_layers
-    from tinymlaas.tools.module_tools import layer_comparison
 
     with output.progress() as progress:
         comparison = layer_comparison.compare_layers(checked, model, progress)
@@ -496,7 +495,7 @@ def bundle(
 
     The module is verified first.
     """
-    from tinymlaas.tools import modules
+    from tinymlaas.running import modules
 
     printer = Output()
     policy = modules.SignaturePolicy(
@@ -534,7 +533,7 @@ def harness(
 
     Without --as, it writes sources for a firmware of your own.
     """
-    from tinymlaas.tools import modules
+    from tinymlaas.running import modules
 
     output = Output()
     checked = modules.verify(module, key)
@@ -578,9 +577,9 @@ def rebuild(
 
     It prints that the module is identical, or what differs.
     """
-    from tinymlaas.tools import modules
-    from tinymlaas.tools.module_tools import module_rebuild
-    from tinymlaas.tools.module_tools.model_origin import GivenFiles
+    from tinymlaas.rebuild import module_rebuild
+    from tinymlaas.rebuild.model_origin import GivenFiles
+    from tinymlaas.running import modules
 
     output = Output(as_json)
     checked = modules.verify(

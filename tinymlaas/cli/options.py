@@ -90,7 +90,7 @@ def with_class_names(options: Options, output: Output) -> Options:
     if options.classes is None:
         return options
     from tinymlaas.contract.models.classes import abbreviate_names
-    from tinymlaas.tools.inputs.class_files import classes_of, encoding_note
+    from tinymlaas.inputs.class_files import classes_of, encoding_note
 
     names = classes_of(options.classes, options.classes_encoding)
     if note := encoding_note(options.classes, options.classes_encoding):

@@ -24,7 +24,7 @@ def check_plot_path(path: Path | None) -> None:
     """
     if path is None:
         return
-    from tinymlaas.tools.outputs.delivery import check_directory
+    from tinymlaas.outputs.delivery import check_directory
 
     if path.suffix.lower() != ".png" or path.is_dir():
         raise UsageError(f"--plot {path}: name a file that ends in .png")

@@ -52,8 +52,8 @@ def quantize(
     The result is a TFLite model. It is not written if it is measurably worse than the float model,
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
+    from tinymlaas.model_preparation import quantisation
     from tinymlaas.reports.render import reports as render
-    from tinymlaas.tools.model_tools import quantisation
 
     console = Output(as_json)
     target = output or quantisation.default_output_path(model, activations)

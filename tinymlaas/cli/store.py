@@ -132,8 +132,8 @@ def sign(
     as_json: JsonOption = False,
 ) -> None:
     """Sign pinned and rolled-out modules with the new key, after a rotation."""
+    from tinymlaas.checks.audit.new_signatures import sign_pinned
     from tinymlaas.signing import key_report
-    from tinymlaas.tools.audit.new_signatures import sign_pinned
 
     output = Output(as_json)
     report = sign_pinned(

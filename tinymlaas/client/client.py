@@ -44,6 +44,7 @@ from tinymlaas.contract.job.queue_messages import (
 )
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.python_interface import python_interface, with_cli_flags
 from tinymlaas.contract.requests.options import Options, unalias
 from tinymlaas.contract.results.report import name_of
 from tinymlaas.settings import FarmSettings, Settings, farm_from_environment, valid_tenant
@@ -53,7 +54,6 @@ from tinymlaas.signing.trust import MAX_KEY_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.system.inputs import read_input
-from tinymlaas.tools.python_interface import python_interface, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.pins import Pins

@@ -31,6 +31,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.progress_codes import add_progress_codes
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
 from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
+from tinymlaas.contract.python_interface import python_interface, warn, with_cli_flags
 from tinymlaas.contract.requests.option_parsers import parse_compiler_options
 from tinymlaas.contract.requests.option_warnings import farm_only_option_warnings
 from tinymlaas.contract.requests.options import Options, unalias
@@ -39,9 +40,13 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     name_of,
 )
+from tinymlaas.inputs.model_files import ModelFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.record import has_job_facts
+from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.side_files import find_headings
+from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -53,11 +58,6 @@ from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.external_memory import find_lacking_memory
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.tools.inputs.model_files import ModelFile
-from tinymlaas.tools.outputs.delivery import check_directory
-from tinymlaas.tools.outputs.side_files import find_headings
-from tinymlaas.tools.outputs.written_modules import OutputGuard
-from tinymlaas.tools.python_interface import python_interface, warn, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient

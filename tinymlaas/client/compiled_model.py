@@ -17,20 +17,20 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.python_interface import python_interface, warn
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
+from tinymlaas.outputs.delivery import check_report_path, write_file
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
 from tinymlaas.targets.speed import with_estimated_time
-from tinymlaas.tools.outputs.delivery import check_report_path, write_file
-from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
     from tinymlaas.contract.front_ends.feature_keys import Features
+    from tinymlaas.outputs.exporting import Export
     from tinymlaas.reports.module_display import ModuleDisplay
-    from tinymlaas.tools.outputs.exporting import Export
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 _PROBABILITIES = "probabilities"
@@ -188,7 +188,7 @@ class CompiledModel:
         training = self.result.training
         manifest = self._require_content().archive.manifest
         if training is not None and training.stream is None:
-            from tinymlaas.tools.running.trained_modules import (
+            from tinymlaas.running.trained_modules import (
                 holds_readings,
                 predict_recordings,
                 to_answers,
@@ -205,8 +205,8 @@ class CompiledModel:
         return self._predict(samples, output, sequence)
 
     def _predict(self, samples: object, output: str | int | None, sequence: bool) -> Any:
-        from tinymlaas.tools.modules import installed_compiler
-        from tinymlaas.tools.running import prediction
+        from tinymlaas.running import prediction
+        from tinymlaas.running.modules import installed_compiler
 
         content = self._require_content()
         measured = (self.report, self.report.loss, self.result.quantisation)
@@ -259,7 +259,7 @@ class CompiledModel:
         """
         from tinymlaas.module.exports.package import Metadata
         from tinymlaas.module.exports.systems import TFLM, find_build_systems
-        from tinymlaas.tools.outputs import exporting
+        from tinymlaas.outputs import exporting
 
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
@@ -364,8 +364,8 @@ def load(
         UsageError: the file is missing or is no module, or `board` has another core.
         VerificationError: no trusted key has signed the module, or it was changed.
     """
-    from tinymlaas.tools.modules import verify
-    from tinymlaas.tools.running.profiles import board_of
+    from tinymlaas.running.modules import verify
+    from tinymlaas.running.profiles import board_of
 
     for name, value in (("path", path), ("key", key or "")):
         if not isinstance(value, str | PathLike):
@@ -400,7 +400,7 @@ def load_fetched_module(
     fetched: FetchedModule, status: JobStatus, order: CompileOrder | None, client: object
 ) -> CompiledModel:
     """Return the module that `client` has just fetched and verified, with its job's figures."""
-    from tinymlaas.tools.running.profiles import board_of
+    from tinymlaas.running.profiles import board_of
 
     path = Path(fetched.module)
     result = to_compile_result(status, fetched.module, None)

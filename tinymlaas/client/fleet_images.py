@@ -20,6 +20,7 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.contract.results.report import CandidateStatus, Objective
+from tinymlaas.devices import images
 from tinymlaas.devices.management.fleet import with_class_names
 from tinymlaas.devices.management.rollout_images import Modules
 from tinymlaas.module import image
@@ -36,7 +37,6 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.system.host import NeedsLinux
 from tinymlaas.targets.reported import profile_of
-from tinymlaas.tools.module_tools import images
 
 if TYPE_CHECKING:
     from tinymlaas.devices.management.fleet_preflight import RolloutSource
@@ -194,7 +194,7 @@ class ImageMaker:
             VerificationError: it is not signed by a key that is trusted here.
         """
         from tinymlaas.module.updatable import require_updatable
-        from tinymlaas.tools.modules import verify
+        from tinymlaas.running.modules import verify
 
         self._archives = {}
         self._codes = {}

@@ -15,8 +15,8 @@ from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import JobList
 from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.python_interface import python_interface
 from tinymlaas.system.sandbox_choice import takes_choice
-from tinymlaas.tools.python_interface import python_interface
 
 if TYPE_CHECKING:
     from tinymlaas.client.compiled_model import CompiledModel

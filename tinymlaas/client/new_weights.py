@@ -40,7 +40,10 @@ from tinymlaas.contract.results.quantisation import (
     QuantisationReport,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.devices import images
 from tinymlaas.evaluate.text import name_list
+from tinymlaas.inputs.model_files import ModelFile
+from tinymlaas.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import Archive
@@ -48,6 +51,9 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import require_updatable
+from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.side_files import find_headings
+from tinymlaas.running.modules import CheckedModule, list_training_shortfalls
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.work_items import (
@@ -59,12 +65,6 @@ from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.signing.signer_process import UserSigner
-from tinymlaas.tools.inputs.model_files import ModelFile
-from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
-from tinymlaas.tools.module_tools import images
-from tinymlaas.tools.modules import CheckedModule, list_training_shortfalls
-from tinymlaas.tools.outputs.delivery import check_directory
-from tinymlaas.tools.outputs.side_files import find_headings
 from tinymlaas.verify.replay.other_weights import with_image
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.updates.new_weights import NewWeights, make_new_weights

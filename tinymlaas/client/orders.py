@@ -36,6 +36,10 @@ from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.dispatch import find_object_converter
 from tinymlaas.frameworks.saved_models import is_keras_or_saved_model
+from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.model_files import ModelFile, load_model
+from tinymlaas.inputs.sample_files import DATA, collect_job_samples, open_job_samples
+from tinymlaas.inputs.uploads import Upload
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.addresses import is_address
 from tinymlaas.system.inputs import read_input
@@ -43,10 +47,6 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
-from tinymlaas.tools.inputs.class_files import classes_of
-from tinymlaas.tools.inputs.model_files import ModelFile, load_model
-from tinymlaas.tools.inputs.sample_files import DATA, collect_job_samples, open_job_samples
-from tinymlaas.tools.inputs.uploads import Upload
 
 _MAX_FILE_NAME_CHARS = 80
 _MODEL = "model"
@@ -218,7 +218,7 @@ def _samples_for_conversion(options: Options) -> UserSamples:
             first = take_first_sample(source)
     features = None
     if options.features is not None:
-        from tinymlaas.tools.features.extraction import read_features
+        from tinymlaas.features.extraction import read_features
 
         features = read_features(options.features)
     stream = StreamRequest.of(options["stream"], options["time_axis"], None, features)
@@ -273,7 +273,7 @@ def _build_order(
     if isinstance(model, ModelFile) and model.meanings and samples and not options.meanings:
         fields["meanings"] = dict(model.meanings)
     if options.features is not None:
-        from tinymlaas.tools.features.extraction import read_features
+        from tinymlaas.features.extraction import read_features
 
         fields["features"] = read_features(options.features)
     if options.classes is not None:

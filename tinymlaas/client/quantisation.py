@@ -8,13 +8,13 @@ from typing import Any
 from tinymlaas.client.orders import Source, collect_samples_for, load_job_model
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.python_interface import python_interface, read_keywords, warn
 from tinymlaas.contract.requests.options import QUANTISING, Samples
 from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.model_preparation import quantisation
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.settings.sandbox import require_job_runner
 from tinymlaas.system import sandbox_choice
-from tinymlaas.tools.model_tools import quantisation
-from tinymlaas.tools.python_interface import python_interface, read_keywords, warn
 
 
 @python_interface

@@ -24,6 +24,7 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.python_interface import python_interface, warn
 from tinymlaas.contract.requests.options import (
     COST_LIMITS,
     OPTIONS,
@@ -37,11 +38,14 @@ from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.report import ResultStatus
 from tinymlaas.contract.wire import format_error
+from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.data_set_summary import load_index, to_read_options
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import read_capacity
+from tinymlaas.outputs.delivery import check_directory, move_module, write_file
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -51,16 +55,12 @@ from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import guardian, sandbox_choice
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.tools.inputs.class_files import classes_of
-from tinymlaas.tools.inputs.data_set_summary import load_index, to_read_options
-from tinymlaas.tools.outputs.delivery import check_directory, move_module, write_file
-from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.module.exports.systems import BuildSystem
+    from tinymlaas.running.modules import CheckedModule
     from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
-    from tinymlaas.tools.modules import CheckedModule
 
 # How a server of an earlier version refuses the field `training`, or a newer field inside it.
 _UNKNOWN_TO_FARM = re.compile(r"\btraining(\.\w+)?: Extra inputs are not permitted")
@@ -231,7 +231,7 @@ def prepare_training(
             raise refuse_for_training(name)
     earlier_module = None
     if earlier is not None:
-        from tinymlaas.tools.modules import verify
+        from tinymlaas.running.modules import verify
 
         earlier_module = verify(Path(earlier), None)
         options, training_fields, board = _follow_module(
@@ -338,7 +338,7 @@ def _follow_module(
         UsageError: the module was not made by ``train``, or `training_fields` contradict its
             training.
     """
-    from tinymlaas.tools.running.profiles import board_of
+    from tinymlaas.running.profiles import board_of
 
     record = read_record(module.archive)
     if (report := record.training) is None:

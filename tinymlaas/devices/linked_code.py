@@ -96,7 +96,7 @@ def read_updatable_module(path: Path) -> Archive:
         UsageError: it is missing, or was not compiled with ``--updatable``.
         VerificationError: it was changed, or no trusted key has signed it.
     """
-    from tinymlaas.tools import modules
+    from tinymlaas.running import modules
 
     archive = modules.verify(path).archive
     code_sources(archive)

@@ -81,9 +81,9 @@ def next_steps(
             yield Code.MAY_FIT_AS_INT8(advice=_TRY_INT8)
         return
     from tinymlaas.contract.tensors import DType
+    from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
-    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     if quantised:  # `fit` does not quantise, so it would judge the much larger float model
         yield Code.TRY_OTHER_BOARDS_AS_INT8()

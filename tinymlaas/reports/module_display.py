@@ -21,7 +21,7 @@ from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_c
 from tinymlaas.reports.tables import Table
 from tinymlaas.reports.templating import Templates, sanitise
 from tinymlaas.reports.training import list_training_tables
-from tinymlaas.tools.running.profiles import profile_of
+from tinymlaas.running.profiles import profile_of
 
 _MAX_LAYERS = 40
 _LABEL_COLUMNS = 12

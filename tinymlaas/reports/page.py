@@ -34,12 +34,12 @@ from tinymlaas.reports.training import (
     list_training_facts,
     list_training_tables,
 )
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, read_stored_accuracy
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.targets import catalog
-from tinymlaas.tools.running.profiles import profile_of
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 _MAX_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed

@@ -16,9 +16,9 @@ from tests.integration.accuracy.tasks import KINDS, Task, task_of
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.module.compression import Goal
+from tinymlaas.model_preparation import compression, quantisation
 from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.targets import catalog
-from tinymlaas.tools.model_tools import compression, quantisation
 from tinymlaas.workers.build.models import quantised_model
 
 BOARD = catalog.get("nucleo-l4r5zi")

@@ -16,9 +16,9 @@ from tests.integration.accuracy.judge import LOST_RECALL, run_in_litert
 from tests.integration.accuracy.recordings import KINDS, RecordedTask
 from tests.integration.accuracy.test_task_kinds import DAMAGED, HEALTHY, quantise_and_keep_plain
 from tinymlaas.contract.codes import Code, code_of
+from tinymlaas.model_preparation.quantisation import check_quality_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.tools.model_tools.quantisation import check_quality_limits
 from tinymlaas.workers.build.models.quantised_model import Request
 
 WARNINGS = (Code.DOUBTFUL_LOSS, Code.UNPROVEN_DAMAGE, Code.LIKELY_LOSS, Code.TOO_FEW_SAMPLES)

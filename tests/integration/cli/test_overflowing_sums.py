@@ -13,10 +13,10 @@ from tests.integration.cli.test_new_weights import compile_module, make_image, p
 from tests.support.optional import needs
 from tests.unit.compiler.onnx_networks import Net, quantised
 from tests.unit.compiler.operators.test_refusals import biased
+from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.tools.audit import affected, recheck
 
 
 def test_a_tflite_file_that_can_overflow_gets_a_warning(cli):

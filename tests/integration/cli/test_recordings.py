@@ -12,9 +12,8 @@ from tests.integration.cli.runner import Cli
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
 from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.progress import Progress
+from tinymlaas.running import batches, modules
 from tinymlaas.samples.readers import folder_samples
-from tinymlaas.tools import modules
-from tinymlaas.tools.running import batches
 from tinymlaas.verify.replay import recordings
 
 HOP = 320

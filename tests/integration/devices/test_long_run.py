@@ -37,10 +37,10 @@ from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources
+from tinymlaas.devices.images import warn_of_short_hop
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image import Image, decode
 from tinymlaas.module.record import read_record
-from tinymlaas.tools.module_tools.images import warn_of_short_hop
 
 ROUND = 1000  # readings for each update
 MEMORY = 60  # readings after which these models have forgotten a disturbance

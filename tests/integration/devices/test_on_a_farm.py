@@ -17,10 +17,10 @@ from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutChanged
+from tinymlaas.devices import images
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.module import image
-from tinymlaas.tools import modules
-from tinymlaas.tools.module_tools import images
+from tinymlaas.running import modules
 
 TOKEN = "the-token-of-the-tenant"
 

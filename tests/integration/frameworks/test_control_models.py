@@ -8,9 +8,9 @@ from tests.unit.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.frameworks.pytorch import convert_to_onnx
 from tinymlaas.frameworks.pytorch_batches import warn_of_mixed_rows
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 

@@ -11,7 +11,7 @@ from tinymlaas.models import user_names
 from tinymlaas.models.export_mark import add_mark, read_check
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.tools import modules
+from tinymlaas.running import modules
 
 DIGITS = Path(__file__).parents[3] / "examples/digits"
 

@@ -17,14 +17,14 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.model_files import serialise_model
+from tinymlaas.model_preparation import compression
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.quantise.deviation import run_quantised
 from tinymlaas.targets import catalog
-from tinymlaas.tools.inputs.model_files import serialise_model
-from tinymlaas.tools.model_tools import compression
 from tinymlaas.verify.replay.archive_run import run_archive
 
 CALLS = 1000

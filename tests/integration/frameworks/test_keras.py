@@ -12,8 +12,8 @@ from tests.integration.quantise.models import with_tensorflow
 from tests.support.optional import needs
 from tinymlaas.contract.codes import Code, fields_of
 from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.module.archive import read_archive
-from tinymlaas.tools.inputs.model_files import serialise_model
 from tinymlaas.verify.replay.archive_run import run_archive
 
 needs("tensorflow", "quantize")

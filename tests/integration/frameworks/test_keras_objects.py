@@ -12,9 +12,9 @@ from tinymlaas.client.orders import collect_samples_for, load_job_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 needs("tensorflow", "quantize")
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]

@@ -11,7 +11,7 @@ from tests.integration.scheduler.services import Laptop
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.module.archive import read_archive
-from tinymlaas.tools.running.profiles import board_of, profile_of
+from tinymlaas.running.profiles import board_of, profile_of
 
 NUMBERS = {
     Objective.LATENCY: "cycles",

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import dense, planted, relu
 from tinymlaas.module.archive import read_archive, write_archive
-from tinymlaas.tools.module_tools.module_rebuild import differences
+from tinymlaas.rebuild.module_rebuild import differences
 
 NATIVE = ("--compiler", "native")  # the choice is no matter here
 

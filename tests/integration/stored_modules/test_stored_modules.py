@@ -12,6 +12,7 @@ import pytest
 
 import tinymlaas
 from tests.support.retrained_models import LOG_MEL, stretching
+from tinymlaas.checks.audit.recheck import _recheck_archive
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.requests.options import Options
@@ -24,7 +25,6 @@ from tinymlaas.module.updatable import linked_weights
 from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.audit.recheck import _recheck_archive
 from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
 from tinymlaas.workers.build.verification.output_verification import OutputMismatch
 

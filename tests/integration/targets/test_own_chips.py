@@ -14,7 +14,7 @@ from tests.unit.project.project import DIGITS
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
-from tinymlaas.tools.running.profiles import board_of
+from tinymlaas.running.profiles import board_of
 
 MODEL = DIGITS / "digits.onnx"
 

@@ -20,8 +20,8 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata
 from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.outputs.exporting import export
 from tinymlaas.storage import keys
-from tinymlaas.tools.outputs.exporting import export
 
 
 @pytest.fixture

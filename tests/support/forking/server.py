@@ -39,7 +39,7 @@ _IMPORTS = {
         "tinymlaas.workers.build.evaluation.anomaly_threshold",
         "tinymlaas.workers.build.build_stages",
         "tinymlaas.workers.build.models.quantised_model",
-        "tinymlaas.tools.modules",
+        "tinymlaas.running.modules",
         "tinymlaas.reports.render.jobs",
         "tinymlaas.reports.render.reports",
         "boto3",

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.tools.outputs.delivery import check_directory, write_module
+from tinymlaas.outputs.delivery import check_directory, write_module
 
 
 def test_checking_the_output_folder_creates_nothing(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.checks.chip_check import check_chip
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.requests.options import Options
@@ -17,7 +18,6 @@ from tinymlaas.contract.results.report import (
 )
 from tinymlaas.reports.hints import next_steps
 from tinymlaas.targets import catalog, check
-from tinymlaas.tools.model_tools.chip_check import check_chip
 
 PROFILE = catalog.find("colorlight-i5").path.read_text()
 

@@ -18,9 +18,9 @@ from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.onnx import external_data as onnx_external_data
 from tinymlaas.models.summary import inspect
-from tinymlaas.tools.inputs.model_files import read_model
 
 LIMIT = 1 << 20
 BESIDE = "model.onnx.data"

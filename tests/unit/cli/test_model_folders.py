@@ -10,8 +10,8 @@ from tests.unit.samples.user_files.test_unzipping import zip_files
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.frameworks import dispatch
 from tinymlaas.frameworks.model_folders import find_model
-from tinymlaas.tools.inputs.data_set_summary import is_data_set
-from tinymlaas.tools.inputs.model_files import read_model
+from tinymlaas.inputs.data_set_summary import is_data_set
+from tinymlaas.inputs.model_files import read_model
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import pytest
 from pydantic import BaseModel, ValidationError
 
 from tests.unit.module import modules, test_record
+from tinymlaas.checks.audit import evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
 from tinymlaas.contract.job.client_messages import CompileRequested, JobChanged, JobEnded
@@ -31,7 +32,6 @@ from tinymlaas.signing.provenance import (
     encode_statement,
 )
 from tinymlaas.signing.verify import trusted_key, verify_module
-from tinymlaas.tools.audit import evidence
 
 EXAMPLES = json.loads((Path(__file__).parents[3] / "docs/reference/examples.json").read_text())
 SIGNER = LocalSigner.generate()

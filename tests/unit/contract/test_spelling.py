@@ -11,8 +11,8 @@ from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
+from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.requests.spelling import HTTP, PYTHON, TOML
-from tinymlaas.tools.python_interface import with_cli_flags
 
 
 @pytest.mark.parametrize(

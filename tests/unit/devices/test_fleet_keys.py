@@ -22,6 +22,7 @@ from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.devices import images
 from tinymlaas.devices.management import fleet_keys
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module import image
@@ -30,7 +31,6 @@ from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.module_tools import images
 
 
 @pytest.fixture

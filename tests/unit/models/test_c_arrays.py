@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel
+from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.c_arrays import extract_tflite
-from tinymlaas.tools.inputs.model_files import read_model
 
 MODEL = b"\x1c\0\0\0TFL3" + bytes(range(256))
 HEX = ", ".join(f"0x{byte:02x}" for byte in MODEL)

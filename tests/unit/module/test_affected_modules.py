@@ -8,22 +8,22 @@ from pathlib import Path
 import pytest
 
 from tests.unit.module import modules
-from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.module.module_record import ModuleRecord, Origin
-from tinymlaas.contract.requests.options import Options
-from tinymlaas.module.archive import read_archive
-from tinymlaas.module.archive_layout import pack
-from tinymlaas.module.record import encode_record
-from tinymlaas.storage import keys
-from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.audit.affected import (
+from tinymlaas.checks.audit.affected import (
     keep_made_from,
     parse_version_range,
     search,
     write_modules,
 )
-from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
-from tinymlaas.tools.module_tools.module_rebuild import compiler_and_kernels_of
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.module.module_record import ModuleRecord, Origin
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive_layout import pack
+from tinymlaas.module.record import encode_record
+from tinymlaas.rebuild.module_rebuild import compiler_and_kernels_of
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
 
 OURS, TVMS = b"static void net_run_l0(void) {}", b"static void k0_sin(float *a) {}"
 RECORDS = {

@@ -17,11 +17,11 @@ from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import Archive, read_archive, write_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import add_job_facts, encode_record, read_record
+from tinymlaas.outputs.side_files import write_side_files
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import Builder, build_statement
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.targets import catalog, profile_text
-from tinymlaas.tools.outputs.side_files import write_side_files
 
 BOARD = catalog.get("nucleo-f446re").model_copy(update={"clock_hz": 80_000_000})
 THRESHOLD = {"value": 0.5, "output": 0, "samples": 400}

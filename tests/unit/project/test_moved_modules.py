@@ -51,6 +51,25 @@ def test_a_module_of_a_moved_package_has_the_same_objects() -> None:
     assert former.accuracy is class_labels.accuracy
 
 
+@pytest.mark.parametrize("package", ["tools", "client"])
+@pytest.mark.parametrize(
+    ("former", "present", "name"),
+    [
+        ("modules", "running.modules", "run_samples"),
+        ("audit.evidence", "checks.audit.evidence", "Evidence"),
+        ("outputs.exporting", "outputs.exporting", "Export"),
+        ("model_tools.quantisation", "model_preparation.quantisation", "quantise_file"),
+        ("module_tools.images", "devices.images", "link_image"),
+    ],
+)
+def test_a_module_that_moved_twice_imports_under_both_former_names(
+    package: str, former: str, present: str, name: str
+) -> None:
+    former_module = importlib.import_module(f"tinymlaas.{package}.{former}")
+    present_module = importlib.import_module(f"tinymlaas.{present}")
+    assert getattr(former_module, name) is getattr(present_module, name)
+
+
 def test_a_name_that_never_existed_is_not_found() -> None:
     with pytest.raises(ModuleNotFoundError, match=r"tinymlaas\.models\.samples\.nothing"):
         importlib.import_module("tinymlaas.models.samples.nothing")

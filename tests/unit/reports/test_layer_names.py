@@ -11,8 +11,8 @@ from tests.unit.web.status.facts import report
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.reports.layer_names import rename_layers
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
-from tinymlaas.tools.running.profiles import profile_of
 
 MODULES = ROOT / "tests/integration/stored_modules/2026-12"
 

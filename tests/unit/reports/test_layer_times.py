@@ -17,9 +17,9 @@ from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.reports.module_display import describe_module
 from tinymlaas.reports.page import render_report
 from tinymlaas.reports.render.profile import layer_profile_table
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.tools.running.profiles import profile_of
 
 BOARD = catalog.get("nucleo-l4r5zi")
 MODULE = read_archive((MODULES / "int16-m4.zip").read_bytes())

@@ -11,6 +11,7 @@ from tests.unit.devices.images import signed
 from tests.unit.devices.test_fleet_client import M55
 from tests.unit.devices.test_image_format import IMAGE
 from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
+from tinymlaas.checks.audit.affected import search
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.devices.management.fleet import Fleet
@@ -21,7 +22,6 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.pins import PinStore
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.tools.audit.affected import search
 
 
 def roll_out(store: ObjectStore, tenant: str, model: str, version: int = 4) -> tuple[Fleet, str]:

@@ -30,11 +30,11 @@ from tinymlaas.contract.errors import (
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.results.report import CandidateStatus, name_of
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant
 from tinymlaas.signing.provenance import builder_name, pool_builder
 from tinymlaas.targets import catalog
-from tinymlaas.tools.python_interface import with_cli_flags
 
 LABELS = {"tinymlaas": "doctor"}
 _BOARDS = ("mps2-an386", "host")  # the second is for compilers that have no Cortex-M4

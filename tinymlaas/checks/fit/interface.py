@@ -9,15 +9,15 @@ from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.python_interface import python_interface, read_keywords, warn
 from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import FITTING
 from tinymlaas.contract.results.fit import FitReport
+from tinymlaas.model_preparation.this_machine import LocalMachine
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.settings.sandbox import require_job_runner
 from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog
-from tinymlaas.tools.model_tools.this_machine import LocalMachine
-from tinymlaas.tools.python_interface import python_interface, read_keywords, warn
 
 
 @python_interface

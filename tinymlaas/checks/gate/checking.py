@@ -16,6 +16,7 @@ from tinymlaas.client import Client, Job
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
@@ -23,7 +24,6 @@ from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.profile_files import file_of
-from tinymlaas.tools.python_interface import with_cli_flags
 
 RowKey = tuple[str, str]  # a model's label, and a board
 

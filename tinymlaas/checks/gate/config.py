@@ -24,9 +24,9 @@ from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.results.detection import EventLimit, parse_event_limits
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
+from tinymlaas.inputs.class_files import is_list_of_names
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets.profile_files import file_of
-from tinymlaas.tools.inputs.class_files import is_list_of_names
 
 _MAX_FILE_BYTES = 1 << 20
 

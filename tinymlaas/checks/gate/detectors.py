@@ -53,7 +53,7 @@ class DetectorEvaluator:
         """
         if (detect_settings := self._asked.get(key)) is None:
             return None
-        from tinymlaas.tools.detect.evaluation import Request, measure_detector
+        from tinymlaas.checks.detect.evaluation import Request, measure_detector
 
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())

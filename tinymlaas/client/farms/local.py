@@ -19,6 +19,8 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.model_files import ModelFile
+from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.scheduler.runtime.service import QueueRole
 from tinymlaas.settings import LOCAL_TENANT, Settings
 from tinymlaas.signing.provenance import LOCAL_BUILDER
@@ -28,8 +30,6 @@ from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.targets import catalog
-from tinymlaas.tools.inputs.model_files import ModelFile
-from tinymlaas.tools.outputs.written_modules import OutputGuard
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 if TYPE_CHECKING:

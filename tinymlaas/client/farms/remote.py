@@ -13,11 +13,11 @@ from tinymlaas.client.orders import Source, make_farm_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.outputs.written_modules import OutputGuard, farm_overwrite_guard
 from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, default_trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.retention import MIN_RETENTION
-from tinymlaas.tools.outputs.written_modules import OutputGuard, farm_overwrite_guard
 
 if TYPE_CHECKING:
     from tinymlaas.storage.s3 import S3Store

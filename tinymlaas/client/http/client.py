@@ -31,8 +31,11 @@ from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, FarmCompilers, JobList
 from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.python_interface import python_interface, with_cli_flags
 from tinymlaas.contract.requests.options import Options, unalias
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.written_modules import farm_overwrite_guard
 from tinymlaas.settings import API_URL_VARIABLE, KEYRING_VARIABLE, from_environment
 from tinymlaas.signing import dsse, known_farms
 from tinymlaas.signing.keyring import MAX_KEYRING_BYTES
@@ -40,9 +43,6 @@ from tinymlaas.signing.trust import MAX_KEY_BYTES, Trust, default_trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, verify_read_bytes
 from tinymlaas.system.inputs import read_input
-from tinymlaas.tools.outputs.delivery import check_directory
-from tinymlaas.tools.outputs.written_modules import farm_overwrite_guard
-from tinymlaas.tools.python_interface import python_interface, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.fleet import HttpFleet

@@ -38,10 +38,10 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import parse_stored
+from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
-from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 SOURCE = "tinymlaas/client"
 _MAX_REMEMBERED_SUBMISSIONS = 10_000

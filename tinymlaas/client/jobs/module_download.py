@@ -21,6 +21,9 @@ from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.results.report import find_task
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import has_job_facts, read_record
+from tinymlaas.outputs.delivery import check_directory, image_name, write_file, write_module
+from tinymlaas.outputs.side_files import write_side_files
+from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
 from tinymlaas.signing.trust import Trust
@@ -31,9 +34,6 @@ from tinymlaas.system import tool_paths
 from tinymlaas.system.host import is_linux
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
-from tinymlaas.tools.outputs.delivery import check_directory, image_name, write_file, write_module
-from tinymlaas.tools.outputs.side_files import write_side_files
-from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 _NO_FACTS = JobFacts()
 Read = Callable[[keys.Key], bytes]

@@ -103,7 +103,7 @@ def with_limits(
                 f"{flag(name)} is checked when an image is made: give it to 'tinymlaas image'"
             )
     if modules and isinstance(options.data, Iterator):  # its samples are read more than once
-        from tinymlaas.tools.inputs.sample_files import collect_job_samples
+        from tinymlaas.inputs.sample_files import collect_job_samples
 
         options, _ = collect_job_samples(options, ())
     return replace(options, **limits)

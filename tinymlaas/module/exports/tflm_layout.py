@@ -15,7 +15,7 @@ from tinymlaas.module.record import read_record
 _MAX_RANK = 6
 
 FRONT_END_KERNEL_PATH = "src/tinymlaas/tflm/frontend_kernel.h"
-# Its content for an export without --features; tools/outputs/tflm_front_end.py generates both.
+# Its content for an export without --features; outputs/tflm_front_end.py generates both.
 MICRO_SPEECH_KERNEL = Path(__file__).parent / "templates/tflm/micro_speech_kernel.h"
 
 _OWN = (

@@ -19,12 +19,12 @@ from tinymlaas.module.exports import micropython
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, find_build_systems
 from tinymlaas.module.micropython_glue import Glue
+from tinymlaas.outputs.exporting import pack_as_file
 from tinymlaas.settings import KEYRING_VARIABLE, from_environment
 from tinymlaas.signing.trust import default_trust
 from tinymlaas.signing.verify import VerifiedModule
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
-from tinymlaas.tools.outputs.exporting import pack_as_file
 from tinymlaas.web.api.job_routes import ZIP, Id
 from tinymlaas.web.api.routing import Call, make_router, media_type_arguments, respond
 from tinymlaas.web.status.http import Busy, HttpResponse

@@ -36,6 +36,7 @@ from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.requests.options import (
     OPTIONS,
     TRAINING,
@@ -50,7 +51,6 @@ from tinymlaas.reports.training import describe_doubts
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.tools.python_interface import with_cli_flags
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.catalog_routes import LINES
 from tinymlaas.web.api.errors import HttpError

@@ -19,9 +19,9 @@ from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
+from tinymlaas.running import modules
 from tinymlaas.settings import Settings
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox
-from tinymlaas.tools import modules
 
 
 @pytest.fixture(params=["farm", "local"])

@@ -29,12 +29,12 @@ from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import Client
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.running import modules
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.xtensa import rv32_stand_in_target
 from tinymlaas.toolchain import float_abi
 from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.tools import modules
 
 # Building all eleven images takes too long. compose/test_compose.py builds and runs five of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]

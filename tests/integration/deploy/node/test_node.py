@@ -32,10 +32,10 @@ from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.running import modules
 from tinymlaas.signing import key_folder
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
-from tinymlaas.tools import modules
 
 pytestmark = pytest.mark.slow
 

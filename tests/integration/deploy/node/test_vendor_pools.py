@@ -19,9 +19,9 @@ from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.running import modules
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
-from tinymlaas.tools import modules
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 from tinymlaas.workers.compilers.tflm.source_tree import TflmTree
 

@@ -24,8 +24,8 @@ from tinymlaas import Client
 from tinymlaas.broker.server_version import read_version
 from tinymlaas.client import Job
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.tools import modules
-from tinymlaas.tools.modules import SignaturePolicy
+from tinymlaas.running import modules
+from tinymlaas.running.modules import SignaturePolicy
 
 SECONDS = 300.0
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"

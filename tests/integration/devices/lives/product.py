@@ -17,12 +17,12 @@ from tests.unit.devices.images import signed
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources
+from tinymlaas.devices.images import describe_image, link_image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import HEADER_BYTES, Image, encode_selftest_table
 from tinymlaas.signing import key_list
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
-from tinymlaas.tools.module_tools.images import describe_image, link_image
 
 WINDOW = 12
 KEY_COUNT = 6

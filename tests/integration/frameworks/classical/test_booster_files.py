@@ -12,9 +12,9 @@ from tests.integration.frameworks.classical.judging import draw_readings, run_ou
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.frameworks.classical.files import convert_file
 from tinymlaas.frameworks.conversion import NO_SAMPLES
+from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.classical_libraries import library_of_file
 from tinymlaas.system.sandbox_choice import use_sandbox
-from tinymlaas.tools.inputs.model_files import read_model
 
 # isort: split
 import catboost

@@ -7,8 +7,8 @@ import pytest
 
 import tinymlaas
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 for _name in ("skl2onnx", "pandas"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -22,11 +22,11 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.frameworks.classical.files import convert_file
 from tinymlaas.frameworks.classical.sklearn_export import import_skl2onnx
 from tinymlaas.frameworks.conversion import NO_SAMPLES
+from tinymlaas.inputs.model_files import read_model, serialise_model
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import load_samples
-from tinymlaas.tools.inputs.model_files import read_model, serialise_model
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

@@ -14,8 +14,8 @@ from tests.support.updatable import build_updatable, run_with_weights_of
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.updatable.running import lowered, updatable
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.targets import xtensa
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 for _name in ("skl2onnx", "xgboost", "lightgbm"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -12,8 +12,8 @@ import pytest
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.summary import inspect
-from tinymlaas.tools.inputs.model_files import serialise_model
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

@@ -12,9 +12,9 @@ import tinymlaas
 from tinymlaas.client.orders import make_http_order
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.input_columns import read_embedded
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "pandas"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -14,8 +14,8 @@ import tinymlaas
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.frameworks.classical.convert import convert_model
 from tinymlaas.frameworks.conversion import NO_SAMPLES
+from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.tools.inputs.model_files import serialise_model
 
 for _name in ("skl2onnx", "imblearn"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -11,19 +11,19 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import MODELS, Modules
+from tinymlaas.checks.audit import affected, evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module import stored_zip
+from tinymlaas.rebuild.model_origin import GivenFiles
+from tinymlaas.running import modules as client_modules
 from tinymlaas.signing import dsse
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.signing.permission import EVIDENCE_TYPE, SigningPolicy, SigningRefused
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools import modules as client_modules
-from tinymlaas.tools.audit import affected, evidence
-from tinymlaas.tools.module_tools.model_origin import GivenFiles
 
 
 @pytest.fixture(scope="module")

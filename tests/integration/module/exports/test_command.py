@@ -17,7 +17,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.tools.outputs.exporting import export
+from tinymlaas.outputs.exporting import export
 
 
 def test_export_uses_the_users_version_and_licence(

@@ -24,9 +24,9 @@ from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.running import modules as client
+from tinymlaas.running import profiles
 from tinymlaas.targets import catalog, machines
-from tinymlaas.tools import modules as client
-from tinymlaas.tools.running import profiles
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.board.harness_project import find_build_system, project_files
 from tinymlaas.verify.board.platformio_boards import PLATFORMIO_BOARDS

@@ -17,8 +17,8 @@ from tests.integration.module.exports.test_systems import exported
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.outputs.exporting import export
 from tinymlaas.targets import catalog
-from tinymlaas.tools.outputs.exporting import export
 
 (ARDUINO,) = find_build_systems(["arduino"])
 KIB = 1024

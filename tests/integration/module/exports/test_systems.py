@@ -22,7 +22,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.golden_vectors import decode_golden
-from tinymlaas.tools.outputs.exporting import export
+from tinymlaas.outputs.exporting import export
 
 slow = pytest.mark.slow
 each_model = pytest.mark.parametrize(

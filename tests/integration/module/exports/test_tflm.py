@@ -24,7 +24,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata
 from tinymlaas.module.exports.systems import TFLM
 from tinymlaas.module.exports.tflm_array import replace_array
-from tinymlaas.tools.outputs.exporting import export
+from tinymlaas.outputs.exporting import export
 
 DIGITS = MODELS["digits"][0].read_bytes()
 DIGITS_INPUT_BYTES = 64

@@ -14,7 +14,7 @@ from tests.integration.module.exports.conftest import Modules
 from tests.integration.module.exports.test_tflm import export_tflm
 from tests.support import feature_libraries
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.tools.outputs.tflm_front_end import generate_front_end_kernel
+from tinymlaas.outputs.tflm_front_end import generate_front_end_kernel
 
 pytestmark = pytest.mark.slow
 

@@ -25,7 +25,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS, find_build_systems
-from tinymlaas.tools.outputs.exporting import export
+from tinymlaas.outputs.exporting import export
 
 TERMS = "Terms of the scale kernels"
 RIGHT = "twice: 5 of 5 golden samples are right"

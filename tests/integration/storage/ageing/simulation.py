@@ -21,6 +21,8 @@ from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import eventually, until
 from tests.unit.storage.test_pins import roll_out
 from tinymlaas import HttpClient, UsageError
+from tinymlaas.checks.audit.affected import search, write_modules
+from tinymlaas.checks.audit.new_signatures import sign_pinned
 from tinymlaas.client.jobs.module_download import module_digest
 from tinymlaas.contract.digest import sha256
 from tinymlaas.signing import own_keyring
@@ -32,8 +34,6 @@ from tinymlaas.storage.port import ObjectInfo
 from tinymlaas.storage.retention import sweep
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import files
-from tinymlaas.tools.audit.affected import search, write_modules
-from tinymlaas.tools.audit.new_signatures import sign_pinned
 
 _MODELS = 100  # few enough for tenants to share some, and to ask for expired ones again
 _MAX_TENANTS = 4

@@ -19,11 +19,10 @@ from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.running import modules, profiles
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.storage import keys
 from tinymlaas.targets import catalog
-from tinymlaas.tools import modules
-from tinymlaas.tools.running import profiles
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.board.protocol import BoardFailed
 from tinymlaas.verify.replay import archive_run

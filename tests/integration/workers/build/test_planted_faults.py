@@ -14,6 +14,7 @@ from tests.integration.workers.build import planted
 from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.build.planted import CASES, FLOAT, Case
 from tests.unit.models.builders import onnx_model
+from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.progress import Silent
@@ -24,7 +25,6 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.unit.models.tflite.test_signatures import signed
+from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.progress import Silent
@@ -14,7 +15,6 @@ from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached

@@ -12,13 +12,13 @@ from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.build.planted import Misled
 from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tests.unit.compiler.onnx_networks import Net
+from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.storage import keys
-from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.workers.build.verification import output_verification
 
 WEIGHTS = np.random.default_rng(0).choice([-1, 1], (6, 512)).astype("f4") / 24

@@ -14,6 +14,7 @@ import pytest
 
 from tests.unit.samples.readers.files import spec
 from tinymlaas import read_features, write_features
+from tinymlaas.checks.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
@@ -22,7 +23,6 @@ from tinymlaas.samples.readers import ModelTensors, check_file
 from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
-from tinymlaas.tools.detect.sources import find_recordings
 
 XYZ = np.random.default_rng(0).integers(-79, 79, (200, 3)) / 8
 CLASSES = ("walk", "sit")

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.checks.detect import sources
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
 from tinymlaas.samples.readers.folders.event_files import NotEventFile, read_events
-from tinymlaas.tools.detect import sources
 
 BOTH = [(1.5, 2.25, "hey robot"), (61.0, 62.0, "stop")]
 AUDACITY = "1.500000\t2.250000\they robot\n61.000000\t62.000000\tstop\n"

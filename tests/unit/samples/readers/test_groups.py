@@ -9,12 +9,12 @@ from tests.unit.samples.readers.files import npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.sample_files import collect_job_samples, open_job_samples
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
-from tinymlaas.tools.inputs.sample_files import collect_job_samples, open_job_samples
 
 X = np.arange(24.0).reshape(12, 2)
 PEOPLE = np.repeat(["eve", "bob", "ann"], 4)

@@ -8,13 +8,13 @@ import pytest
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.inputs.sample_files import collect_job_samples
 from tinymlaas.samples.readers.formats import iterables
 from tinymlaas.samples.readers.formats.iterables import (
     MAX_SAMPLES,
     collect_samples,
     is_iterable_source,
 )
-from tinymlaas.tools.inputs.sample_files import collect_job_samples
 
 X = np.arange(20 * 4 * 3, dtype=np.float32).reshape(20, 4, 3)
 Y = np.arange(20) % 3

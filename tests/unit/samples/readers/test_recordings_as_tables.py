@@ -10,12 +10,12 @@ import pytest
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.features.extraction import compute_features, read_features
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors, load_samples
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part
 from tinymlaas.samples.user_files.excerpts import Excerpt
-from tinymlaas.tools.features.extraction import compute_features, read_features
 
 SIGNAL = np.random.default_rng(0).integers(-999, 999, (50, 3)) / 8
 TIME = np.arange(50) * 20

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.tools.outputs import written_modules
-from tinymlaas.tools.outputs.written_modules import OutputGuard
+from tinymlaas.outputs import written_modules
+from tinymlaas.outputs.written_modules import OutputGuard
 
 
 @pytest.fixture

@@ -27,11 +27,11 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.farm.http_server import serve
+from tinymlaas.inputs.uploads import Upload
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.targets import catalog
-from tinymlaas.tools.inputs.uploads import Upload
 from tinymlaas.web.api import application, bodies, job_routes, tokens
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.api.job_routes import NewJob

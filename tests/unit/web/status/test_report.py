@@ -19,10 +19,10 @@ from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.reports.page import render_report
+from tinymlaas.running.profiles import profile_of
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.tools.running.profiles import profile_of
 
 
 def test_report_works_without_its_module_and_loads_no_resources() -> None:

@@ -1,0 +1,484 @@
+"""Evaluates a module's event detector on recordings, tunes it, and builds in the new settings."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from os import PathLike
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.checks.detect import sources
+from tinymlaas.checks.detect.playback import Player, seconds_to_hops
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import (
+    MAX_SMOOTHED,
+    Detector,
+    HeaderDetector,
+    scores_index,
+    window_of,
+)
+from tinymlaas.contract.models.evaluation import MetricName
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.python_interface import python_interface
+from tinymlaas.contract.quantities import parse, parse_seconds
+from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.contract.results.detection import (
+    DetectionReport,
+    EventLimit,
+    Origin,
+    parse_event_limits,
+)
+from tinymlaas.evaluate import tuning
+from tinymlaas.evaluate.event_classes import DetectorClasses, background_classes
+from tinymlaas.evaluate.events import HitMatcher
+from tinymlaas.evaluate.hits import SmoothedScores
+from tinymlaas.evaluate.limits import check_user_limits
+from tinymlaas.evaluate.text import name_list, time_text
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.record import read_record
+from tinymlaas.outputs.delivery import check_file, write_module
+from tinymlaas.running import modules
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.formats.python_objects import pack_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.system.sandbox_choice import takes_choice
+from tinymlaas.verify.replay import archive_run, detection
+from tinymlaas.verify.replay.long_runs import choose_fast_runner
+from tinymlaas.verify.run_job import RunResult
+
+_PROGRESS_NAME = "detector"
+_DEFAULT_THRESHOLD = 0.5
+# The default of the tolerance and of the pause, unless the window is longer.
+_DEFAULT_SECONDS = 1.0
+_MAX_TOLERANCE_SECONDS = 600.0
+_OTHER_CODE = (
+    "the new module has other code than the one that was measured, since tinymlaas or a compiler "
+    "has changed: measure it again"
+)
+
+
+@dataclass(frozen=True)
+class Request:
+    """The recordings, limits and settings with which `evaluate_detector` evaluates a detector.
+
+    Attributes:
+        recordings: Files or folders, or logs in memory.
+        events: A table of the events in all recordings.
+        limits: The limits on misses, false accepts and delay.
+        threshold: The score from which the detector fires.
+        smooth: The hops over which the scores are averaged.
+        pause: The hops after a hit in which there is no other.
+        ignore: The classes that do not trigger the detector.
+        positive: The labels or folder names that mark events.
+        tolerance: The seconds after an event's end for which a hit is still right.
+        simulate: Whether the module has to run in the simulator.
+        columns: The columns of a log that the model takes.
+        known_headings: The column headings that the module's record has.
+        label_column: The column of a log with the labels.
+    """
+
+    recordings: Sequence[Path | UserFile]
+    events: Path | None = None
+    limits: Sequence[EventLimit] = ()
+    threshold: float | None = None
+    smooth: int | None = None
+    pause: int | None = None
+    ignore: Sequence[str] | None = None
+    positive: Sequence[str] = ()
+    tolerance: float | None = None
+    simulate: bool = False
+    columns: Sequence[str] | None = None
+    known_headings: tuple[str, ...] = ()
+    label_column: str | None = None
+
+    @property
+    def should_tune_settings(self) -> bool:
+        """Whether to search for settings: false accepts are limited, and no threshold is given."""
+        limited = any(limit.name is MetricName.FALSE_ACCEPTS for limit in self.limits)
+        return limited and self.threshold is None
+
+
+@python_interface
+@takes_choice
+def evaluate_detector(
+    module: Path | str,
+    recordings: Sequence[Path | str] | Path | str | Samples,
+    *,
+    events: Path | str | None = None,
+    limits: Mapping[str, float | str] | Sequence[str] | str | None = None,
+    threshold: float | None = None,
+    smooth: int | None = None,
+    pause: int | None = None,
+    ignore: Sequence[str] | str | None = None,
+    positive: Sequence[str] | str = (),
+    tolerance: float | str | None = None,
+    simulate: bool = False,
+    columns: Sequence[str | int] | str | None = None,
+    label_column: str | int | None = None,
+    output: Path | str | None = None,
+    model: Path | str | None = None,
+    calibration: Path | str | None = None,
+    key: Path | None = None,
+    progress: Progress | None = None,
+    sandbox: bool | None = None,
+) -> DetectionReport:
+    """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
+
+    `recordings` are files or folders, or logs in memory as `run_samples` takes them, and
+    `sandbox` is as for `compile`.
+    Their events are in label files beside them, in the file
+    `events`, or are the clips in folders that are named after a class or match `positive`. A hit is
+    right until `tolerance` seconds after an event's end.
+
+    `limits` are such as ``{"false-accepts": "0.5/h", "misses": "5%"}``. With one on false accepts
+    and no `threshold`, the settings that are not given are chosen. Otherwise they are those in the
+    module's header. If all limits are met, the module is built again with the settings in its
+    header and written to `output`; that needs its `model` if the store does not have it, and
+    then also the `calibration` samples with which that was quantised.
+
+    Raises:
+        UsageError: the module has no detector, or the recordings or labels do not go with it.
+        VerificationError: the module does not verify.
+    """
+    request = Request(
+        _to_paths_and_files(recordings),
+        None if events is None else Path(events),
+        parse(parse_event_limits, limits, "--limit"),
+        threshold,
+        smooth,
+        pause,
+        [ignore] if isinstance(ignore, str) else ignore,
+        [positive] if isinstance(positive, str) else positive,
+        None if tolerance is None else parse(parse_seconds, tolerance, "--tolerance"),
+        simulate,
+        Options(columns=columns).checked()["columns"],
+        label_column=Options(label_column=label_column).checked()["label_column"],
+    )
+    progress = progress or Silent()
+    if output is not None:
+        check_file(
+            Path(output),
+            [recording for recording in request.recordings if isinstance(recording, Path)],
+        )
+    checked = modules.verify(Path(module), key)
+    request = replace(
+        request, known_headings=read_record(checked.archive, Path(module)).known_headings
+    )
+    if output is None:
+        return measure_detector(checked.archive, request, progress)
+    from tinymlaas.rebuild import module_rebuild
+    from tinymlaas.rebuild.model_origin import GivenFiles
+
+    source_files = GivenFiles(
+        Path(model) if model else None, Path(calibration) if calibration else None
+    )
+    source = module_rebuild.require_built_model(
+        checked.archive, source_files, progress
+    )  # refuses early
+    report = measure_detector(checked.archive, request, progress)
+    if report.broken:
+        return report
+    settings = _header_detector_settings(report.detector, checked)
+    built = module_rebuild.with_detector(checked.archive, checked.asked, settings, source, progress)
+    write_module(*built, Path(output))
+    changed = module_rebuild.has_different_sources(checked.archive, built[0])
+    remarks = (*report.remarks, *([_OTHER_CODE] if changed else []))
+    return report.model_copy(update={"written": str(output), "remarks": remarks})
+
+
+def _to_paths_and_files(recordings: Samples) -> list[Path | UserFile]:
+    """Return each recording as its path, or as a file if it is in memory."""
+    pair = isinstance(recordings, tuple) and not all(
+        isinstance(x, str | PathLike) for x in recordings
+    )
+    single = (
+        pair or isinstance(recordings, str | PathLike | Mapping) or hasattr(recordings, "shape")
+    )
+    return [
+        Path(recording)
+        if isinstance(recording, str | PathLike)
+        else pack_samples(recording, f"recording{number}", suffix=True)
+        for number, recording in enumerate([recordings] if single else recordings, 1)
+    ]
+
+
+def _header_detector_settings(detector: Detector, checked: modules.CheckedModule) -> HeaderDetector:
+    """Return the settings to build into the module's header.
+
+    A build knows only the class names that the user gave when compiling. If there were none, the
+    ignored classes are therefore written as numbers.
+    """
+    ignore = detector.ignore
+    if not checked.asked.classes:
+        tensors = archive_run.get_io_tensors(checked.archive)
+        size = tensors.outputs[scores_index(tensors.outputs) or 0].size
+        ignore = tuple(map(str, detector.ignored(size, tensors.classes)))
+    return HeaderDetector(**dict(detector) | {"ignore": ignore})
+
+
+def measure_detector(archive: Archive, request: Request, progress: Progress) -> DetectionReport:
+    """Play the recordings through the verified module `archive`, and count its misses and hits.
+
+    See `evaluate_detector` for the request and the errors.
+    """
+    with ExitStack() as cleanup:
+        return _measure(archive, request, progress, cleanup)
+
+
+def _measure(
+    archive: Archive, request: Request, progress: Progress, cleanup: ExitStack
+) -> DetectionReport:
+    """Do the work of `measure_detector`; unpacked recordings last until `cleanup` is closed."""
+    configure_sandbox()
+    manifest = archive.manifest
+    remarks = list[str]()
+    tensors, score_output = _find_scores(archive, request)
+    spec = tensors.outputs[score_output]
+    header = read_record(archive).detector
+    folder_classes = () if request.positive else tensors.classes
+    recordings = sources.find_recordings(
+        request.recordings, request.events, remarks, folder_classes, cleanup
+    )
+    player = Player(manifest, tensors, recordings)
+    window = window_of(manifest.stream, manifest.front_end)
+    hop = player.hop_seconds
+    filling_hops = window.hops - 1 if window else 0
+    window_seconds = (filling_hops + 1) * hop
+    default_seconds = max(_DEFAULT_SECONDS, window_seconds)
+    tolerance = _choose_tolerance(request.tolerance, default_seconds)
+    ignore = _ignored_classes(request, header, spec.size, tensors.classes, remarks)
+    detector = _resolve_detector_settings(
+        request, header, ignore, seconds_to_hops(default_seconds, hop)
+    )
+    detector.mask(spec.size, tensors.classes)
+    classes = DetectorClasses(
+        spec.size, tensors.classes, detector.ignored(spec.size, tensors.classes)
+    )
+    progress.stage(_PROGRESS_NAME, "reading the labels")
+    rows, folders = player.labels()
+    marks = {mark.label for source in recordings for mark in source.marks}
+    marks |= {period.label for source in recordings for period in source.periods}
+    label_classes, assumed = classes.map_labels_to_classes(marks, folders, request.positive, rows)
+    row_classes = label_classes | {
+        "": None
+    }  # an empty row lies between events, unlike a mark without a label
+
+    # Clips are padded: before, until window and smoothing are full, and after, for the tolerance.
+    lead = filling_hops + max(MAX_SMOOTHED, detector.smooth) - 1
+    tail = seconds_to_hops(tolerance, hop)
+    total = player.estimate_hop_count(lead, tail)
+
+    def advanced(_: int, hops: int) -> None:
+        share = f"{min(hops / total, 1):.0%}" if total else f"file {len(player.marked):,}"
+        progress.stage(_PROGRESS_NAME, f"playing: {share} of {len(recordings):,} recordings")
+
+    progress.stage(_PROGRESS_NAME, "preparing the module")
+    runner, runner_description = choose_fast_runner(
+        archive,
+        from_environment().toolchain_cache,
+        modules.installed_compiler,
+        simulate=request.simulate,
+    )
+    calls = player.calls(label_classes, row_classes, lead, tail, resumes=runner.resumes)
+    values, machine = _collect_scores(runner.run_in_pieces(calls, advanced), score_output)
+    scores = dataclasses.replace(
+        detection.as_scores(values, manifest, player.starts),
+        leads=np.array(player.leads),
+    )
+    # A single score is hit as number 0, but its label is 1, so neither number is a clear name.
+    names = (tensors.classes[-1:] or ("event",)) if spec.size == 1 else tensors.classes
+    matcher = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
+    if request.should_tune_settings:
+        best_settings = _tune_settings(
+            matcher, request, list(classes.ignored), window_seconds, progress
+        )
+        detector = detector.model_copy(update=best_settings._asdict())
+    progress.stage(_PROGRESS_NAME, "counting")
+    smoothed = SmoothedScores(scores, detector.smooth, list(classes.ignored))
+    tally = matcher.match_hits(smoothed, smoothed.find_hits(detector.threshold, detector.pause))
+    evaluation = matcher.evaluation(tally)
+    judgement = check_user_limits(evaluation, request.limits)
+    report = DetectionReport(
+        files=len(recordings),
+        events=len(matcher),
+        seconds=sum(file.seconds for file in player.marked),
+        background_seconds=matcher.background,
+        hop_seconds=hop,
+        tolerance=tolerance,
+        machine=runner_description or machine,
+        detector=Detector(**dict(detector)),
+        origin=_settings_origin(request, header),
+        evaluation=evaluation,
+        point=matcher.point_at(detector.threshold, tally),
+        thresholds=tuple(
+            matcher.point_at(
+                threshold,
+                matcher.match_hits(smoothed, smoothed.find_hits(threshold, detector.pause)),
+            )
+            for threshold in sorted({*tuning.candidate_thresholds(scores), detector.threshold})
+        ),
+        wrong_hits=tuple(matcher.list_false_accepts(smoothed, tally)),
+        missed=tuple(matcher.list_missed_events(smoothed, tally)),
+        broken=judgement.broken,
+        doubts=judgement.doubts,
+    )
+    progress.end(_PROGRESS_NAME, "done")
+    remarks += [*player.remarks, *assumed, *_warnings(report)]
+    return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
+
+
+def _find_scores(archive: Archive, request: Request) -> tuple[ModelTensors, int]:
+    """Return the module's inputs and outputs, and the number of the output with class scores."""
+    tensors = (
+        archive_run.get_io_tensors(archive)
+        .with_columns(
+            request.columns, request.known_headings or read_record(archive).known_headings
+        )
+        .with_sensor(Sensor(label=request.label_column))
+    )
+    number = scores_index(tensors.outputs)
+    if not archive.manifest.is_streaming or number is None:
+        raise UsageError(
+            "the module has no detector: that needs an output of class scores, and --stream, "
+            "--state or continuous --features when it is compiled"
+        )
+    return tensors, number
+
+
+def _choose_tolerance(requested: float | None, default: float) -> float:
+    """Return the seconds by which a hit may follow its event."""
+    tolerance = default if requested is None else requested
+    if tolerance > max(_MAX_TOLERANCE_SECONDS, default):
+        raise UsageError(
+            f"--tolerance is at most {_MAX_TOLERANCE_SECONDS:g} s: allow less delay after an event"
+        )
+    return tolerance
+
+
+def _collect_scores(runs: Iterable[RunResult], output: int) -> tuple[Array, str]:
+    """Return one `output` of all `runs` as [hops, classes], and the machine that has run them."""
+    pieces = []
+    machine = ""
+    for run in runs:
+        pieces.append(np.stack([outputs[output].ravel() for outputs in run.outputs]))
+        machine = f"{run.machine} ({run.level})"
+    return np.concatenate(pieces), machine
+
+
+def _ignored_classes(
+    request: Request, header: Detector | None, count: int, names: Sequence[str], remarks: list[str]
+) -> tuple[str, ...]:
+    """Return the classes that the detector ignores.
+
+    They come from the request, or else from the module's `header`, or else they are those of the
+    `count` classes whose `names` mean background. In the last case a note is appended to `remarks`.
+    """
+    if request.ignore is not None:
+        return tuple(filter(None, request.ignore))
+    if header is not None:
+        return header.ignore
+    background_names = background_classes(count, names)
+    if background_names:
+        remarks.append(
+            f"the background class {name_list(background_names)} is ignored; "
+            "to change that, use --ignore"
+        )
+    elif count > 1:
+        remarks.append(
+            "every class can trigger the detector: name those that mean background with --ignore"
+        )
+    return background_names
+
+
+def _resolve_detector_settings(
+    request: Request, header: Detector | None, ignore: tuple[str, ...], pause: int
+) -> Detector:
+    """Return the detector's settings, each from the request, or else the `header`, or its default.
+
+    `pause` is the default pause, in hops.
+
+    Raises:
+        UsageError: a setting is out of range.
+    """
+    settings = dict(header or Detector(threshold=_DEFAULT_THRESHOLD, pause=pause))
+    requested_settings = {
+        "threshold": request.threshold,
+        "smooth": request.smooth,
+        "pause": request.pause,
+    }
+    settings |= {name: value for name, value in requested_settings.items() if value is not None}
+    try:
+        return HeaderDetector.model_validate(settings | {"ignore": ignore})
+    except ValueError:
+        raise UsageError(
+            "--threshold is a score such as 0.8, --smooth is 1 to 1,024 hops, --pause is a number "
+            "of hops, and --ignore names up to 32 classes"
+        ) from None
+
+
+def _settings_origin(request: Request, header: Detector | None) -> Origin:
+    if request.should_tune_settings:
+        return Origin.CHOSEN
+    if (request.threshold, request.smooth, request.pause, request.ignore) != (None,) * 4:
+        return Origin.GIVEN
+    return Origin.DEFAULT if header is None else Origin.HEADER
+
+
+def _tune_settings(
+    matcher: HitMatcher, request: Request, ignored: list[int], window: float, progress: Progress
+) -> tuning.DetectorTuning:
+    if not len(matcher) or matcher.background_hours is None:
+        missing_part = "background" if len(matcher) else "events"
+        raise UsageError(
+            f"choosing a threshold needs both events and background, and the recordings have no "
+            f"{missing_part}: add some, or give --threshold"
+        )
+    hop = matcher.hop_seconds
+    return tuning.choose_detector_settings(
+        matcher,
+        request.limits,
+        ignored,
+        tuning.candidate_smoothing_lengths(hop) if request.smooth is None else [request.smooth],
+        tuning.candidate_pauses(hop, window) if request.pause is None else [request.pause],
+        lambda smooth: progress.stage(_PROGRESS_NAME, f"trying thresholds with --smooth {smooth}"),
+    )
+
+
+def _warnings(report: DetectionReport) -> Iterator[str]:
+    """Yield notes on what could not be measured, and on what makes the figures too optimistic."""
+    if not report.events:
+        yield (
+            "the recordings have no events, so misses are not measured: add a folder of clips "
+            "that is named after a class, or a label file"
+        )
+    if report.point.per_hour is None:
+        yield "false accepts per hour are not measured: add recordings without events"
+    if early := sum(miss.score is None for miss in report.missed):
+        yield (
+            f"{early:,} events could not be detected: they end before the window and the smoothing "
+            "have filled, or no inference falls within the event or its --tolerance"
+        )
+    if report.origin is Origin.CHOSEN:
+        yield (
+            f"the settings were chosen on these {time_text(report.seconds)}, so the figures are "
+            "optimistic: confirm them on other recordings"
+        )
+
+
+def _fail_if_all_events_missed(report: DetectionReport) -> DetectionReport:
+    """Fail the report if the chosen settings miss every event.
+
+    A threshold that is never reached meets any limit on false accepts, so it would pass otherwise.
+    """
+    if report.origin is not Origin.CHOSEN or report.point.misses < report.events:
+        return report
+    deaf = "no settings find any event within the limit on false accepts"
+    return report.model_copy(update={"broken": (deaf, *report.broken)})

@@ -1,0 +1,353 @@
+"""Splits recordings into the input chunks (hops) of a streaming module, and labels into events."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import chain, repeat
+from math import ceil
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.checks.detect.sources import Source
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
+from tinymlaas.models.quantising import quantised
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import check_one_rate, needs_no_resampling
+from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.readers.recordings import Recording
+from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
+from tinymlaas.samples.readers.tables.logs import LogClock
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.verify.replay.long_runs import Call, Hop
+from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
+
+_MAX_NOTES = 20
+_AUDIO_SAMPLES_AT_ONCE = 1 << 20
+# Limits on the logs that stay in memory between reading their labels and playing them.
+_KEPT_HOPS = 200_000
+_KEPT_BYTES = 64 << 20
+
+
+class Player:
+    """Feeds recordings to a streaming module hop by hop. A hop is the input of one call.
+
+    As `calls` is iterated, `marked` collects the events of each file, `starts` its first hop, and
+    `leads` the hops of silence that were put before it. The keys of `remarks` are notes.
+
+    A device also listens before and after a clip, so clips are padded with silence on both sides.
+    For a sensor's log, the first or last reading is repeated instead. Other recordings are not
+    padded.
+    """
+
+    def __init__(
+        self, manifest: ModuleManifest, tensors: ModelTensors, sources: Sequence[Source]
+    ) -> None:
+        """Read the headers of the WAV files.
+
+        Raises:
+            UsageError: one cannot be read, the module takes no audio, or no rate is known.
+        """
+        self._manifest = manifest
+        self._tensors = tensors
+        self._sources = sources
+        self._window = window_of(manifest.stream, manifest.front_end)
+        self._wavs = dict[int, tuple[int, int]]()  # the rate and the frames, by position
+        self._kept = dict[Path, Samples]()
+        self.starts = list[int]()
+        self.marked = list[LabelledClip]()
+        self.leads = list[int]()
+        self.remarks = dict[str, None]()
+        for index, source in enumerate(sources):
+            if file_types.WAV.has_suffix(source.path):
+                with open_wav(source.path) as wav:
+                    self._wavs[index] = wav.rate, wav.frames
+        rates = sorted({rate for rate, _ in self._wavs.values()})
+        spec = tensors.inputs[0]
+        if rates:
+            self._check_audio()
+            self._audio_rate = self._playback_rate(rates)
+            self.hop_seconds = spec.size / self._audio_rate
+        elif tensors.rate is not None:
+            self.hop_seconds = (self._window.hop if self._window else 1) / tensors.rate
+        else:
+            raise UsageError(
+                "the module does not know how many steps of time make a second: compile it with "
+                "--rate HZ"
+            )
+
+    def _playback_rate(self, rates: Sequence[int]) -> float:
+        """Return the rate in Hz at which WAV files of these `rates` are played; note resampling."""
+        module_rate = self._tensors.audio_rate(cut_settings(self._manifest))
+        if module_rate is None:
+            check_one_rate(str(self._sources[0].path.parent), rates)
+            self.remarks[f"the module does not say its rate; the audio has {rates[0]:,} Hz"] = None
+            return rates[0]
+        near = (
+            rate
+            for rate in rates
+            if needs_no_resampling(rate, module_rate, self._tensors.front_end)
+        )
+        playback_rate = next(near, module_rate)
+        for rate in rates:
+            if rate != playback_rate:
+                self.remarks[resampled_note(rate, playback_rate)] = None
+        return playback_rate
+
+    def _check_audio(self) -> None:
+        spec = self._tensors.inputs[0]
+        front_end = self._tensors.front_end
+        window = self._window
+        one_channel = spec.size == (window.hop if window else max(spec.shape, default=1))
+        motion = front_end is not None and front_end.features.kind == "motion"
+        if len(self._tensors.inputs) > 1 or not one_channel or motion:
+            raise UsageError(
+                f"{self._sources[min(self._wavs)].path}: is audio, but the model does not take one "
+                "channel of audio; if the model's input is features, compile it with --features"
+            )
+
+    def estimate_hop_count(self, lead: int, tail: int) -> int | None:
+        """Estimate how many hops `calls` yields; return None unless all sources are WAV files.
+
+        `lead` and `tail` are as for `calls`.
+        """
+        if len(self._wavs) < len(self._sources):
+            return None
+        clips = sum(source.folder is not None for source in self._sources)
+        seconds = sum(frames / rate for rate, frames in self._wavs.values())
+        return round(seconds / self.hop_seconds) + clips * (lead + tail)
+
+    def labels(self) -> tuple[set[str], set[str]]:
+        """Return the labels in the rows of logs, and the folder names that label the other clips.
+
+        Logs that had to be read for this are kept for `calls`, as far as memory allows.
+
+        Raises:
+            UsageError: a log cannot be read.
+        """
+        rows = set[str]()
+        folders = set[str]()
+        room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
+        for index, source in enumerate(self._sources):
+            words: Sequence[str] = ()
+            if index not in self._wavs and source.marked_in is None:
+                loaded = self._load_sensor_log(source)
+                words = loaded.words
+                room = room - len(loaded.samples)
+                if room >= 0 or len(self._sources) == 1:
+                    self._kept[source.path] = loaded
+            rows.update(words)
+            if not words and source.folder is not None:
+                folders.add(source.folder)
+        return rows, folders
+
+    def calls(
+        self,
+        meant: Mapping[str, int | None],
+        of_rows: Mapping[str, int | None],
+        lead: int,
+        tail: int,
+        *,
+        resumes: bool,
+    ) -> Iterator[Call]:
+        """Yield the hops of all files, with a reset before each file.
+
+        `meant` maps each folder name and each label of a label file to a class number, or to None
+        for background. `of_rows` does the same for the labels in the rows of a log. A clip is
+        padded with `lead` hops before it and `tail` hops after it. Unless the module `resumes`,
+        each file must fit into one run.
+
+        Raises:
+            UsageError: a file cannot be read, is shorter than a hop, or ends before an event.
+        """
+        # The events of WAV files are checked now, and not after hours of others have been played.
+        wav_events = {
+            wav_index: _label_events(self._sources[wav_index], frames / rate, rate, meant)
+            for wav_index, (rate, frames) in self._wavs.items()
+        }
+        done = 0
+        spec = self._tensors.inputs[0]
+        before: Hop
+        after: Hop
+        for index, source in enumerate(self._sources):
+            if index in wav_events:
+                marked = wav_events[index]
+                clip = source.folder is not None
+                if not clip and marked.seconds < self.hop_seconds:
+                    raise UsageError(
+                        f"{source.path}: is shorter than one hop of the module, one call's audio"
+                    )
+                hops = self._read_audio_hops(source, padded=clip)
+                before = after = [quantised(np.zeros(spec.shape, np.float32), spec)]
+            else:
+                loaded = self._kept.pop(source.path, None) or self._load_sensor_log(source)
+                by_rows = loaded.labels is not None and source.marked_in is None
+                marked = self._sensor_log_events(source, loaded, of_rows if by_rows else meant)
+                clip = source.folder is not None and loaded.labels is None
+                hops = iter(loaded.samples)
+                before, after = self._hold(loaded.samples[0], 0), self._hold(loaded.samples[-1], -1)
+            self.marked.append(marked)
+            self.leads.append(lead if clip else 0)
+            if clip:
+                hops = chain(repeat(before, lead), hops, repeat(after, tail))
+            self.starts.append(done)
+            for number, hop in enumerate(hops):
+                if not resumes and number * self._tensors.sample_bytes > MAX_OUT_BYTES:
+                    raise UsageError(
+                        f"{marked.name}: is too long for a module of "
+                        f"{self._manifest.compiler.name}, which cannot be run in pieces: cut it "
+                        "into parts, or use --compiler native"
+                    )
+                done += 1
+                # The module is reset before the first hop of each file.
+                yield hop, not number
+
+    def _read_audio_hops(self, source: Source, *, padded: bool) -> Iterator[Hop]:
+        """Yield the hops of a WAV file as `run` cuts them; see `CutSettings` for `padded`."""
+        cut = replace(
+            cut_settings(self._manifest),
+            at_once=_AUDIO_SAMPLES_AT_ONCE,
+            padded=padded,
+            rate=self._audio_rate,
+        )
+        for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
+            yield from part.samples
+
+    def _load_sensor_log(self, source: Source) -> Samples:
+        tensors = replace(self._tensors, any_labels=True)
+        loaded = load_samples(self._manifest, _open_recording(source), tensors)
+        if loaded.words == ("",):  # an empty column of labels leaves that to the folder
+            loaded = replace(loaded, labels=None, words=())
+        for remark in loaded.remarks:
+            if remark in self.remarks or len(self.remarks) < _MAX_NOTES:
+                self.remarks[remark] = None
+            else:
+                self.remarks["further notes on single files are left out"] = None
+        return loaded
+
+    def _hold(self, hop: Hop, step: int) -> Hop:
+        """Return a hop that repeats the reading at index `step` of `hop`, like a sensor at rest."""
+        if (window := self._window) is None:
+            return hop
+        return [
+            values.take([step] * window.hop, window.axis)
+            if input_index in window.inputs
+            else values
+            for input_index, values in enumerate(hop)
+        ]
+
+    def _sensor_log_events(
+        self, source: Source, loaded: Samples, label_classes: Mapping[str, int | None]
+    ) -> LabelledClip:
+        """Return the events of a sensor log, taken from its label file, its rows or its folder
+        name.
+        """
+        seconds = len(loaded.samples) * self.hop_seconds
+        if loaded.labels is None or source.marked_in is not None:
+            clock = None
+            if source.marks and source.path.suffix.lower() not in file_types.ARRAY_SUFFIXES:
+                clock = read_clock(self._manifest, _open_recording(source), self._tensors)
+            return _label_events(
+                source, seconds, self._tensors.rate or 1.0, label_classes, self.hop_seconds, clock
+            )
+        labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
+        if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
+            lasts = np.array(loaded.ends)
+        else:
+            lasts = np.flatnonzero(np.append(labels[1:] != labels[:-1], True))
+            labels = labels[lasts]
+        edges = (np.append(0, lasts + 1) * self.hop_seconds).tolist()
+        events = [
+            LabelledEvent(edges[index], edges[index + 1], number)
+            for index, label in enumerate(labels.tolist())
+            if (number := label_classes[loaded.words[label]]) is not None
+        ]
+        return LabelledClip(source.name, seconds, events)
+
+
+def _open_recording(source: Source) -> UserFile:
+    return source.data or open_samples(source.path, "recording")
+
+
+def _find_origin(source: Source, clock: LogClock, seconds: float) -> float:
+    """Return the time that a log's label file gives to its first reading.
+
+    That is 0, unless the events only fit into the log as its own time stamps, or as times of day.
+    """
+    length = seconds + float(clock.lags[1, -1])
+    for origin in (0.0, clock.start, clock.start % DAY_SECONDS):
+        if all(origin <= mark.end and mark.start <= origin + length for mark in source.marks):
+            return origin
+    return 0.0
+
+
+def _label_events(
+    source: Source,
+    seconds: float,
+    rate: float,
+    label_classes: Mapping[str, int | None],
+    unplayed: float = 0.0,
+    log_clock: LogClock | None = None,
+) -> LabelledClip:
+    """Return the events of `source`, timed in seconds from the start of its playback.
+
+    They come from its label file, or one event spans a clip whose folder names a class. Events that
+    run past the end of the playback are shortened.
+
+    Args:
+        source: The recording.
+        seconds: The duration of the playback.
+        rate: The file's samples per second, to convert events that are given in samples.
+        label_classes: The class number of each label, or None for background, which makes no event.
+        unplayed: The seconds by which the file may be longer than its playback, because an
+            incomplete last hop is dropped. An event may start within them.
+        log_clock: The clock of a log with time stamps, which its label file uses.
+
+    Raises:
+        UsageError: an event starts after the end of the file.
+    """
+    lags = None if log_clock is None else log_clock.lags
+    origin = 0.0 if log_clock is None else _find_origin(source, log_clock, seconds + unplayed)
+    file = LabelledClip(source.name, seconds, lags=lags)
+    events = []
+    clock = None if lags is None else lags.sum(axis=0)
+
+    def played(time: float) -> float:
+        """Convert a time on the log's own clock to the time in the playback."""
+        if lags is None or clock is None:
+            return time
+        return time - float(np.interp(time, clock, lags[1]))
+
+    if source.folder is not None and (number := label_classes[source.folder]) is not None:
+        events.append(LabelledEvent(0.0, seconds, number))
+    for period in source.periods:
+        if (number := label_classes[period.label]) is not None:
+            events.append(LabelledEvent(period.start * seconds, period.end * seconds, number))
+    for mark in source.marks:
+        times = (mark.start, mark.end)
+        start, end = (t / rate if mark.in_samples else played(max(t - origin, 0)) for t in times)
+        if start > seconds + unplayed:
+            raise UsageError(
+                f"{source.marked_in}, line {mark.line:,}: the event starts at "
+                f"{file.to_log_timestamp(start):,.10g} s, but {source.path.name} ends at "
+                f"{file.to_log_timestamp(seconds):,.2f} s; if these are not seconds, say so in a "
+                "heading, as in start_ms or start_sample"
+            )
+        if (number := label_classes[mark.label]) is not None:
+            events.append(LabelledEvent(start, min(end, max(seconds, start)), number))
+    return replace(file, events=events)
+
+
+def seconds_to_hops(seconds: float, hop_seconds: float) -> int:
+    """Return the smallest number of hops, of `hop_seconds` each, that last at least `seconds`.
+
+    A duration that exceeds a whole number of hops only by floating-point error is not rounded up.
+    """
+    return ceil(seconds / hop_seconds - 1e-9)

@@ -1,0 +1,146 @@
+"""Opens the files, folders and arrays of samples that a job is given."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import product
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.samples.user_files.excerpts import UserFile
+
+if TYPE_CHECKING:
+    from tinymlaas.samples.readers.formats.iterables import InputShapes
+
+DATA = "data"
+
+
+def read_samples_each_way(
+    path: Path, *class_lists: Sequence[str], is_data: bool, pattern: str | None = None
+) -> Iterator[UserFile]:
+    """Pack the samples at `path` in each way that a job might have, and yield each result.
+
+    The caller looks among them for the digest that a module has recorded. How a folder is packed
+    depends on the job's options and class names, so every combination is tried. `class_lists` has
+    the possible class names, and `pattern` is the job's ``--file-pattern``.
+
+    Raises:
+        UsageError: they cannot be read in any way.
+    """
+    from tinymlaas.samples.readers.folder_samples import open_job_path
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+
+    pattern = Options(file_pattern=pattern).checked().file_pattern
+    # Each packing says whether all samples are taken, and has the class names.
+    packings: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
+    if is_data:  # only these have labels
+        packings = [(True, classes) for classes in sorted({(), *map(tuple, class_lists)})]
+    # A plain file is not packed, so one attempt is enough.
+    packings = packings[: None if is_folder_or_zipped(path) else 1]
+    errors = []
+    open_packed = partial(open_job_path, path, is_data=is_data, pattern=pattern)
+    # Earlier releases had no groups, or found the classes as 0.5 did.
+    versions = [(True, False), *[(True, True)] * is_data, (False, True)]
+    attempts = list(product(packings, versions if is_folder_or_zipped(path) else versions[:1]))
+    for (takes_all, classes), (grouped, as_in_0_5) in attempts:
+        try:
+            yield open_packed(
+                whole=takes_all, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
+            )
+        except UsageError as error:
+            errors.append(error)
+    if len(errors) == len(attempts):
+        raise errors[0]
+
+
+def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options, tuple[str, ...]]:
+    """Read the generators and data sets in `options` into arrays; return new options and notes.
+
+    A job reads its samples several times, but a generator may yield them only once.
+
+    Raises:
+        UsageError: see `collect_samples`.
+    """
+    collected: dict[int, Samples] = {}
+    notes: tuple[str, ...] = ()
+    in_order = options.sequence or options.stream is not None  # the steps of one recording
+    for name in ("calibration", DATA):
+        source = options[name]
+        if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
+            continue
+        from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
+
+        if id(source) not in collected and is_iterable_source(source):
+            collected[id(source)], source_notes = collect_samples(
+                source, name, inputs, in_order=in_order
+            )
+            notes += source_notes
+    calibration, data = (collected.get(id(x), x) for x in (options.calibration, options.data))
+    options = replace(options, calibration=calibration, data=data)
+    return options if options.groups is None else _attach_groups(options), notes
+
+
+def _attach_groups(options: Options) -> Options:
+    """Move the option `groups` into `data` or `calibration`, whichever has as many samples.
+
+    Raises:
+        UsageError: it is not one value per sample, or fits neither, or fits two different sets.
+    """
+    from tinymlaas.samples.readers.formats.python_objects import add_groups, count_samples, to_array
+
+    groups = to_array(options.groups, "groups")
+    if not groups.ndim or groups.size != len(groups):
+        raise UsageError(
+            "`groups` must have one number or name for each sample; a table's column is named "
+            "with --group-column"
+        )
+    sample_sets = {name: options[name] for name in ("calibration", DATA)}
+    fitting = {name: x for name, x in sample_sets.items() if count_samples(x) == len(groups)}
+    example = 'as in data={"x": x, "labels": y, "groups": groups}'
+    if not fitting:
+        raise UsageError(
+            f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
+            f"many samples in memory: give each its own, {example}, or save them in its file"
+        )
+    if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
+        raise UsageError(
+            f"`groups` fits both `data` and `calibration`: give each its own, {example}"
+        )
+    grouped: dict[str, Any] = {name: add_groups(x, groups.ravel()) for name, x in fitting.items()}
+    return replace(options, groups=None, **grouped)
+
+
+def open_job_samples(
+    source: Samples, file_role: str, takes_all: bool, options: Options
+) -> UserFile:
+    """Return a job's samples as one file: a file is used in place, folders and arrays are packed.
+
+    `file_role` is "data" for labelled samples, and otherwise names them in messages.
+    Without `takes_all`, only as many are packed as calibration needs.
+    The sandbox checks the content later.
+
+    Raises:
+        UsageError: they cannot be read.
+    """
+    from tinymlaas.samples.readers.folder_samples import CALIBRATION_SAMPLES, open_job_path
+    from tinymlaas.samples.readers.formats.python_objects import pack_samples
+
+    if isinstance(source, str | Path):
+        class_source = options.classes
+        return open_job_path(
+            Path(source),
+            is_data=file_role == DATA,
+            whole=takes_all,
+            classes=None
+            if class_source is None
+            else classes_of(class_source, options.classes_encoding),
+            pattern=options.file_pattern,
+        )
+    return pack_samples(
+        source, file_role.removesuffix(" file"), None if takes_all else CALIBRATION_SAMPLES
+    )

@@ -1,0 +1,1 @@
+"""Prepares a model without a farm: inspects, quantises or compresses it, and estimates its size."""

@@ -1,0 +1,194 @@
+"""Quantises a model file on this machine, and writes the integer model."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.requests.options import FeatureKeys, Options, Samples
+from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
+from tinymlaas.contract.text import path_text
+from tinymlaas.evaluate.limits import Findings, check_by_default
+from tinymlaas.evaluate.mistakes import warn_of_chance
+from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.model_files import read_model
+from tinymlaas.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.signing.result_keys import open_local_results
+from tinymlaas.storage import keys
+from tinymlaas.system import guardian
+
+_SILENT = Silent()
+SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
+
+
+def quantise_file(
+    model: Path | UserFile,
+    calibration: Samples,
+    activations: Activations = Activations.INT8,
+    shapes: Mapping[str, tuple[int, ...]] | None = None,
+    progress: Progress = _SILENT,
+    signature: str | None = None,
+    features: FeatureKeys | None = None,
+    classes: Sequence[str] = (),
+    *,
+    data: Samples | None = None,
+    criteria: Criteria | None = None,
+    sensor: Sensor | None = None,
+    file_pattern: str | None = None,
+) -> Quantised:
+    """Quantise the float model in file `model`, or take the result from the store.
+
+    With `features`, the samples may be a sensor's. They may be labelled with the names in
+    `classes`, which the quantised model then keeps. The result is evaluated by the `criteria`, on
+    `data` or else on the calibration samples; `check_quality_limits` says whether to use it.
+
+    Raises:
+        UsageError: a file is not there, or calibration and model do not go together.
+        Rejection: the model is not accepted or has no integer form.
+        Failure: a step of ours broke.
+    """
+    from tinymlaas.features.extraction import read_features
+    from tinymlaas.workers.build.models.quantised_model import Request, quantise_with_cache
+
+    configure_sandbox()
+    store = open_local_results(from_environment())
+    content = read_model(model, DEFAULT_LIMITS.file_bytes)
+    reading = Options(classes=tuple(classes) or None, file_pattern=file_pattern)
+    samples = open_job_samples(calibration, "calibration file", False, reading)
+    labelled = None if data is None else open_job_samples(data, DATA, True, reading)
+    request = Request(
+        content,
+        model.name or "model",
+        samples,
+        samples.name,
+        activations,
+        shapes,
+        signature,
+        None if features is None else read_features(features),
+        classes=tuple(classes),
+        criteria=criteria or Criteria(),
+        data=labelled,
+        data_name=labelled.name if labelled else "",
+        sensor=sensor,
+    )
+    outcome = quantise_with_cache(request, store, progress=progress)
+    return Quantised(store.get(keys.blob(outcome.model_digest)), outcome.report)
+
+
+def quantise_to_file(
+    model: Path | UserFile, options: Options, target: Path, progress: Progress
+) -> tuple[QuantisationReport, Sequence[str]]:
+    """Quantise `model` by the checked `options`; return its report, and the limits that it breaks.
+
+    It is written to `target` only if it breaks none.
+
+    Raises:
+        TinymlaasError: see `quantise_file`; or `target` cannot be written.
+    """
+    check_output(target)
+    criteria = options.criteria()
+    class_source = options.classes
+    done = quantise_file(
+        model,
+        options.calibration,
+        options["activations"],
+        options["shapes"] or {},
+        progress,
+        options.signature,
+        options.features,
+        classes=() if class_source is None else classes_of(class_source, options.classes_encoding),
+        data=options.data,
+        criteria=criteria,
+        sensor=Sensor.of(options),
+        file_pattern=options.file_pattern,
+    )
+    findings = check_quality_limits(done.report, criteria)
+    report = done.report if findings.broken else write_quantised_model(done, target)
+    warnings = (*report.warnings, *findings.doubts, *warn_of_chance(report.evaluation))
+    return report.model_copy(update={"warnings": warnings}), findings.broken
+
+
+def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Findings:
+    """Return the limits that a quantised model breaks, and any accuracy loss not accepted."""
+    evaluation = report.evaluation
+    return check_by_default(
+        evaluation, evaluation, criteria.limits, accept_loss=criteria.accept_loss
+    )
+
+
+def check_output(path: Path) -> None:
+    """Refuse a `path` that cannot be written, before any long work.
+
+    Raises:
+        UsageError: it is a folder, or its folder is not there or cannot be written.
+    """
+    check_directory(path.parent)
+    if path.is_dir():
+        raise UsageError(f"cannot write {path}: it is a folder")
+
+
+def write_quantised_model(quantised: Quantised, path: Path) -> QuantisationReport:
+    """Write a quantised model to `path` atomically; return its report, with that path in it.
+
+    Raises:
+        Failure: the file cannot be written.
+    """
+    write_model(quantised.model, path)
+    return quantised.report.model_copy(update={"model": path_text(path)})
+
+
+def write_with_integer_io(
+    model: Path, path: Path, shapes: Mapping[str, tuple[int, ...]]
+) -> ModelSummary:
+    """Write the quantised ONNX `model` to `path` with int8 inputs and outputs; return its summary.
+
+    Raises:
+        Rejection: the model is not there, is not accepted, or has nothing to change.
+        Failure: the file cannot be written.
+    """
+    from tinymlaas import sandbox
+    from tinymlaas.workers.build.inspection.model_inspection import inspect_with_integer_io
+
+    configure_sandbox()
+    inspection = sandbox.call(
+        inspect_with_integer_io,
+        read_model(model, DEFAULT_LIMITS.file_bytes),
+        model.name,
+        dict(shapes),
+        step=sandbox.WorkKind.INSPECT,
+        what="changing the model",
+    )
+    write_model(inspection.model, path)
+    return inspection.summary
+
+
+def write_model(model: bytes, path: Path) -> None:
+    """Write a model's file, whole or not at all.
+
+    Raises:
+        Failure: it cannot be written.
+    """
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with guardian.scratch_folder("quantise", path.parent) as folder:
+            part = folder / "model"
+            part.write_bytes(model)
+            os.replace(part, path)
+    except OSError as error:
+        raise Failure(f"cannot write {path}: {error.strerror or error}") from None
+
+
+def default_output_path(model: Path, activations: Activations) -> Path:
+    """Return the default path of a quantised model, in the current directory."""
+    return Path(f"{model.stem}_{SUFFIX[activations]}.tflite")

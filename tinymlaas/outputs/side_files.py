@@ -1,0 +1,57 @@
+"""Keeps a job's facts beside a module from a farm whose scheduler is of an earlier version."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.former_places import encode_side_files
+from tinymlaas.module.record import has_job_facts
+from tinymlaas.outputs.delivery import write_file
+
+
+def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
+    """Write a job's `facts` to files beside `module`, unless the module's record has them.
+
+    Outdated side files are removed.
+
+    Raises:
+        UsageError: a file cannot be written.
+    """
+    side_facts = JobFacts() if has_job_facts(archive) else facts
+    for path, content in encode_side_files(archive.digest, side_facts, module).items():
+        if content is not None:
+            write_file(path, content)
+        elif path.is_file():
+            path.unlink(missing_ok=True)
+
+
+def find_headings(options: Options) -> tuple[str, ...]:
+    """Return the column headings of a job's calibration table, or else of its data table.
+
+    The result is empty if neither has headings, or if the job has the option `columns`.
+    """
+    sample_files = (
+        samples for samples in (options.calibration, options.data) if samples is not None
+    )
+    return () if options.columns else next(filter(None, map(_read_headings, sample_files)), ())
+
+
+def _read_headings(samples: object) -> tuple[str, ...]:
+    from tinymlaas.samples.readers.formats.python_objects import list_headings
+    from tinymlaas.samples.readers.tables.table_headings import (
+        HEAD_BYTES,
+        may_be_table,
+        read_headings,
+    )
+
+    if not isinstance(samples, str | Path):
+        return list_headings(samples)
+    if Path(samples).is_file():
+        with contextlib.suppress(OSError), Path(samples).open("rb") as file:
+            head = file.read(HEAD_BYTES)
+            return read_headings(head) if may_be_table(head) else ()
+    return ()

@@ -1,0 +1,165 @@
+"""Runs a module on samples in a simulator, and returns its answers as a framework would."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from os import PathLike
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.models.heads import Head
+from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.evaluation import stack_outputs
+from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive
+from tinymlaas.running.batches import BatchRunner
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
+from tinymlaas.samples.readers.formats.python_objects import (
+    has_headings,
+    list_lost_headings,
+    name_inputs,
+    pack_samples,
+    to_array,
+    to_text_rows,
+)
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.readers.tables.logs import describe_use_by_position
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.verify.replay import archive_run
+
+_SAMPLES = "samples"
+# The outputs of a converted estimator for which its `predict` has one number a sample.
+_LABEL = "label"
+_VALUES = "values"
+_ONE_CLASS_TASKS = (None, TaskName.BINARY, TaskName.MULTI_CLASS)
+
+
+def predict(
+    archive: Archive,
+    samples: Any,
+    runners: archive_run.Runners,
+    *,
+    output: str | int | None,
+    sequence: bool,
+    headings: Sequence[str],
+    task: TaskName | None,
+) -> tuple[Any, Sequence[str]]:
+    """Return what `CompiledModel.predict` does, and remarks on how the samples were read.
+
+    `headings` are those of the table that the module was compiled with, and `task` is that of its
+    first output, if it is known.
+
+    Raises:
+        UsageError: there is no such `output`, or the samples do not go with the module.
+    """
+    tensors = archive_run.get_io_tensors(archive)
+    tensors = replace(tensors.with_columns(None, headings), any_labels=True)
+    number = None if output is None else _find_output(tensors.outputs, output)
+    is_row = _is_named_row(samples)
+    sample_source = samples.to_frame().T.infer_objects() if is_row else samples
+    sample_source = name_inputs(sample_source, len(tensors.inputs))
+    configure_sandbox()
+    sequence = sequence or archive.manifest.is_streaming
+    cache = from_environment().toolchain_cache
+    run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
+    pack = partial(pack_samples, name=_SAMPLES, known=tensors.column_order)
+    cuts: Sequence[str] = ()
+    if is_iterable_source(sample_source):
+        shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]
+        sample_source, cuts = collect_samples(sample_source, _SAMPLES, shapes, in_order=True)
+    file = Path(sample_source) if isinstance(sample_source, str | PathLike) else pack(sample_source)
+    done = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
+        file, None
+    )
+    values = list(map(_to_rows, stack_outputs(done.ran.outputs), tensors.outputs))
+    if number is not None:
+        values = [values[number]]
+    elif (classes := _find_classes(values, tensors, task)) is not None:
+        values = [classes]
+    if len(done.ran.outputs) == 1 and (
+        is_row or _lacks_batch_axis(sample_source, tensors.inputs[0])
+    ):
+        values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
+    remarks = [*cuts, *done.loaded.remarks]
+    remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
+    if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
+        remarks.append(
+            "the module keeps state and was reset before each sample: give --sequence if the "
+            "samples form one sequence"
+        )
+    return (values[0] if len(values) == 1 else tuple(values)), remarks
+
+
+def _find_output(outputs: Sequence[TensorSpec], name_or_number: str | int) -> int:
+    names = [output.name for output in outputs]
+    if name_or_number in names:
+        return names.index(str(name_or_number))
+    if isinstance(name_or_number, int) and 0 <= name_or_number < len(names):
+        return name_or_number
+    raise UsageError(
+        f"the module has no output {str(name_or_number)[:80]!r}: give its number from 0, or one of "
+        f"{name_list([name[:80] for name in names])}"
+    )
+
+
+def _is_named_row(samples: Any) -> bool:
+    """Return whether `samples` is a Series with headings, as `frame.iloc[0]` is."""
+    index = getattr(samples, "index", ()) if hasattr(samples, "to_frame") else ()
+    return len(index) > 1 and all(isinstance(heading, str) for heading in index)
+
+
+def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
+    """Return whether the only `sample` was given as it is, and not as a batch of one."""
+    if isinstance(sample, dict):
+        sample = sample.get(spec.name, next(iter(sample.values())))
+    if isinstance(sample, str | bytes | PathLike) or has_headings(sample):
+        return False
+    if isinstance(sample, tuple) and len(sample) == 2 and not np.isscalar(sample[0]):
+        return False  # samples with their truth
+    cells = to_text_rows(sample)
+    shape = (to_array(sample, _SAMPLES) if cells is None else cells).shape
+    return shape[:1] != (1,) or shape == spec.shape[1:]
+
+
+def _to_rows(stored: Array, spec: TensorSpec) -> Array:
+    """Return an output's real values with a row for each sample, in place of its batch of one."""
+    values = real_values(stored, spec)
+    if spec.size == 1 and (spec.name == _VALUES or _holds_class(spec)):
+        return values.reshape(-1)
+    return values[:, 0] if spec.shape[:1] == (1,) else values
+
+
+def _holds_class(spec: TensorSpec) -> bool:
+    return spec.size == 1 and spec.quantization is None and "int" in spec.dtype
+
+
+def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName | None) -> Any:
+    """Return each sample's class as the user calls it; None if the module is no classifier."""
+    first = tensors.outputs[0]
+    names = tensors.classes
+    alone = len(tensors.outputs) == 1
+    if first.name.endswith(class_names.PLACE) and names:
+        return np.array(names)[values[0]]
+    if _holds_class(first) and (alone or first.name.endswith(_LABEL)):
+        if not names or class_names.are_output_numbers(names, tensors.outputs):
+            return values[0]
+        name_by_number = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
+        return np.array([name_by_number[number] for number in values[0].tolist()])
+    if not names or not alone or task not in _ONE_CLASS_TASKS:
+        return None
+    scores = values[0].reshape(len(values[0]), -1)
+    if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
+        second = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5
+        return np.array(names)[second.astype(int)]
+    return np.array(names)[scores.argmax(axis=1)] if first.size == len(names) else None

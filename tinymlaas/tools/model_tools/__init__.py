@@ -1,1 +1,0 @@
-"""Tools that need no farm: inspect, quantise or compress a model, and estimate its size."""
