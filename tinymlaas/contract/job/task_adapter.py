@@ -18,6 +18,7 @@ from tinymlaas.contract.job import task_kinds as kinds
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
+    BuildTask,
     Compressing,
     InspectTask,
     NamedTask,
@@ -73,6 +74,10 @@ def encode_task(task: Model) -> Work:
             )
         case CompressTask():
             return QuantiseTask(**dict(task))
+        case BuildTask(job=job) if job.sensor and job.sensor.windows:
+            # Workers of 0.5 would skip `windows` in a `BuildTask`, even if `must_understand` listed
+            # it, and then cut the recordings differently. They refuse the task in this form.
+            return NamedTask(name=kinds.BUILD.name, inputs=task.model_dump_json())
     if (kind := kind_of(task)) in _RELEASED:
         return cast("Work", task)
     return NamedTask(name=kind.name, inputs=task.model_dump_json())
@@ -107,7 +112,7 @@ def decode_task(work: Work) -> tuple[TaskKind[Any, Any], Model]:
 
 def _decode_named_task(work: NamedTask) -> tuple[TaskKind[Any, Any], Model]:
     for kind in kinds.KINDS.values():
-        if kind.name == work.name and kind not in _RELEASED:
+        if kind.name == work.name and (kind is kinds.BUILD or kind not in _RELEASED):
             with suppress(ValidationError):
                 return kind, parse_stored(work.inputs.encode(), kind.inputs)
     # It comes from another version. This kind has no handler, so the worker reports a failure.

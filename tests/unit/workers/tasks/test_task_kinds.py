@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from dataclasses import replace
 from fnmatch import fnmatch
@@ -14,15 +15,18 @@ import pytest
 from tests.unit.scheduler.facts import BOARD
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.front_ends.sensor import Sensor, TrainedWindows
 from tinymlaas.contract.job import task_kinds as kinds
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
     Compressing,
     ModelFile,
     NamedTask,
     PoolTask,
     TaskEnd,
     TaskEnded,
+    TaskSent,
     TaskStatus,
     TimeTask,
 )
@@ -85,6 +89,21 @@ def test_kinds_that_share_a_message_keep_their_released_form_and_label(
     assert decode_task(sent) == (kinds.kind_of(task), task)
     item = WorkItem.of(task, "prepare", "1")
     assert (item.label, item.is_long) == (label, is_long)
+
+
+def test_a_build_with_trained_windows_has_a_form_that_older_workers_refuse() -> None:
+    sent = json.loads((Path(__file__).parents[4] / "docs/reference/examples.json").read_text())
+    example = next(x for x in sent.values() if x.get("type") == TaskSent.TYPE)
+    build = parse(json.dumps(example).encode(), TaskSent).data.work
+    assert isinstance(build, BuildTask)
+
+    def with_sensor(sensor: Sensor) -> BuildTask:
+        return build.model_copy(update={"job": build.job.model_copy(update={"sensor": sensor})})
+
+    assert isinstance(encode_task(with_sensor(Sensor(rate=50))), BuildTask)
+    task = with_sensor(Sensor(windows=TrainedWindows(is_raw=True, min_take_share=0.5)))
+    assert isinstance(encode_task(task), NamedTask)
+    assert decode_task(encode_task(task)) == (kinds.BUILD, task)
 
 
 @pytest.mark.parametrize("name", ["of-the-future", "build"])
