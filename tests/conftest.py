@@ -15,6 +15,7 @@ from tinymlaas.system import startup
 pytest_plugins = [
     f"tests.support.{name}"
     for name in (
+        "compiler_defects",
         "forking",
         "optional",
         "pairwise",

@@ -46,6 +46,10 @@ class Code(Enum):
 
     # Notes on a job
     DID_NOT_RACE = "did not race: {compilers}{advice}"
+    OWN_COMPILER_DEFECT = (
+        "our own compiler has a bug: {candidates} did not build or gave wrong numbers, so you may "
+        "miss a faster or smaller module; please report it, with the model if you can"
+    )
     CANDIDATES_FAILED = "the module was chosen without {candidates}, which failed: {why}"
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
