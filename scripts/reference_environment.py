@@ -107,6 +107,11 @@ VARIABLES = (
     ),
     Variable("TINYMLAAS_DEBUG", "command line", "if set, an internal error prints its traceback"),
     Variable(
+        "TINYMLAAS_DEFECT_LOG",
+        "command line, scheduler",
+        "file that gets a line for each candidate of `native` that does not build or is wrong",
+    ),
+    Variable(
         "TINYMLAAS_DEVICES_ADDRESS",
         "device server",
         "`HOST[:PORT]` that devices contact, behind a load balancer or NAT (also `--address`)",

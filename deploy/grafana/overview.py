@@ -95,6 +95,10 @@ _RED = Row(
             (
                 Query("stage:tinymlaas_stage_errors:rate5m", "{{stage}}"),
                 rate("tinymlaas_candidates_failed_total", "", "compiler", "lost: {{compiler}}"),
+                Query(
+                    "sum(rate(tinymlaas_own_compiler_defects_total[$__rate_interval]))",
+                    "defects of native",
+                ),
                 rate("tinymlaas_retries_total", "", "pool", "retried: {{pool}}"),
                 rate("tinymlaas_store_errors_total", "", "error", "store: {{error}}"),
             ),

@@ -248,6 +248,15 @@ WORK = (
         "pool={{ $labels.compiler }}",
     ),
     Alert(
+        "TinymlaasOwnCompilerDefect",
+        "sum(increase(tinymlaas_own_compiler_defects_total[1h])) > 0",
+        "0m",
+        WARNING,
+        "A candidate of our own compiler did not build, or gave wrong numbers",
+        "That is a bug in tinymlaas. Its job may have ended with a slower module.",
+        "farm.errors",
+    ),
+    Alert(
         "TinymlaasCacheCollapse",
         "farm:tinymlaas_cache_hits:ratio1h < 0.5 * farm:tinymlaas_cache_hits:ratio1d\n"
         "and farm:tinymlaas_cache_hits:ratio1d > 0.2\n"

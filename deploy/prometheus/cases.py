@@ -77,6 +77,7 @@ _TVM = {"pool": "tvm"}
 _COUNTERS: tuple[tuple[str, str, Mapping[str, str]], ...] = (
     # alert, series of a counter that fires it when it grows by one, labels of the alert
     ("TinymlaasQuarantine", 'tinymlaas_quarantines_total{pool="tvm"}', _TVM),
+    ("TinymlaasOwnCompilerDefect", "tinymlaas_own_compiler_defects_total", {}),
     ("TinymlaasSigningFails", 'tinymlaas_signatures_total{pool="tvm", outcome="failed"}', _TVM),
     (
         "TinymlaasUnroutable",

@@ -75,6 +75,10 @@ class Meter(Protocol):
         """Count a failed candidate of a job that is ending, whether or not a task ran for it."""
         return None
 
+    def count_own_defect(self) -> None:
+        """Count a candidate of our own compiler that did not build or gave wrong numbers."""
+        return None
+
     def record_finished_job(self, tenant: str, state: JobState, seconds: float) -> None:
         """Record the end of a job, once stored and published, and how long the job took."""
         return None

@@ -17,6 +17,7 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
+from tinymlaas.contract.results.defects import has_own_defect
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -34,7 +35,7 @@ from tinymlaas.scheduler.jobs.job import FarmJob, read_order
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
-from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
+from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes, own_defect_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
     report_loss_or_nearest_miss,
     suggest_int8_weights,
@@ -139,7 +140,7 @@ def end_event(
         estimated = job.plan.left_out.estimated
         notes += tuple(smaller_module_notes(result, job.plan.order.race.limits, estimated))
         notes += tuple(slow_flash_notes(job.plan, result))
-    notes = with_default_code(notes, "job-note")
+    notes = with_default_code((*own_defect_notes(result), *notes), "job-note")
     end = JobEnd(
         tenant=job.tenant,
         job_id=job.job_id,
@@ -295,6 +296,8 @@ class JobFinisher:
         for report in event.data.result.candidates if event.data.result else ():
             if report.status is CandidateStatus.FAILED:
                 self._meter.candidate_failed(report.compiler)
+                if has_own_defect(report) and not is_repeated:
+                    self._meter.count_own_defect()
         self._finished_jobs.add_unpublished(job.key, event, self._clock.utc())
 
         def outdated(stored: JobEnded) -> bool:

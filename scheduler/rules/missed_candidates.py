@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.results.defects import list_own_defects
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -20,6 +21,12 @@ from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.targets.unused_npus import find_unused_npu
 
 _MAX_REASON_CHARS = 300  # the candidate's report has all of it
+
+
+def own_defect_notes(result: CompileResult | None) -> Iterator[str]:
+    """Yield a note if candidates of our own compiler did not build or gave wrong numbers."""
+    if names := dict.fromkeys(map(name_of, list_own_defects(result))):
+        yield Code.OWN_COMPILER_DEFECT(candidates=" and ".join(names))
 
 
 def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:

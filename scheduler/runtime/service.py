@@ -34,6 +34,7 @@ from tinymlaas.scheduler.ports import (
     Unreachable,
 )
 from tinymlaas.scheduler.runtime.busy_time import BusyTime
+from tinymlaas.scheduler.runtime.defect_log import log_defects
 from tinymlaas.scheduler.runtime.error_log import internal_error_message, log, reason_field
 from tinymlaas.scheduler.runtime.fair_threads import FairThreads
 from tinymlaas.scheduler.runtime.final_records import FinalRecords
@@ -313,6 +314,7 @@ class Service:
             case do.SendAnswer(reply, body):
                 ports.events.reply(reply, body)
             case do.SaveFinalRecord():
+                log_defects(effect.event.data.result)
                 self._records.save_and_publish(effect)
 
     def _settle_message(self, effect: do.Ack | do.DeadLetter | do.SaveCancellation) -> None:

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-from tests.support import forking, running, unsandboxed
+from tests.support import compiler_defects, forking, running, unsandboxed
 from tests.support.ports import reserve_port, reserved_port
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
@@ -204,6 +204,7 @@ def _environment(
         "TINYMLAAS_COMPILERS": os.pathsep.join(map(str, compilers)),
         # The stub keeps a journal beside its program and kills its worker, as none can inside.
         "TINYMLAAS_UNSAFE_NO_SANDBOX": "1" if compilers else "0",
+        **compiler_defects.VARIABLES,
         **unsandboxed.VARIABLES,
     }
 

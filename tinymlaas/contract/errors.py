@@ -45,6 +45,7 @@ class TinymlaasError(Exception):
 
     exit_code = 1
     retryable = False
+    is_defect = False  # if a candidate fails with it: the code is at fault, not a limit or machine
     reason_code: ReasonCode | None = None
     code = ""  # given to each of its reasons that has no code of its own
     hints: tuple[str, ...] = ()
@@ -124,6 +125,8 @@ class VerificationError(Rejection):
 class Failure(TinymlaasError):
     """An internal error; the input may be fine."""
 
+    is_defect = True
+
 
 class CompilerCrashed(Failure):
     """A compiler ended without an answer (crash, timeout, or output that breaks the interface)."""
@@ -131,6 +134,8 @@ class CompilerCrashed(Failure):
 
 class ToolchainError(Failure):
     """A cross toolchain or simulator is missing or failed."""
+
+    is_defect = False
 
 
 class MachineFault(ToolchainError):
@@ -153,6 +158,7 @@ class NotInstalled(Failure):
     wording, to put first a way that needs no root.
     """
 
+    is_defect = False
     reason_code = ReasonCode.NOT_INSTALLED
 
     def __init__(
@@ -183,11 +189,14 @@ class ToolNotInstalled(NotInstalled, ToolchainError):
 class StoreError(Failure):
     """The object store could not be read or written."""
 
+    is_defect = False
+
 
 class RetryableFailure(Failure):
     """A failure that a retry may fix."""
 
     retryable = True
+    is_defect = False
 
 
 class FarmBusy(RetryableFailure):

@@ -66,6 +66,9 @@ BUBBLEWRAP = "bubblewrap"
 NONE = "none"
 # Why a job was stopped: a limit, a signal, an exception, or a fault of the sandbox.
 REASONS = ("memory", "processes", "threads", "answer", "time", "cpu", "signal", "crash", "sandbox")
+_CRASHES = ("signal", "crash")
+# In the other steps, a crash is that of a model's reader or of the reference.
+_STEPS_OF_A_MODULE = (WorkKind.ESTIMATE, WorkKind.COMPILE, WorkKind.LINK, WorkKind.SIMULATE)
 _on_stop: list[Callable[[WorkKind, str], None]] = []
 _zygotes = Zygotes()
 atexit.register(_zygotes.close)
@@ -333,7 +336,9 @@ class _JobReader:
         """Notify the `on_stop` callback that the sandbox job was stopped, and return the error."""
         for callback in _on_stop:
             callback(self.step, reason)
-        return CompilerCrashed(f"{self.what}{detail}")
+        error = CompilerCrashed(f"{self.what}{detail}")
+        error.is_defect = reason in _CRASHES and self.step in _STEPS_OF_A_MODULE
+        return error
 
     def _log_denied_syscall(self, data: bytes) -> None:
         number = int(data) if data.isdigit() and len(data) < 6 else -1

@@ -27,6 +27,13 @@ _COMMON = (
 )
 
 
+class JobOutOfMemory(CompilerCrashed):
+    """A sandbox job could not allocate memory."""
+
+    is_defect = False
+    leaves_sandbox = True
+
+
 def _allowed_errors(kind: type[TinymlaasError] = TinymlaasError) -> dict[str, type[TinymlaasError]]:
     """Return, by name, the imported error classes that a sandbox job may report to its caller."""
     classes_by_name = (

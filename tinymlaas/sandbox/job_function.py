@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import pickle
 
-from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
+from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.sandbox import encoder, error_transfer
 from tinymlaas.sandbox.frames import ERROR, VALUE, JobRequest
 from tinymlaas.sandbox.step_limits import VARIABLE
@@ -35,4 +35,4 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
         raise
     limit_text = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
     message = f"{name} ran out of memory{limit_text * limited}"
-    return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
+    return ERROR + error_transfer.encode(error_transfer.JobOutOfMemory(message)).encode()

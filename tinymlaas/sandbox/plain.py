@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.errors import MachineFault
 from tinymlaas.sandbox.bubblewrap import sandbox_environment
 from tinymlaas.sandbox.frames import CHUNK, END, LOG, ConnectionLost, JobRequest, read_frame
 from tinymlaas.system import guardian, tool_paths
@@ -49,7 +49,7 @@ class PlainProcess:
         """Start a process that imports `modules`, for jobs with this `context`.
 
         Raises:
-            Failure: it cannot be started.
+            MachineFault: it cannot be started.
         """
         self.modules = set(modules)
         self.context = context
@@ -73,7 +73,7 @@ class PlainProcess:
         self._thread.start()
         start_event.wait()
         if self._failed is not None:
-            raise Failure(f"no process can be started: {self._failed}")
+            raise MachineFault(f"no process can be started: {self._failed}")
 
     @property
     def is_usable(self) -> bool:

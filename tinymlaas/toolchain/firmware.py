@@ -66,6 +66,13 @@ class LinkOverflow(ToolchainError):
     leaves_sandbox = True
 
 
+class LinkRejected(ToolchainError):
+    """The linker rejects the module's code, and not for its size."""
+
+    is_defect = True
+    leaves_sandbox = True
+
+
 class CannotLink(ToolchainError):
     """The module needs more than the toolchain here has, but the vendor's may link it."""
 
@@ -260,7 +267,7 @@ def link_image(
             "has (a module has no heap and makes no system call)"
         )
     linker = Path(toolchain.path("gcc")).name
-    raise ToolchainError(f"{linker} cannot link the module: {first_error(done.stderr)}")
+    raise LinkRejected(f"{linker} cannot link the module: {first_error(done.stderr)}")
 
 
 def _link_with_lld(

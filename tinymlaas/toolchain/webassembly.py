@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.sandbox import WorkKind
@@ -15,7 +15,13 @@ from tinymlaas.system import tools
 from tinymlaas.toolchain.c_interface import has_reset
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.elf_image import ModuleBytes, Section
-from tinymlaas.toolchain.firmware import ARENA_SYMBOL, LinkInputs, ModuleFiles, write_link_inputs
+from tinymlaas.toolchain.firmware import (
+    ARENA_SYMBOL,
+    LinkInputs,
+    LinkRejected,
+    ModuleFiles,
+    write_link_inputs,
+)
 from tinymlaas.toolchain.footprint import Sizes
 from tinymlaas.toolchain.library_job import first_error
 
@@ -31,7 +37,7 @@ def link(module: LinkInputs, folder: Path) -> Path:
 
     Raises:
         CompilerCrashed: the module needs symbols that the C library does not have.
-        ToolchainError: the linker failed in another way.
+        LinkRejected: the linker failed in another way.
     """
     toolchain = toolchain_for(module.target.core)
     name = module.name
@@ -51,7 +57,7 @@ def link(module: LinkInputs, folder: Path) -> Path:
     if missing := sorted(set(re.findall(r"undefined symbol: (\w+)", done.stderr))):
         raise CompilerCrashed(f"the module needs {', '.join(missing[:5])}, which wasi-libc lacks")
     if done.returncode != 0:
-        raise ToolchainError(f"wasm-ld cannot link the module: {first_error(done.stderr)}")
+        raise LinkRejected(f"wasm-ld cannot link the module: {first_error(done.stderr)}")
     return folder / f"{name}.wasm"
 
 

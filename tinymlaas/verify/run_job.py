@@ -38,18 +38,21 @@ NO_STACK = "the stack is deeper than there is room for"  # as the harness's C pr
 class RunFailed(ToolchainError):
     """The module started but did not finish: a fault, a crash, or a timeout."""
 
+    is_defect = True
     leaves_sandbox = True
 
 
 class RunTimedOut(RunFailed):
     """The module did not end in time, perhaps only because the machine is busy."""
 
+    is_defect = False
     leaves_sandbox = True
 
 
 class StackTooDeep(RunFailed):
     """The module needs more stack than this machine has left beside its data."""
 
+    is_defect = False
     leaves_sandbox = True
 
 

@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, Rejecti
 from tinymlaas.contract.job.jobs import CandidateJob, Outcome
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.module.compiler import Estimate
+from tinymlaas.contract.results.defects import mark_defect
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.figures import footprint_fields, report_module
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -159,7 +160,7 @@ def _basic_report(
 
 def _error_report(error: Rejection | Failure, job: CandidateJob) -> CandidateReport:
     status = CandidateStatus.REJECTED if isinstance(error, Rejection) else CandidateStatus.FAILED
-    return _basic_report(job, status, error.reasons).model_copy(
+    return _basic_report(job, status, mark_defect(error)).model_copy(
         update={"reason_code": error.reason_code}
     )
 

@@ -9,11 +9,13 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import MachineFault, Rejection, TinymlaasError, UnsupportedModel
 from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.contract.job.pool_messages import (
+    JudgeTask,
     PoolTask,
     TaskEnd,
     TaskStatus,
 )
 from tinymlaas.contract.job.task_adapter import refusal_fields
+from tinymlaas.contract.results.defects import mark_defect
 from tinymlaas.storage.damage import report_unusable
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.outage import AWAY
@@ -54,7 +56,9 @@ def execute_task(
             "reasons": (Code.UNUSABLE_OBJECT(why=str(error)),),
         }
     except TinymlaasError as error:
-        failed = {"status": TaskStatus.FAILED, "reasons": error.reasons}
+        runs_module = isinstance(task.work, JudgeTask)
+        reasons = mark_defect(error) if runs_module else error.reasons
+        failed = {"status": TaskStatus.FAILED, "reasons": reasons}
         end_fields = retry_fields(error, task.pool) if error.retryable else {**failed}
     except OSError as error:  # for example a full disk
         end_fields = {

@@ -775,6 +775,22 @@ tests:
         description: Its jobs are quarantined. Replay them when the cause is fixed.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasquarantine
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool=tvm
+- name: TinymlaasOwnCompilerDefect fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_own_compiler_defects_total
+    values: 0x9 1x9
+  alert_rule_test:
+  - eval_time: 12m
+    alertname: TinymlaasOwnCompilerDefect
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+      exp_annotations:
+        summary: A candidate of our own compiler did not build, or gave wrong numbers
+        description: That is a bug in tinymlaas. Its job may have ended with a slower module.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasowncompilerdefect
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=8
 - name: TinymlaasSigningFails fires
   interval: 1m
   input_series:
@@ -833,6 +849,15 @@ tests:
   alert_rule_test:
   - eval_time: 12m
     alertname: TinymlaasQuarantine
+    exp_alerts: []
+- name: TinymlaasOwnCompilerDefect is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_own_compiler_defects_total
+    values: 7x20
+  alert_rule_test:
+  - eval_time: 12m
+    alertname: TinymlaasOwnCompilerDefect
     exp_alerts: []
 - name: TinymlaasSigningFails is silent
   interval: 1m

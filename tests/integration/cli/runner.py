@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.support import forking, unsandboxed
+from tests.support import compiler_defects, forking, unsandboxed
 
 
 @dataclass(frozen=True)
@@ -40,6 +40,7 @@ class Cli:
             "LANG": "C.UTF-8",
             "XDG_CACHE_HOME": str(cache),  # toolchain objects may be shared: they are only a cache
             "TINYMLAAS_STORE": str(home / "store"),
+            **compiler_defects.VARIABLES,
             **unsandboxed.VARIABLES,
         }
         if "PYTHONPATH" in os.environ:  # another tree than the installed one is under test

@@ -71,6 +71,7 @@ def test_fault_in_a_portable_kernel_of_a_large_model_is_caught(tmp_path, monkeyp
     assert "is off by 1 step" in outcome.report.reasons[0]
 
 
+@pytest.mark.usefixtures("expected_defects")
 def test_failure_is_printed_before_the_next_variant_runs(tmp_path, monkeypatch, capsys):
     printed = []
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.support import compiler_defects
 from tests.unit.project.project import ROOT
 
 SECONDS = 900.0
@@ -163,7 +164,8 @@ def _scripted(number: int, step: Step) -> str:
 
 def environment_of(home: Path) -> dict[str, str]:
     """Return the variables of a user who has never run tinymlaas before."""
-    return {"HOME": str(home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "COLUMNS": "300"}
+    variables = {"HOME": str(home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "COLUMNS": "300"}
+    return variables | compiler_defects.VARIABLES
 
 
 def newcomer(folder: Path) -> Path:

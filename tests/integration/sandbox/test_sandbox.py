@@ -146,6 +146,18 @@ def test_library_abort_in_the_sandbox_is_reported_with_its_cause(small: None) ->
         job("give_up")
 
 
+def test_a_crash_is_a_defect_unless_a_limit_or_the_reference_caused_it(small: None) -> None:
+    def is_defect(name: str, step: WorkKind) -> bool:
+        with pytest.raises(CompilerCrashed) as raised:
+            job(name, step=step)
+        return raised.value.is_defect
+
+    assert is_defect("give_up", WorkKind.LINK)
+    assert not is_defect("give_up", WorkKind.REFERENCE)
+    assert not is_defect("hunger", WorkKind.LINK)
+    assert not is_defect("hunger_of_a_library", WorkKind.LINK)
+
+
 def test_sandbox_refuses_allocations_hidden_from_memory_accounting(small: None) -> None:
     assert job("hidden_hunger", returns=str) == str(errno.EPERM)
     with pytest.raises(CompilerCrashed, match=r"ran out of memory|more than 256 MiB of memory"):

@@ -78,6 +78,7 @@ class SchedulerMetrics(FarmMetrics):
         self._missing = self.gauge(table.POOL_MISSING_KERNELS)
         self._missing_labels: set[tuple[str, str, str]] = set()
         self._failed = self.counter(table.CANDIDATES_FAILED)
+        self._own_defects = self.counter(table.OWN_COMPILER_DEFECTS)
         self._webhooks = self.counter(table.WEBHOOK_ATTEMPTS)
         for outcome in ("delivered", "retried", "abandoned"):
             self._webhooks.labels(outcome)
@@ -248,6 +249,10 @@ class SchedulerMetrics(FarmMetrics):
     def candidate_failed(self, compiler: str) -> None:
         """Count a failed candidate under its compiler's name."""
         self._failed.labels(compiler).inc()
+
+    def count_own_defect(self) -> None:
+        """Count a candidate of our own compiler that did not build or gave wrong numbers."""
+        self._own_defects.inc()
 
     def count_webhook_request(self, outcome: str) -> None:
         """Count a request to a webhook."""

@@ -320,6 +320,11 @@ CANDIDATES_FAILED = _counter(
     SCHEDULER,
     "compiler",
 )
+OWN_COMPILER_DEFECTS = _counter(
+    "tinymlaas_own_compiler_defects",
+    "Candidates of `native` that did not build or gave wrong numbers.",
+    SCHEDULER,
+)
 BOARD_POOL = _gauge(
     "tinymlaas_board_pool", "1 for each pool of real boards.", SCHEDULER, "pool", "board"
 )

@@ -179,6 +179,16 @@ spec:
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascompilerfails
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=9&var-pool={{ $labels.compiler
           }}
+    - alert: TinymlaasOwnCompilerDefect
+      expr: sum(increase(tinymlaas_own_compiler_defects_total[1h])) > 0
+      for: 0m
+      labels:
+        severity: warning
+      annotations:
+        summary: A candidate of our own compiler did not build, or gave wrong numbers
+        description: That is a bug in tinymlaas. Its job may have ended with a slower module.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasowncompilerdefect
+        dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=8
     - alert: TinymlaasCacheCollapse
       expr: 'farm:tinymlaas_cache_hits:ratio1h < 0.5 * farm:tinymlaas_cache_hits:ratio1d
 

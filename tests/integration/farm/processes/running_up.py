@@ -18,7 +18,7 @@ from typing import Any
 
 import pika
 
-from tests.support import waiting
+from tests.support import compiler_defects, waiting
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested, JobName
 from tinymlaas.contract.job.order import CompileOrder
@@ -84,6 +84,7 @@ def farm_up(
     state.parent.mkdir(exist_ok=True)
     output = state.parent / f"{state.name}.output"
     kept = {name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ}
+    kept |= compiler_defects.VARIABLES
     with output.open("w") as sink:
         process = subprocess.Popen(
             [*program, "farm", "up", "--state", str(state), *arguments],

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import compiler_defects
 from tests.unit.project.project import copy, packages, tracked
 
 UV = str(Path(sys.executable).with_name("uv"))
@@ -69,6 +70,7 @@ class Installed:
         self.home = folder / "home"
         self.home.mkdir()
         self.environment = {"HOME": str(self.home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8"}
+        self.environment |= compiler_defects.VARIABLES
         self.python = str(folder / "v" / "bin" / "python")
         self.tinymlaas = str(folder / "v" / "bin" / "tinymlaas")
         create = [python, "-m", "venv"] if pip else [UV, "venv", "--quiet", "--python", python]

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support import compiler_defects
 from tests.unit.project.project import ROOT
 
 SMALL_TMP_BYTES = 500_000_000
@@ -24,6 +25,7 @@ class Machine:
         self.folder, self.home, self.clone = folder, folder / "home", ROOT
         self.home.mkdir()
         self.environment = {"HOME": str(self.home), "PATH": os.environ["PATH"], "LANG": "C.UTF-8"}
+        self.environment |= compiler_defects.VARIABLES
         self.umask = 0o022
         self._python = Path(sys.executable)
         self._mounts: list[str | Path] = []

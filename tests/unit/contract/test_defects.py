@@ -1,0 +1,38 @@
+"""Which failures of a candidate are defects of our own compiler."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tinymlaas.contract import errors
+from tinymlaas.contract.results.defects import has_own_defect, mark_defect
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.sandbox import error_transfer
+from tinymlaas.system.tools import TimedOut
+from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow, LinkRejected
+from tinymlaas.verify.run_job import RunFailed, RunTimedOut, StackTooDeep
+
+DEFECTS = (errors.Failure, errors.CompilerCrashed, LinkRejected, RunFailed)
+OF_THE_MODEL = (errors.UnsupportedModel, errors.TooBigToAddress, LinkOverflow, StackTooDeep)
+OF_A_LIMIT = (TimedOut, RunTimedOut, error_transfer.JobOutOfMemory)
+OF_THE_MACHINE = (errors.MachineFault, errors.ToolNotInstalled, errors.ToolchainError, CannotLink)
+
+
+def report_after(error: errors.TinymlaasError, compiler: str = "native") -> CandidateReport:
+    """Return the report that a scheduler gets for an `error` in a worker's sandbox."""
+    decoded = error_transfer.decode(json.loads(error_transfer.encode(error)))
+    report = CandidateReport(
+        compiler=compiler, kernels="", status=CandidateStatus.FAILED, reasons=mark_defect(decoded)
+    )
+    return CandidateReport.model_validate_json(report.model_dump_json())
+
+
+@pytest.mark.parametrize("kind", [*DEFECTS, *OF_THE_MODEL, *OF_A_LIMIT, *OF_THE_MACHINE])
+def test_only_wrong_code_is_a_defect(kind: type[errors.TinymlaasError]) -> None:
+    assert has_own_defect(report_after(kind("it failed"))) == (kind in DEFECTS)
+
+
+def test_another_compilers_crash_is_not_our_defect() -> None:
+    assert not has_own_defect(report_after(errors.CompilerCrashed("it failed"), "tvm"))
