@@ -23,7 +23,7 @@ from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.frameworks.libraries import import_tensorflow
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray
 SIDE = 48
@@ -111,7 +111,9 @@ def degrade(tf: Any, network: Any, detect: Any, x: Array) -> Iterator[tuple[str,
     call = tf.function(detect).get_concrete_function(tf.TensorSpec((1, *x.shape[1:])))
     frozen = [convert_variables_to_constants_v2(call)]
     model = tf.lite.TFLiteConverter.from_concrete_functions(frozen).convert()
-    asked = Request(model, "m", encode_npz(x[:100]), "c", criteria=Criteria(accept_loss=True))
+    asked = QuantisationRequest(
+        model, "m", encode_npz(x[:100]), "c", criteria=Criteria(accept_loss=True)
+    )
     yield "int8", run_quantised(quantise(asked, Path()).model, x)
     rows = detect(x).numpy()
     weights = network.get_weights()

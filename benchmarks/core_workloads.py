@@ -129,7 +129,7 @@ def _upsampler(n: Network) -> str:
 def _write_network(layers: Callable[[Network], str], activations: str = "") -> bytes:
     """Return the ONNX file of `layers`; with `activations`, its quantised TFLite file."""
     # Imported here, since `--against` also loads this file with a commit that has another path.
-    from tinymlaas.workers.build.models.quantised_model import Request, quantise
+    from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
     network = Network(0)
     samples = io.BytesIO()
@@ -140,7 +140,7 @@ def _write_network(layers: Callable[[Network], str], activations: str = "") -> b
             return file.read_bytes()
         shape = (_CALIBRATION_SAMPLES, *network.shape[1:])
         np.save(samples, network.random.normal(size=shape).astype(np.float32))
-        request = Request(
+        request = QuantisationRequest(
             file.read_bytes(), file.name, samples.getvalue(), "x.npy", Activations(activations)
         )
         return quantise(request, Path(folder)).model

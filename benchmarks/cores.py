@@ -244,9 +244,6 @@ def list_models(paths: Sequence[Path]) -> Iterator[Path]:
 
 def quantise_on_noise(model: Path, folder: Path) -> Path:
     """Return the int8 form of a float `model`, which is written unless `folder` has it already."""
-    # Imported here, since `--against` also loads this file with a commit that has another path.
-    from tinymlaas.workers.build.models.quantised_model import Request, quantise
-
     data = model.read_bytes()
     path = folder / hashlib.sha256(data).hexdigest()[:16] / f"{model.stem}.tflite"
     if path.exists():
@@ -254,6 +251,9 @@ def quantise_on_noise(model: Path, folder: Path) -> Path:
     summary = inspect(data, model.name).summary
     if is_quantised(summary):
         return model
+    # Imported here, since `--against` also loads this file with a commit that has another path.
+    from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
+
     random = np.random.default_rng(0)
     arrays = {}
     for spec in summary.inputs:
@@ -262,7 +262,7 @@ def quantise_on_noise(model: Path, folder: Path) -> Path:
     samples = io.BytesIO()
     np.savez(samples, **arrays)
     path.parent.mkdir(parents=True, exist_ok=True)
-    request = Request(data, model.name, samples.getvalue(), "noise.npz", precisions=())
+    request = QuantisationRequest(data, model.name, samples.getvalue(), "noise.npz", precisions=())
     path.write_bytes(quantise(request, path.parent).model)
     return path
 

@@ -30,7 +30,7 @@ import mlperf
 import numpy as np
 
 from tinymlaas.compression import distillation
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import from_graph, to_graph
 from tinymlaas.compression.optimiser import Optimiser
 from tinymlaas.graph import Graph, Tensor, constant, to_tflite
@@ -63,7 +63,7 @@ def activity(recordings: Path, folder: Path) -> Path:
     np.savez(folder / "activity_fit.npz", x=x[own[:2000]])
     np.savez(folder / "activity_check.npz", x=x[other], labels=labels[other])
     network = from_graph(_untrained(random), logits=[0])
-    term = Term(replace(network.heads[0], beta=2.0))  # which undoes the temperature
+    term = DivergenceTerm(replace(network.heads[0], beta=2.0))  # which undoes the temperature
     movers = {
         node.output: [
             Optimiser(np.ones(1, "f"), a.shape, turned=False)

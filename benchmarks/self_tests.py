@@ -29,7 +29,7 @@ import tinymlaas
 from benchmarks.fault_models import BUILT_IN, Array, Subject, load_folder
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.settings import from_environment
 from tinymlaas.workers.build.delivery.device_image import make_image
@@ -162,7 +162,7 @@ class HostBuild:
     """The export of a module with one input as a shared library, whose weights can be changed."""
 
     def __init__(self, archive: Archive, folder: Path) -> None:
-        files = make_files(archive, *find_build_systems(["cmake"]), Metadata())
+        files = make_files(archive, *find_build_systems(["cmake"]), PackageMetadata())
         self._arrays: list[str] = []
         for path, content in files.items():
             if path.startswith(("src/", "include/")):

@@ -26,7 +26,7 @@ from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.evaluate.limits import DAMAGING_NOISE, check_default_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray
 UNITS = 16
@@ -113,7 +113,7 @@ def play_module(model: bytes, recording: Array) -> Array:
 
 def list_forms(model: bytes, recording: Array, *, mixed: bool) -> Iterator[tuple[str, Quantised]]:
     """Yield the model in plain int8, and if that is damaged, the forms that race instead."""
-    request = Request(
+    request = QuantisationRequest(
         model,
         "model",
         encode_npz(recording),

@@ -32,7 +32,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, read_data_set
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
-from tinymlaas.training.request import Request
+from tinymlaas.training.request import TrainingRequest
 from tinymlaas.training.search import train_model
 from tinymlaas.training.windows import choose_padding, cut_test_windows, cut_training_windows
 
@@ -43,7 +43,9 @@ MAX_COMPILES = 30
 MAX_BYTES = 2e9
 
 
-def run_baseline(request: Request, window: int, python: str, cache: Path) -> dict[str, float]:
+def run_baseline(
+    request: TrainingRequest, window: int, python: str, cache: Path
+) -> dict[str, float]:
     """Return the baseline's figures on the windows that the search had."""
     parts = choose_padding(split_recordings(request), window)
     training = cut_training_windows(parts.training, window, hides_lengths=parts.hides_lengths)
@@ -79,7 +81,9 @@ def compare(options: argparse.Namespace, cache: Path) -> bool:
         data = read_data_set(Path(path), reading)
         data = shuffle_labels(data, options.seed) if options.shuffle else data
         target = board.capability_class()
-        request = Request(data, target, board.timing, normal=normal or None, seed=options.seed)
+        request = TrainingRequest(
+            data, target, board.timing, normal=normal or None, seed=options.seed
+        )
         report = train_model(request).report
         (chosen,) = (each for each in report.candidates if each.chosen)
         line = f"{Path(given).name}: {chosen.name} of {chosen.window}, {chosen.cycles:,} cycles"

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.broker.errors import BrokerUnavailable, NotRouted
-from tinymlaas.broker.publisher import Confirmed, Message, Publisher
+from tinymlaas.broker.publisher import Confirmed, OutgoingMessage, Publisher
 
 _MAX_WAITING_BYTES = 16 * 1024 * 1024  # of one tenant
 _MAX_TRIES = 2  # the connection may also be lost for another reason
@@ -33,13 +33,13 @@ class DirectReplies(Publisher):
         super().__init__(url, "direct replies")
         self._turns_guard = threading.Lock()
         # The waiting replies by tenant. The first key is the tenant whose turn is next.
-        self._turns: dict[str | None, deque[tuple[Message, Confirmed]]] = {}
+        self._turns: dict[str | None, deque[tuple[OutgoingMessage, Confirmed]]] = {}
         self._waiting_bytes: dict[str | None, int] = {}
         self._suspended_until: dict[str | None, float] = {}
         self._opened = self._sending = False
         self._tries = 0
 
-    def send(self, tenant: str | None, message: Message, confirmed: Confirmed) -> None:
+    def send(self, tenant: str | None, message: OutgoingMessage, confirmed: Confirmed) -> None:
         """Publish `message` in the turn of `tenant`; `confirmed` is called as by `publish`.
 
         The error is NotRouted for a malformed address, and while `tenant` is suspended. A client
@@ -66,7 +66,7 @@ class DirectReplies(Publisher):
             confirmed(NotRouted("direct replies are suspended after a malformed address"))
             self._sending = False
 
-    def _pop_next_reply(self) -> tuple[str | None, Message, Confirmed] | None:
+    def _pop_next_reply(self) -> tuple[str | None, OutgoingMessage, Confirmed] | None:
         with self._turns_guard:
             if self._sending or not self._turns or self._ending.is_set():
                 return None

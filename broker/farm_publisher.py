@@ -8,7 +8,7 @@ from collections.abc import Callable
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.dramatiq_broker import task_message
 from tinymlaas.broker.errors import NotRouted, QueueRefused
-from tinymlaas.broker.publisher import Confirmed, Message, Publisher
+from tinymlaas.broker.publisher import Confirmed, OutgoingMessage, Publisher
 from tinymlaas.broker.topology import OUTCOME_KEY, SEEN_KEY, Names, sender_routing_key
 from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, Reply
 
@@ -47,7 +47,9 @@ class FarmPublisher:
         """Send a task to the pool's queue."""
         queue, message = task_message(pool, body, self._names)
         self._publisher.publish(
-            Message("", queue, message, content_type="application/json", is_for_quorum=True),
+            OutgoingMessage(
+                "", queue, message, content_type="application/json", is_for_quorum=True
+            ),
             observing(self._observe, "task", confirmed),
         )
 
@@ -57,14 +59,14 @@ class FarmPublisher:
 
     def kill(self, pool: str, body: bytes) -> None:
         """Broadcast a control message, such as "stop this task", to every worker of the pool."""
-        message = Message(self._names.kill_exchange, pool, body, lasting=False)
+        message = OutgoingMessage(self._names.kill_exchange, pool, body, lasting=False)
         self._publisher.publish(message, lambda _: None)  # a pool may have no worker
 
     def probe_for_alarm(self) -> None:
         """Publish an empty message to detect a RabbitMQ alarm, which only publishers are told
         about.
         """
-        self._publisher.publish(Message(self._names.kill_exchange, "", b"", lasting=False))
+        self._publisher.publish(OutgoingMessage(self._names.kill_exchange, "", b"", lasting=False))
 
     def publish(
         self,
@@ -76,7 +78,9 @@ class FarmPublisher:
         """Publish an event. It is no error if nobody listens, or a listener's queue is full."""
         exchange = self._names.results
         lasting = confirmed is not None
-        message = Message(exchange, routing_key, body, lasting, correlation_id=correlation_id)
+        message = OutgoingMessage(
+            exchange, routing_key, body, lasting, correlation_id=correlation_id
+        )
         if confirmed is None:
             self._publisher.publish(message)
         else:
@@ -88,7 +92,7 @@ class FarmPublisher:
     def reply(self, to: Reply, body: bytes, confirmed: Confirmed | None = None) -> None:
         """Send a message to a client's own queue; NotRouted if that does not exist."""
         answered = confirmed and observing(self._observe, "reply", confirmed)
-        message = Message("", to.queue, body, correlation_id=to.correlation_id)
+        message = OutgoingMessage("", to.queue, body, correlation_id=to.correlation_id)
         if not to.queue.startswith(DIRECT_REPLY_TO):
             self._publisher.publish(message, answered)
         elif self._direct is not None:
@@ -100,14 +104,16 @@ class FarmPublisher:
         """Send the scheduler the result of a task."""
         key = sender_routing_key(self._pool, OUTCOME_KEY)
         answered = observing(self._observe, "outcome", confirmed)
-        message = Message(self._names.workers_exchange, key, body, is_for_quorum=True)
+        message = OutgoingMessage(self._names.workers_exchange, key, body, is_for_quorum=True)
         self._publisher.publish(message, answered)
 
     def send_heartbeat(self, body: bytes) -> None:
         """Send the scheduler a heartbeat or progress; it may be lost."""
         key = sender_routing_key(self._pool, SEEN_KEY)
         exchange = self._names.workers_exchange
-        self._publisher.publish(Message(exchange, key, body, lasting=False, is_for_quorum=True))
+        self._publisher.publish(
+            OutgoingMessage(exchange, key, body, lasting=False, is_for_quorum=True)
+        )
 
 
 def observing(observe: Observe, to: str, confirmed: Confirmed) -> Confirmed:

@@ -21,7 +21,7 @@ _MAX_UPLOAD_SECONDS = 30.0
 
 
 @dataclass(frozen=True)
-class Limits:
+class ConnectionTimeouts:
     """The timeouts of a connection, in seconds.
 
     Attributes:
@@ -41,9 +41,9 @@ class Limits:
     majority_every: int = 1
 
 
-PATIENT = Limits(tick=1.0, quiet=6.0, probe=10.0, request=20.0)
-PATIENT_CLIENT = Limits(tick=1.0, quiet=6.0, probe=10.0, request=20.0, majority_every=3)
-QUICK = Limits(tick=0.5, quiet=1.0, probe=3.0, request=6.0, majority_every=15)
+PATIENT = ConnectionTimeouts(tick=1.0, quiet=6.0, probe=10.0, request=20.0)
+PATIENT_CLIENT = ConnectionTimeouts(tick=1.0, quiet=6.0, probe=10.0, request=20.0, majority_every=3)
+QUICK = ConnectionTimeouts(tick=0.5, quiet=1.0, probe=3.0, request=6.0, majority_every=15)
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class Traffic:
     unanswered_bytes: int = 0
 
 
-class Verdict(Enum):
+class TickAction(Enum):
     """What a connection has to do after a tick."""
 
     WAIT = auto()
@@ -78,7 +78,7 @@ class Verdict(Enum):
 class ConnectionHealth:
     """Judges one connection."""
 
-    def __init__(self, limits: Limits, *, is_probing: bool = False) -> None:
+    def __init__(self, limits: ConnectionTimeouts, *, is_probing: bool = False) -> None:
         """Start healthy; with `is_probing`, a probe has just been sent."""
         self.limits = limits
         self._is_probing = is_probing
@@ -103,15 +103,15 @@ class ConnectionHealth:
         self._is_probing = False
         self._quiet_seconds = 0.0
 
-    def tick(self, traffic: Traffic) -> Verdict:
+    def tick(self, traffic: Traffic) -> TickAction:
         """Count one more tick of waiting, and return what to do."""
         limits = self.limits
         if traffic.is_blocked or traffic.is_holding_task:
             self.on_work_done()
             self._answer_seconds = 0.0
-            return Verdict.WAIT
+            return TickAction.WAIT
         if traffic.is_transferring:
-            return Verdict.WAIT
+            return TickAction.WAIT
         self._quiet_seconds += limits.tick
         self._probe_seconds = self._probe_seconds + limits.tick if self._is_probing else 0.0
         self._confirm_seconds = (
@@ -126,8 +126,8 @@ class ConnectionHealth:
         # Each timeout is extended by the time that a slow link needs for what was sent.
         upload_seconds = min(traffic.unanswered_bytes // _MIN_BYTES_PER_SECOND, _MAX_UPLOAD_SECONDS)
         if overdue_seconds >= upload_seconds:
-            return Verdict.RECONNECT
+            return TickAction.RECONNECT
         if self._is_probing or self._quiet_seconds < limits.quiet:
-            return Verdict.WAIT
+            return TickAction.WAIT
         self._is_probing = True
-        return Verdict.PROBE
+        return TickAction.PROBE

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tinymlaas.broker.errors import ACCESS_REFUSED
 from tinymlaas.broker.pika_connection import LoginFailed
-from tinymlaas.broker.urls import Node
+from tinymlaas.broker.urls import BrokerNode
 
 _NOT_ALLOWED = 530
 _INTERNAL_ERROR = 541
@@ -39,7 +39,7 @@ class NodeFailure(Exception):
         return f"cannot reach RabbitMQ at {label} ({self.reason})"
 
 
-def explain_node_failure(error: BaseException, node: Node) -> NodeFailure:
+def explain_node_failure(error: BaseException, node: BrokerNode) -> NodeFailure:
     """Convert an exception from pika or from a DNS lookup into a `NodeFailure` of `node`."""
     from pika import exceptions
     from pika.adapters.utils import connection_workflow as workflow
@@ -73,7 +73,7 @@ def _explain_unreachable(error: BaseException) -> NodeFailure:
     return NodeFailure(reason, is_reachable=False, timed_out=True)
 
 
-def _explain_login(error: LoginFailed, node: Node) -> NodeFailure:
+def _explain_login(error: LoginFailed, node: BrokerNode) -> NodeFailure:
     from pika import exceptions
 
     from tinymlaas.system import tls
@@ -99,7 +99,7 @@ def _explain_login(error: LoginFailed, node: Node) -> NodeFailure:
     return NodeFailure(f"it does not speak AMQP, or has closed the connection; {hint}")
 
 
-def _explain_refusal(code: int, text: str, node: Node) -> NodeFailure:
+def _explain_refusal(code: int, text: str, node: BrokerNode) -> NodeFailure:
     """Explain RabbitMQ's `connection.close`. The texts are those of its `rabbit_reader.erl`."""
     if code == ACCESS_REFUSED and _logs_in_by_certificate(node):
         reason = "no user has the name in the client certificate; check TINYMLAAS_CLIENT_CERT_FILE"
@@ -116,5 +116,5 @@ def _explain_refusal(code: int, text: str, node: Node) -> NodeFailure:
     return NodeFailure(f"it closes the connection: {code if node.is_ambiguous else text}")
 
 
-def _logs_in_by_certificate(node: Node) -> bool:
+def _logs_in_by_certificate(node: BrokerNode) -> bool:
     return bool(node.parameters.credentials.TYPE == "EXTERNAL")

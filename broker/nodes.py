@@ -16,10 +16,16 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
-from tinymlaas.broker.health import FIRST_PROBE_SECONDS, PATIENT, PATIENT_CLIENT, QUICK, Limits
+from tinymlaas.broker.health import (
+    FIRST_PROBE_SECONDS,
+    PATIENT,
+    PATIENT_CLIENT,
+    QUICK,
+    ConnectionTimeouts,
+)
 from tinymlaas.broker.node_failures import NodeFailure, explain_node_failure
 from tinymlaas.broker.pika_connection import connection_class
-from tinymlaas.broker.urls import Node, parse_node_urls
+from tinymlaas.broker.urls import BrokerNode, parse_node_urls
 from tinymlaas.broker.watchdog import Watchdog
 
 # The time-out of each step: DNS lookup, login and first answer. In a cluster, all nodes are tried
@@ -141,7 +147,7 @@ class Nodes:
         return kind(f"cannot connect: {'; '.join(reasons)}")
 
     def _open_node(
-        self, node: Node, seconds: float, outlast_alarms: bool, cancelled: Callable[[], bool]
+        self, node: BrokerNode, seconds: float, outlast_alarms: bool, cancelled: Callable[[], bool]
     ) -> Any:
         """Connect to the first address of `node` that answers. Raises NodeFailure."""
         try:
@@ -176,7 +182,7 @@ def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
         loop.process_timeouts()
 
 
-def _log_in(parameters: Any, limits: Limits, probe_queue: str | None) -> Any:
+def _log_in(parameters: Any, limits: ConnectionTimeouts, probe_queue: str | None) -> Any:
     """Connect and log in with pika; return the connection, or the exception that ended it.
 
     The connection gets a watchdog with `limits` and `probe_queue`, and must pass its first probe.
@@ -238,7 +244,7 @@ def _resolve(host: str, port: int, seconds: float) -> list[str]:
     ]
 
 
-def _on_close(node: Node, address: str, connection: Any, reason: Exception) -> None:
+def _on_close(node: BrokerNode, address: str, connection: Any, reason: Exception) -> None:
     from pika.exceptions import ConnectionClosedByClient
 
     if not isinstance(reason, ConnectionClosedByClient):
@@ -246,9 +252,9 @@ def _on_close(node: Node, address: str, connection: Any, reason: Exception) -> N
         _note_failure(address, node)
 
 
-def _note_failure(host: str, node: Node) -> None:
+def _note_failure(host: str, node: BrokerNode) -> None:
     _failed_at[host, node.parameters.port] = time.monotonic()
 
 
-def _last_failure(host: str, node: Node) -> float:
+def _last_failure(host: str, node: BrokerNode) -> float:
     return _failed_at.get((host, node.parameters.port), float("-inf"))

@@ -31,7 +31,7 @@ _numbers = itertools.count()
 
 
 @dataclass(frozen=True)
-class Message:
+class OutgoingMessage:
     """A message to publish to RabbitMQ.
 
     Attributes:
@@ -73,7 +73,9 @@ class Publisher(Reconnector):
         """Check the URL; see `open` for connecting. Raises BrokerError for a malformed URL."""
         super().__init__(url, name, quick=quick)
         self._state = threading.Lock()
-        self._waiting: dict[str, tuple[Message, Confirmed]] = {}  # in the order of `publish`
+        self._waiting: dict[
+            str, tuple[OutgoingMessage, Confirmed]
+        ] = {}  # in the order of `publish`
         self._bytes = 0  # of the bodies in `_waiting`
         self._sent: dict[int, str] = {}  # delivery tag to message id; for the link's thread
         self._on_the_way: set[str] = set()  # the ids in `_sent`
@@ -82,7 +84,7 @@ class Publisher(Reconnector):
         self._refused: dict[str, str] = {}  # of the ids in `_waiting`: RabbitMQ's reason
         self._tag = 0  # the last delivery tag; RabbitMQ numbers a channel's messages from 1
 
-    def publish(self, message: Message, confirmed: Confirmed | None = None) -> None:
+    def publish(self, message: OutgoingMessage, confirmed: Confirmed | None = None) -> None:
         """Publish `message`, and call `confirmed` once with None or an error.
 
         The error is NotRouted if no queue takes the message, QueueRefused if a queue is full or
@@ -110,7 +112,7 @@ class Publisher(Reconnector):
                 BrokerUnavailable("cannot send a message to RabbitMQ: the publisher is closed"),
             )
 
-    def publish_and_wait(self, message: Message, seconds: float) -> None:
+    def publish_and_wait(self, message: OutgoingMessage, seconds: float) -> None:
         """Publish `message`, and return when the broker has confirmed it.
 
         Raises:
@@ -209,7 +211,7 @@ class Publisher(Reconnector):
         self._returned.clear()
         self._tag = 0
 
-    def _send_unconfirmed(self, message: Message) -> None:
+    def _send_unconfirmed(self, message: OutgoingMessage) -> None:
         """Send an unconfirmed message, except during a RabbitMQ alarm.
 
         During an alarm pika would buffer the message and send it later, even if the caller has
@@ -219,7 +221,7 @@ class Publisher(Reconnector):
         if unsent and self.alarm is None:
             self._send(message, mandatory=True)
 
-    def _send(self, message: Message, *, mandatory: bool) -> None:
+    def _send(self, message: OutgoingMessage, *, mandatory: bool) -> None:
         import pika
 
         if self._channel is None or not self._channel.is_open:
@@ -283,7 +285,7 @@ class Publisher(Reconnector):
             pending_message[1](error)
 
 
-def _is_refusal_about_message(refusal: str, message: Message) -> bool:
+def _is_refusal_about_message(refusal: str, message: OutgoingMessage) -> bool:
     """Return whether RabbitMQ's access error names the exchange or routing key of `message`."""
     by_key = "access to topic " in refusal
     return f"'{message.key}'" in refusal if by_key else f"'{message.exchange}'" in refusal

@@ -41,7 +41,7 @@ class TopicRights:
 
 
 @dataclass(frozen=True)
-class Rights:
+class BrokerRights:
     """The RabbitMQ permissions of one user. `administrator` lets the user manage the broker."""
 
     configure: str = NOTHING
@@ -51,12 +51,12 @@ class Rights:
     administrator: bool = False
 
 
-def operator_rights() -> Rights:
+def operator_rights() -> BrokerRights:
     """Return full RabbitMQ permissions, for the person or process that starts the farm."""
-    return Rights(".*", ".*", ".*", administrator=True)
+    return BrokerRights(".*", ".*", ".*", administrator=True)
 
 
-def scheduler_rights(names: Names) -> Rights:
+def scheduler_rights(names: Names) -> BrokerRights:
     """Return a scheduler's RabbitMQ permissions.
 
     It may declare and use the farm's exchanges and queues, and write to every reply queue. It may
@@ -64,18 +64,20 @@ def scheduler_rights(names: Names) -> Rights:
     HTTP API gets the events of jobs.
     """
     name_pattern = f"{_REPLIES}|{_farm_names_pattern(names)}"
-    return Rights(f"^({name_pattern})$", rf"^(amq\.default|{name_pattern})$", f"^({name_pattern})$")
+    return BrokerRights(
+        f"^({name_pattern})$", rf"^(amq\.default|{name_pattern})$", f"^({name_pattern})$"
+    )
 
 
 def _farm_names_pattern(names: Names) -> str:
     return rf"{re.escape(names.prefix)}(tinymlaas|compile|scheduler|dead|pool)\..+"
 
 
-def worker_rights(pool: str, names: Names) -> Rights:
+def worker_rights(pool: str, names: Names) -> BrokerRights:
     """Return a worker's RabbitMQ permissions: take tasks, publish results, get stop requests."""
     tasks = rf"{re.escape(names.pool_queue(pool))}(\.DQ)?"
     keys = f"^({OUTCOME_KEY}|{SEEN_KEY})\\.{re.escape(pool)}$"
-    return Rights(
+    return BrokerRights(
         r"^amq\.gen-.*$",
         rf"^(amq\.gen-.*|{re.escape(names.workers_exchange)})$",
         rf"^(amq\.gen-.*|{tasks}|{re.escape(names.kill_exchange)})$",
@@ -83,7 +85,7 @@ def worker_rights(pool: str, names: Names) -> Rights:
     )
 
 
-def tenant_rights(name: str, names: Names) -> Rights:
+def tenant_rights(name: str, names: Names) -> BrokerRights:
     """Return the rights to send requests as the tenant `name`, to receive its events, to
     publish those of its rollouts, to wake its device server, and to have queues that no other
     tenant can use.
@@ -96,7 +98,7 @@ def tenant_rights(name: str, names: Names) -> Rights:
     only = f"^{re.escape(name)}$"
     of_fleet = f"{re.escape(names.rollout_events)}|{re.escape(names.wakes)}"
     verbs = "|".join((COMPILE_KEY, CANCEL_KEY, STATUS_KEY))
-    return Rights(
+    return BrokerRights(
         f"^({queues})$",
         rf"^({queues}|{re.escape(names.requests)}|{of_fleet})$",
         rf"^({queues}|{re.escape(names.results)}|{of_fleet})$",
@@ -109,7 +111,7 @@ def tenant_rights(name: str, names: Names) -> Rights:
     )
 
 
-def permissions(users: Mapping[str, Rights], vhost: str = "/") -> dict[str, Any]:
+def permissions(users: Mapping[str, BrokerRights], vhost: str = "/") -> dict[str, Any]:
     """Return the permissions part of RabbitMQ's definitions for `users`."""
     return {
         "permissions": [
@@ -136,7 +138,9 @@ def permissions(users: Mapping[str, Rights], vhost: str = "/") -> dict[str, Any]
     }
 
 
-def make_definitions(users: Mapping[str, tuple[str, Rights]], vhost: str = "/") -> dict[str, Any]:
+def make_definitions(
+    users: Mapping[str, tuple[str, BrokerRights]], vhost: str = "/"
+) -> dict[str, Any]:
     """Return RabbitMQ's definitions for `users`, each with its password and rights.
 
     ``rabbitmqctl import_definitions`` and ``load_definitions`` read them.

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pydantic import ValidationError
 
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.job.delivery import Delivery
@@ -93,7 +93,7 @@ class SchedulerPeers:
     def _send_report(self, report: _Report) -> None:
         body = report.model_dump_json(exclude_defaults=True).encode()
         exchange = self._exchange if report.unreadable is None else self._private_exchange
-        self._publisher.publish(Message(exchange, _KEY, body, lasting=False))
+        self._publisher.publish(OutgoingMessage(exchange, _KEY, body, lasting=False))
 
     def list_silent(self) -> tuple[str, ...]:
         """Return the other schedulers whose heartbeats have stopped."""

@@ -11,7 +11,7 @@ from dataclasses import replace
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.farm_publisher import Observe, ignore_publish_outcome, observing
 from tinymlaas.broker.link import Reconnector
-from tinymlaas.broker.publisher import Confirmed, Message, Publisher
+from tinymlaas.broker.publisher import Confirmed, OutgoingMessage, Publisher
 from tinymlaas.broker.topology import COMPILE_KEY, Names
 from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, AckToken, Delivery
 from tinymlaas.contract.patterns import TENANT
@@ -161,7 +161,9 @@ class SchedulerSource:
     def save_cancellation(self, body: bytes, confirmed: Confirmed) -> None:
         """Leave a cancellation in RabbitMQ for the schedulers that become active later."""
         queue = self._names.cancellation_queue
-        message = Message("", queue, body, content_type="application/json", is_for_quorum=True)
+        message = OutgoingMessage(
+            "", queue, body, content_type="application/json", is_for_quorum=True
+        )
         self._publisher.publish(message, confirmed)
 
     def list_saved_cancellations(self) -> Sequence[bytes]:
@@ -183,7 +185,9 @@ class SchedulerSource:
             self._observe("dead_letter", "taken")
             return
         headers = {"x-reason": reason[:1000], "x-queue": token.source}
-        letter = Message(self._names.dead_exchange, token.source, delivery.body, headers=headers)
+        letter = OutgoingMessage(
+            self._names.dead_exchange, token.source, delivery.body, headers=headers
+        )
 
         def confirmed(error: Exception | None) -> None:
             consumer = self._consumer_for_token(token)
@@ -215,7 +219,7 @@ class SchedulerSource:
             else:
                 self._requests.deliver_again(replace(request, expires=False))
 
-        copy = Message(
+        copy = OutgoingMessage(
             self._names.requests,
             key,
             request.body,

@@ -31,7 +31,7 @@ _VARIABLE_FOR_PARAMETER = {
 
 
 @dataclass(frozen=True)
-class Node:
+class BrokerNode:
     """A RabbitMQ node, as read from one URL.
 
     Attributes:
@@ -86,7 +86,7 @@ def strip_secrets(url: str) -> str:
     return re.sub(r"//.*@", "//", re.sub(r"[?&]ssl_options=.*", "", url)).partition("?")[0]
 
 
-def parse_node_urls(text: str, name: str) -> list[Node]:
+def parse_node_urls(text: str, name: str) -> list[BrokerNode]:
     """Return the nodes whose URLs are in `text`. RabbitMQ shows `name` for a connection.
 
     Raises:
@@ -96,7 +96,7 @@ def parse_node_urls(text: str, name: str) -> list[Node]:
     return [_parse_node(url, number, name) for number, url in enumerate(split_node_urls(text), 1)]
 
 
-def _parse_node(url: str, number: int, name: str) -> Node:
+def _parse_node(url: str, number: int, name: str) -> BrokerNode:
     import ssl
 
     parameters = _parse_parameters(url)
@@ -111,9 +111,9 @@ def _parse_node(url: str, number: int, name: str) -> Node:
         _tls_context()  # a wrong setting is reported now, and not retried
     probe_queue = _query(url).get(_PROBE_QUEUE)
     if _AT_SIGN_AFTER_HOST.match(url):
-        return Node(f"URL {number}", parameters, True, has_own_tls, probe_queue)
+        return BrokerNode(f"URL {number}", parameters, True, has_own_tls, probe_queue)
     host = f"[{parameters.host}]" if ":" in parameters.host else parameters.host
-    return Node(f"{host}:{parameters.port}", parameters, False, has_own_tls, probe_queue)
+    return BrokerNode(f"{host}:{parameters.port}", parameters, False, has_own_tls, probe_queue)
 
 
 def _parse_parameters(url: str) -> Any:

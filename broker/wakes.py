@@ -14,7 +14,7 @@ from typing import Any
 
 from tinymlaas.broker.errors import BrokerError, NotRouted
 from tinymlaas.broker.link import Reconnector, SetupStep
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.fleets.wake import Wake, WakeSent
 
@@ -61,7 +61,7 @@ class WakeSender:
             if publisher.nodes.failure is not None or time.monotonic() > deadline:
                 return False
         event = WakeSent(id=secrets.token_hex(8), source="tinymlaas", data=Wake(tenant=tenant))
-        message = Message(self._exchange, tenant, event.to_json(), lasting=False)
+        message = OutgoingMessage(self._exchange, tenant, event.to_json(), lasting=False)
         try:
             publisher.publish_and_wait(message, seconds)
         except NotRouted:  # no server listens

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tinymlaas.broker.health import ConnectionHealth, Limits, Traffic, Verdict
+from tinymlaas.broker.health import ConnectionHealth, ConnectionTimeouts, TickAction, Traffic
 from tinymlaas.broker.queue_probe import QueueProbe, open_probe_channel
 
 _PROBE_NAME = "amq.gen-probe"  # as queue and as exchange; no user can declare either
@@ -29,8 +29,10 @@ class Watchdog:
         is_holding_task: Tells `Traffic.is_holding_task`; a worker's consumer sets it.
     """
 
-    def __init__(self, connection: Any, limits: Limits, probe_queue: str | None = None) -> None:
-        """Start to watch `connection`, and send the first probe; see `Node.probe_queue`."""
+    def __init__(
+        self, connection: Any, limits: ConnectionTimeouts, probe_queue: str | None = None
+    ) -> None:
+        """Start to watch `connection`, and send the first probe; see `BrokerNode.probe_queue`."""
         self.health = ConnectionHealth(limits, is_probing=True)
         self.has_answered = False
         self.awaits_confirm: Callable[[], bool] = lambda: False
@@ -110,10 +112,10 @@ class Watchdog:
             connection.finish_closing()  # its channel may hang for as long as its queue does
             return
         verdict = self.health.tick(self._measure_traffic())
-        if verdict is Verdict.RECONNECT:
+        if verdict is TickAction.RECONNECT:
             connection.abort("it accepts the login but does not respond")
             return
-        if verdict is Verdict.PROBE:
+        if verdict is TickAction.PROBE:
             self._send_probe()
         elif self._awaits_queue_probe and self.health.is_probe_slow:
             self._send_metadata_probe()  # the fault may be that one queue's

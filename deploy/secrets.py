@@ -52,7 +52,7 @@ _STORE = "store"
 _OPERATORS_ENV = "operator.env"
 _REMOVED = "removed "  # before a former tenant's name, among the passwords
 _FORWARDED_S3 = "http://127.0.0.1:8333"
-_NOTHING = on_broker.Rights()
+_NOTHING = on_broker.BrokerRights()
 _NAMES = {
     "namespace": "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "bucket": "[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/.*)?",

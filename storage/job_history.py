@@ -91,7 +91,7 @@ class Page:
     next: Position | None
 
 
-class Appender:
+class HistoryAppender:
     """Appends finished jobs to tenants' histories in the store. Not thread-safe."""
 
     def __init__(self, store: ObjectStore) -> None:

@@ -41,8 +41,8 @@ from tinymlaas.storage.s3_client import (
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.storage.s3_dialect import (
     PROBE_FOLDER,
-    Dialect,
     IfMatchNotImplemented,
+    S3Dialect,
     TaggedObject,
     learn_dialect,
 )
@@ -145,7 +145,7 @@ class S3Store:
         self._part_bytes = part_bytes
         # `open_s3` sets this to `S3ClientFactory.credentials_for_child`.
         self.lend: Callable[[], TemporaryCredentials | None] = lambda: None
-        self.dialect = Dialect.QUOTED_TAGS  # the standard, until another one is learnt
+        self.dialect = S3Dialect.QUOTED_TAGS  # the standard, until another one is learnt
         # The operator's commands set this. They must not take an unreadable object for a missing
         # one: `gc` would delete what it refers to, and a backup would lack it.
         self.may_list_everything = False
@@ -190,7 +190,7 @@ class S3Store:
         fault = Fault(cause=Cause.STORE_REFUSED, summary=summary)
         raise port.ReplaceRefused(f"cannot replace {key.path}: {summary}", fault=fault)
 
-    def learn_dialect(self) -> Dialect:
+    def learn_dialect(self) -> S3Dialect:
         """Try how the server takes ``If-Match``, and warn if it cannot be used."""
         dialect = learn_dialect(self.client, self.bucket, self.prefix + PROBE_FOLDER)
         if not dialect.is_conditional:
@@ -210,7 +210,7 @@ class S3Store:
                 raise
         return stored.tag if stored.content == expected else None
 
-    def _write_in_dialect(self, key: Key, data: bytes, tag: str, dialect: Dialect) -> bool:
+    def _write_in_dialect(self, key: Key, data: bytes, tag: str, dialect: S3Dialect) -> bool:
         """Write over the object that has `tag`; return False if the server refuses that."""
         if dialect.is_conditional:
             target = TaggedObject(self.client, self.bucket, self._path(key))
@@ -218,7 +218,7 @@ class S3Store:
                 with translate_errors("write", key.path):
                     return bool(tag) and target.write_if_match(data, tag, dialect)
             except IfMatchNotImplemented:
-                _log.warning("S3: %s", Dialect.REFUSED.value)
+                _log.warning("S3: %s", S3Dialect.REFUSED.value)
         self._write(key, data)
         return True
 

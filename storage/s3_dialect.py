@@ -23,7 +23,7 @@ _NOT_UNDERSTOOD_CODES = {"InvalidArgument", "InvalidRequest", "NotImplemented", 
 _WITHOUT_CONDITION = "; records are replaced without a condition, so a late write can undo another"
 
 
-class Dialect(Enum):
+class S3Dialect(Enum):
     """What a server does with ``If-Match`` on a PUT. The value describes that to the operator."""
 
     QUOTED_TAGS = "If-Match works with ETags in quotes, as RFC 9110 defines them"
@@ -35,7 +35,7 @@ class Dialect(Enum):
     @property
     def is_conditional(self) -> bool:
         """Whether the server can replace an object only if it is unchanged."""
-        return self in (Dialect.QUOTED_TAGS, Dialect.UNQUOTED_TAGS)
+        return self in (S3Dialect.QUOTED_TAGS, S3Dialect.UNQUOTED_TAGS)
 
 
 class IfMatchNotImplemented(Exception):
@@ -65,7 +65,7 @@ class TaggedObject:
         tag = response.get("ETag", "").removeprefix("W/").strip('"')
         return TaggedContent(response["Body"].read(), tag)
 
-    def write_if_match(self, content: bytes, tag: str, dialect: Dialect) -> bool:
+    def write_if_match(self, content: bytes, tag: str, dialect: S3Dialect) -> bool:
         """Write `content` if the object has `tag`; return False if that condition is refused.
 
         AWS refuses with 404, 409 or 412 (API reference, PutObject, ``If-Match``).
@@ -75,7 +75,7 @@ class TaggedObject:
         """
         from botocore.exceptions import ClientError
 
-        condition = tag if dialect is Dialect.UNQUOTED_TAGS else f'"{tag}"'
+        condition = tag if dialect is S3Dialect.UNQUOTED_TAGS else f'"{tag}"'
         try:
             self.client.put_object(
                 Bucket=self.bucket, Key=self.path, Body=content, IfMatch=condition
@@ -90,7 +90,7 @@ class TaggedObject:
         return True
 
 
-def learn_dialect(client: Any, bucket: str, folder: str) -> Dialect:
+def learn_dialect(client: Any, bucket: str, folder: str) -> S3Dialect:
     """Return the server's dialect, after trying it on a new object in `folder`.
 
     Raises:
@@ -102,18 +102,18 @@ def learn_dialect(client: Any, bucket: str, folder: str) -> Dialect:
         create_object(client, bucket, probe.path, b"first")
         try:
             verdicts = []
-            for dialect in (Dialect.QUOTED_TAGS, Dialect.UNQUOTED_TAGS):
+            for dialect in (S3Dialect.QUOTED_TAGS, S3Dialect.UNQUOTED_TAGS):
                 verdicts.append(_try_dialect(probe, dialect))
                 if verdicts[-1] is dialect:
                     return dialect
             return verdicts[0]
         except IfMatchNotImplemented:
-            return Dialect.REFUSED
+            return S3Dialect.REFUSED
         finally:
             client.delete_object(Bucket=bucket, Key=probe.path)
 
 
-def _try_dialect(probe: TaggedObject, dialect: Dialect) -> Dialect:
+def _try_dialect(probe: TaggedObject, dialect: S3Dialect) -> S3Dialect:
     """Return `dialect` if the right tag replaces the probe and a stale one does not, or else why.
 
     Writes are judged by what is stored afterwards. Their status can mislead: if the answer to a
@@ -121,7 +121,7 @@ def _try_dialect(probe: TaggedObject, dialect: Dialect) -> Dialect:
     """
     original = probe.read()
     if not original.tag:
-        return Dialect.NO_TAGS
+        return S3Dialect.NO_TAGS
     replacement = dialect.name.encode()
     for attempt in range(_PROBE_TRIES):
         time.sleep(_PROBE_PAUSE_SECONDS * attempt)
@@ -129,6 +129,6 @@ def _try_dialect(probe: TaggedObject, dialect: Dialect) -> Dialect:
         if probe.read().content == replacement:
             break
     else:
-        return Dialect.REFUSED
+        return S3Dialect.REFUSED
     probe.write_if_match(b"late", original.tag, dialect)
-    return Dialect.IGNORED if probe.read().content == b"late" else dialect
+    return S3Dialect.IGNORED if probe.read().content == b"late" else dialect

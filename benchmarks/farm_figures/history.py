@@ -62,7 +62,7 @@ def _queries(tenant: str) -> dict[str, str]:
 
 def history(farm: RunningFarm) -> list[Figure]:
     """Return the ratios of the medians, and the scheduler's memory under many such requests."""
-    appender = job_history.Appender(farm.store)
+    appender = job_history.HistoryAppender(farm.store)
     for tenant, count in JOBS.items():
         for start in range(0, count, _A_SECOND):
             lines = [_line(tenant, number) for number in range(start, start + _A_SECOND)]

@@ -16,7 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.support import processes, running
 from tests.support.farm import FarmProcess, RunningFarm
 from tinymlaas.broker.consumer import Consumer
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.subscriptions import event_subscription
 from tinymlaas.broker.topology import COMPILE_KEY, Names, sender_routing_key
 from tinymlaas.contract.job.client_messages import CompileRequested, JobState
@@ -65,9 +65,9 @@ class Client:
     def publish(self, job_id: str, body: bytes, tenant: str) -> Sent:
         """Publish an encoded request."""
         key = sender_routing_key(tenant, COMPILE_KEY)
-        return self.send(job_id, Message(self.names.requests, key, body))
+        return self.send(job_id, OutgoingMessage(self.names.requests, key, body))
 
-    def send(self, job_id: str, message: Message) -> Sent:
+    def send(self, job_id: str, message: OutgoingMessage) -> Sent:
         """Publish any message that will be answered by the end of a job."""
         sent = self.jobs[job_id] = Sent(job_id, time.perf_counter())
         self.publisher.publish(message, self._answered)

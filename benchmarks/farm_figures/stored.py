@@ -25,7 +25,7 @@ from benchmarks.farm_figures.load import (
 )
 from tests.support.farm import RunningFarm
 from tinymlaas.broker.connection import connect
-from tinymlaas.broker.publisher import Message
+from tinymlaas.broker.publisher import OutgoingMessage
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.storage import keys
 
@@ -108,7 +108,7 @@ def _measure(
 def _call_actor(client: Client, queue: str) -> Sent:
     job_id = secrets.token_hex(8)
     call = dramatiq.Message(queue, ACTOR, (f"a.{job_id}.done",), {}, {})
-    return client.send(job_id, Message("", queue, call.encode()))
+    return client.send(job_id, OutgoingMessage("", queue, call.encode()))
 
 
 @contextlib.contextmanager

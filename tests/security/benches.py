@@ -9,11 +9,11 @@ from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers import external_compiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 
 def open_bench(folder: str) -> BuildTools:
     place = Path(folder)
-    registry = Registry({"hostile": external_compiler.load(place / "hostile")}, {})
+    registry = CompilerRegistry({"hostile": external_compiler.load(place / "hostile")}, {})
     store = DirectoryStore(place / "bucket")
     return BuildTools(registry, store, LocalSigner.generate(), place / "toolchain", Silent())

@@ -23,7 +23,7 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.compilers import external_compiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 # Small, so that to reach them takes seconds; every attack that gives up by itself does so beyond.
 LIMITS = "compile.memory=512MiB,compile.files=64MiB,compile.processes=48,"
@@ -64,7 +64,7 @@ def opened(folder: Path) -> Iterator[Yard]:
     try:
         with planted(folder) as plan:
             compiler = external_compiler.load(install(folder / "hostile", plan))
-            registry = Registry({"hostile": compiler}, {})
+            registry = CompilerRegistry({"hostile": compiler}, {})
             store = MemoryStore()
             model, inspection = inspected()
             store.put(keys.blob(inspection.static_digest), model)

@@ -208,7 +208,7 @@ def import_keys(
         raise UsageError(f"--key-format takes hex, base64 or text, not {key_format[:40]!a}")
     device_rows, understood = key_table.read(
         read_input(file, "table", _TABLE_BYTES),
-        key_table.Columns(name_column, key_column, label_column or (), identity_column),
+        key_table.KeyColumns(name_column, key_column, label_column or (), identity_column),
         key_table.KeyFormat(key_format.lower()) if key_format else None,
     )
     if extra_labels := _parse_labels(label):
@@ -360,7 +360,7 @@ def simulate(
     output = Output()
     if len(sensor or ()) > simulation.MAX_SENSORS:
         raise UsageError(f"a simulated device has at most {simulation.MAX_SENSORS} sensors")
-    simulated_devices = simulation.Devices(
+    simulated_devices = simulation.SimulatedFleet(
         simulation.parse_server_address(server),
         count,
         first,

@@ -54,14 +54,14 @@ def export(
 
     The module is verified first.
     """
-    from tinymlaas.module.exports.package import Metadata
+    from tinymlaas.module.exports.package import PackageMetadata
     from tinymlaas.module.exports.systems import TFLM, find_build_systems
     from tinymlaas.outputs import exporting as writing
     from tinymlaas.running import modules
 
     output = Output(as_json)
     build_systems = find_build_systems(systems)
-    release = Metadata(version.removeprefix("v"), license)
+    release = PackageMetadata(version.removeprefix("v"), license)
     for flag, file in (("--array", array), ("--features", features)):
         if file is not None and TFLM not in build_systems:
             raise UsageError(f"{flag} is for the export that replaces TFLM: add --as tflm")
@@ -134,7 +134,7 @@ def export_compiled(
         return CompiledExports()
     from tinymlaas.module.archive import read_archive
     from tinymlaas.module.exports.esp32_memory import ExportTooLarge
-    from tinymlaas.module.exports.package import Metadata
+    from tinymlaas.module.exports.package import PackageMetadata
     from tinymlaas.outputs import exporting as writing
 
     module = Path(result.module)
@@ -143,7 +143,9 @@ def export_compiled(
     try:
         archive = read_archive(module.read_bytes())
         for system in systems:
-            libraries.append(writing.export(archive, system, module.parent, Metadata(), array))
+            libraries.append(
+                writing.export(archive, system, module.parent, PackageMetadata(), array)
+            )
     except ExportTooLarge as error:
         return CompiledExports(tuple(libraries), error, too_large=(systems[len(libraries)].name,))
     except TinymlaasError as error:  # the module's summary is still shown

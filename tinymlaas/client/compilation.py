@@ -40,7 +40,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     name_of,
 )
-from tinymlaas.inputs.model_files import ModelFile
+from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.record import has_job_facts
@@ -89,7 +89,7 @@ class CompileOutcome:
     @property
     def layer_names(self) -> dict[str, str]:
         """The user's names for the layers of a model that was converted; see `Conversion`."""
-        return dict(self.model.layer_names) if isinstance(self.model, ModelFile) else {}
+        return dict(self.model.layer_names) if isinstance(self.model, UserModelFile) else {}
 
 
 @python_interface
@@ -385,7 +385,7 @@ class _CompileSteps:
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
         self.model = load_job_model(model, options)
-        is_quantised = isinstance(self.model, ModelFile) and self.model.is_quantised
+        is_quantised = isinstance(self.model, UserModelFile) and self.model.is_quantised
         has_other_use = options.max_loss is not None or options.anomaly_score
         if is_quantised and options.calibration is not None and not has_other_use:
             self.options = replace(self.options, calibration=None, quantised_only=False)
@@ -403,7 +403,7 @@ class _CompileSteps:
         if job_id is None and any(map(Code.INSTALL_TVM.matches, result.notes)):
             local = tuple(map(_with_install_command, result.notes))
             result = result.model_copy(update={"notes": local})
-        if isinstance(self.model, ModelFile):
+        if isinstance(self.model, UserModelFile):
             result = result.with_compared_samples(self.model.compared_samples)
             remarks = (*self.model.notes, *remarks)
         warnings = result.quantisation.warnings if result.quantisation else ()

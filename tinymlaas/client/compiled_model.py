@@ -257,7 +257,7 @@ class CompiledModel:
             UsageError: there is no such system, it cannot build the module, or a file that would be
                 replaced was edited.
         """
-        from tinymlaas.module.exports.package import Metadata
+        from tinymlaas.module.exports.package import PackageMetadata
         from tinymlaas.module.exports.systems import TFLM, find_build_systems
         from tinymlaas.outputs import exporting
 
@@ -272,7 +272,7 @@ class CompiledModel:
         has_moved = self.path.parent.absolute() != content.folder
         module_folder = content.folder if has_moved else self.path.parent
         folder = module_folder if directory is None else Path(directory)
-        release = Metadata(version.removeprefix("v"), license)
+        release = PackageMetadata(version.removeprefix("v"), license)
         warn(exporting.find_export_notes(content.archive, [build_system]), stacklevel=3)
         with use_sandbox(content.sandbox):
             source = None if array is None else Path(array)

@@ -227,13 +227,13 @@ class ImageMaker:
         plan = with_class_names(plan, new_images[0])
         if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
-        from tinymlaas.devices.management.fleet_preflight import Candidate, check_before_start
+        from tinymlaas.devices.management.fleet_preflight import CandidateImage, check_before_start
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
         tensors = (get_io_tensors(archive) if archive else None for archive in archives)
         candidates = [
             *map(
-                Candidate,
+                CandidateImage,
                 new_images,
                 tensors,
                 (self._codes.get(x.code_id or "") for x in new_images),

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from tinymlaas.client.opener import Unreachable, open_url
+from tinymlaas.client.opener import IncompleteAnswer, open_url
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.storage.s3_download import MAX_OBJECTS, UserBucket, open_user_bucket
@@ -179,7 +179,7 @@ def _get(first_url: SplitResult, name: str, files: _DownloadFolder) -> Path:
                 if response.status not in _REDIRECTS:
                     raise _explain_status(response.status)
                 location = response.headers.get("Location", "")
-        except Unreachable as error:
+        except IncompleteAnswer as error:
             raise RetryableFailure(str(error)) from None
         url = _resolve_redirect(target, location)
     raise UsageError(f"its server redirects more than {MAX_REDIRECTS} times")

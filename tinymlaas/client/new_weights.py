@@ -17,7 +17,12 @@ from tinymlaas.client.orders import (
     load_job_model,
     make_order,
 )
-from tinymlaas.client.weights_limits import Figures, evaluate_weights, judge_weights, merge_limits
+from tinymlaas.client.weights_limits import (
+    WeightsFigures,
+    evaluate_weights,
+    judge_weights,
+    merge_limits,
+)
 from tinymlaas.compiler.updatable.encoder import OtherArchitecture
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE
@@ -42,7 +47,7 @@ from tinymlaas.contract.results.quantisation import (
 from tinymlaas.contract.tensors import DType
 from tinymlaas.devices import images
 from tinymlaas.evaluate.text import name_list
-from tinymlaas.inputs.model_files import ModelFile
+from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import check_same_order
@@ -69,7 +74,7 @@ from tinymlaas.verify.replay.other_weights import with_image
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.updates.new_weights import NewWeights, make_new_weights
 from tinymlaas.workers.build.verification.reference_outputs import fetch_model_files
-from tinymlaas.workers.compilers.registry import Registry, get_pool_compiler
+from tinymlaas.workers.compilers.registry import CompilerRegistry, get_pool_compiler
 from tinymlaas.workers.tasks import handlers
 
 _TENANT = "default"
@@ -159,7 +164,7 @@ def make_weights(
     race = Race(limits=Limits(metrics=limits.metrics, accept_loss=limits.accept_loss))
     order = order.model_copy(update={"race": race, "sequence": limits.sequence})
     tools = replace(_open_workbench(progress or Silent()), given={x.digest: x for x in files})
-    is_quantised = isinstance(loaded, ModelFile) and loaded.is_quantised
+    is_quantised = isinstance(loaded, UserModelFile) and loaded.is_quantised
     prepared = _prepare(order, record, tools, is_quantised=is_quantised)
     job = _make_job(module, record, order, prepared.inspection)
     model_classes = class_names.read_embedded(fetch_model_files(job, tools.store).static)
@@ -174,13 +179,13 @@ def make_weights(
     new = make_new_weights(
         module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
     )
-    figures = Figures(None, prepared.quantisation, new.error, new.ran.instructions)
+    figures = WeightsFigures(None, prepared.quantisation, new.error, new.ran.instructions)
     # The quantiser and the threshold have their own figures on the calibration samples.
     if order.data or (order.calibration and not (prepared.quantisation or normal_samples)):
         evaluation = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
         figures = replace(figures, evaluation=evaluation)
     notes = (
-        *(loaded.notes if isinstance(loaded, ModelFile) else ()),
+        *(loaded.notes if isinstance(loaded, UserModelFile) else ()),
         *sample_notes,
         *normalisation_notes,
         *_describe_classes(
@@ -218,7 +223,7 @@ def check_ready_weights(
         samples = open_job_samples(stated_options.data, DATA, True, stated_options)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
     on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
-    notes = judge_weights(module, Figures(evaluation), on_labels, stated_options)
+    notes = judge_weights(module, WeightsFigures(evaluation), on_labels, stated_options)
     return module, (*notes, *images.warn_of_short_hop(code))
 
 
@@ -312,7 +317,7 @@ def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
 def _open_workbench(progress: Progress) -> BuildTools:
     configure_sandbox()
     settings = from_environment()
-    compilers = Registry(get_pool_compiler(NATIVE), {})
+    compilers = CompilerRegistry(get_pool_compiler(NATIVE), {})
     store = open_local_results(settings)
     return BuildTools(compilers, store, UserSigner(settings), settings.toolchain_cache, progress)
 

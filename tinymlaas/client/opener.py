@@ -19,7 +19,7 @@ USER_AGENT = f"tinymlaas/{__version__}"  # some firewalls refuse those of librar
 _DOT_SEGMENT = re.compile(r"(?<=/)\.\.?(?=[/?]|$)")
 
 
-class Unreachable(OSError):
+class IncompleteAnswer(OSError):
     """A request has got no whole answer; the text says who has failed, and what to change."""
 
     @property
@@ -100,4 +100,4 @@ def _explain_failures(route: Route) -> Iterator[None]:
     try:
         yield
     except (HTTPError, OSError) as error:
-        raise Unreachable(route.explain_failure(error)) from error
+        raise IncompleteAnswer(route.explain_failure(error)) from error

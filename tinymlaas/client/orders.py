@@ -37,7 +37,7 @@ from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.dispatch import find_object_converter
 from tinymlaas.frameworks.saved_models import is_keras_or_saved_model
 from tinymlaas.inputs.class_files import classes_of
-from tinymlaas.inputs.model_files import ModelFile, load_model
+from tinymlaas.inputs.model_files import UserModelFile, load_model
 from tinymlaas.inputs.sample_files import DATA, collect_job_samples, open_job_samples
 from tinymlaas.inputs.uploads import Upload
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -193,7 +193,7 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
 
         with download_model(str(model)) as path:
             loaded = load_job_model(path, options, example)
-        return replace(loaded, origin=None) if isinstance(loaded, ModelFile) else loaded
+        return replace(loaded, origin=None) if isinstance(loaded, UserModelFile) else loaded
     if not isinstance(model, UserFile):
         samples = functools.partial(_samples_for_conversion, options)
         model = load_model(model, MAX_FILE_BYTES, example, samples)
@@ -270,7 +270,7 @@ def _build_order(
     }
     fields["prepared"] = _describe_preparation(model, options)
     fields["training"] = model.training
-    if isinstance(model, ModelFile) and model.meanings and samples and not options.meanings:
+    if isinstance(model, UserModelFile) and model.meanings and samples and not options.meanings:
         fields["meanings"] = dict(model.meanings)
     if options.features is not None:
         from tinymlaas.features.extraction import read_features
@@ -370,10 +370,10 @@ def _race_order_fields(options: Options) -> dict[str, Any]:
 
 
 def _is_keras_model(model: UserFile) -> bool:
-    if isinstance(model, ModelFile) and model.is_keras:
+    if isinstance(model, UserModelFile) and model.is_keras:
         return True
     beginning = model.beginning if isinstance(model, Upload) else model.data or b""
-    is_unpacked = isinstance(model, ModelFile) and model.name.lower().endswith(".zip")
+    is_unpacked = isinstance(model, UserModelFile) and model.name.lower().endswith(".zip")
     return is_keras_or_saved_model(beginning, "" if is_unpacked else model.name)
 
 

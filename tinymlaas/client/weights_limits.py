@@ -35,7 +35,7 @@ _NO_FIGURE = "nothing here measures it"
 
 
 @dataclass(frozen=True)
-class Figures:
+class WeightsFigures:
     """The measurements of new weights. A field is None if it was not measured.
 
     Attributes:
@@ -104,7 +104,7 @@ def evaluate_weights(
 
 
 def judge_weights(
-    module: Archive, figures: Figures, limits: Limits, options: Options
+    module: Archive, figures: WeightsFigures, limits: Limits, options: Options
 ) -> tuple[str, ...]:
     """Check a module's new weights against `limits`, and return notes for the user.
 
@@ -129,7 +129,7 @@ def judge_weights(
 
 
 def _check_numbers(
-    module: Archive, figures: Figures, limits: Limits, user_limits: Limits
+    module: Archive, figures: WeightsFigures, limits: Limits, user_limits: Limits
 ) -> list[Findings]:
     """Check new weights against the limits on accuracy, error, RAM and instructions.
 
@@ -168,7 +168,7 @@ def _check_numbers(
 
 
 def _check_metric(
-    limit: MetricLimit, figures: Figures, record: ModuleRecord, user_limits: Limits
+    limit: MetricLimit, figures: WeightsFigures, record: ModuleRecord, user_limits: Limits
 ) -> Findings:
     """Check new weights against one ``--limit`` on a metric, such as a class's recall.
 
@@ -210,7 +210,7 @@ def _unchecked(limit: str, reason: str, *, is_stated: bool) -> Findings:
     return Findings(broken=(note,)) if is_stated else Findings(doubts=(note,))
 
 
-def _describe_figures(figures: Figures) -> list[str]:
+def _describe_figures(figures: WeightsFigures) -> list[str]:
     texts = []
     if (labelled := figures.labelled) and figures.accuracy is not None:
         texts.append(f"accuracy {figures.accuracy:.2%} on {labelled.samples:,} labelled samples")

@@ -10,7 +10,7 @@ from functools import partial
 
 from tinymlaas.compiler.board_memory import available_bytes, has_room
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
 from tinymlaas.compiler.kernels.choice.bands import with_banded_layers
 from tinymlaas.compiler.kernels.choice.table import generic_kernel
@@ -204,7 +204,7 @@ def _assemble(
     )
     multiplier = _multiplier_address(target, switches)
     in_steps = switches.in_steps and not tapped
-    module = Module(
+    module = ModuleSource(
         entry, program, codes, layout, debug_copies, multiplier, in_steps, switches.updatable
     )
     ends_with_frame = any(value.last for value in program.values.values())
@@ -334,7 +334,7 @@ def _min_ram_variant(
         if not is_avr:
             return layout.size
         # At start-up an AVR copies into RAM every constant that is not marked as far.
-        module = Module("", variant, kernels, layout)
+        module = ModuleSource("", variant, kernels, layout)
         return layout.size + BuiltModule(module, switches, 0, target.core).ram_const_bytes
 
     is_avr = family_of(target.core) is CoreFamily.AVR

@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 
 from tinymlaas.compiler.emit.layer_list import layer_list
-from tinymlaas.compiler.emit.source import Module, emit, emit_weights
+from tinymlaas.compiler.emit.source import ModuleSource, emit, emit_weights
 from tinymlaas.compiler.kernels.common.isa import isa_of
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
 from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
@@ -89,7 +89,7 @@ class BuiltModule:
     `chosen_for` is the target for which we chose the kernels; None if another compiler did.
     """
 
-    module: Module
+    module: ModuleSource
     switches: Switches
     arena_bytes: int
     core: Core

@@ -9,7 +9,7 @@ from __future__ import annotations
 from math import prod
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
@@ -22,7 +22,7 @@ _GENERIC_KERNELS = {
 }
 
 
-def min_cycles(module: Module, target: CapabilityClass) -> int:
+def min_cycles(module: ModuleSource, target: CapabilityClass) -> int:
     """Return a number of cycles that one inference certainly takes; 0 if nothing is certain."""
     generic = (s.layer for _, s, code in module.live_steps() if _GENERIC_KERNELS & {*code.library})
     return _cycles_per_mac(target) * sum(map(generic_macs, generic))

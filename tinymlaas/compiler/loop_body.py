@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tinymlaas.compiler.emit.source import Module, emit_calls
+from tinymlaas.compiler.emit.source import ModuleSource, emit_calls
 from tinymlaas.compiler.kernels.common.code import Body, Constant, KernelCode, parameter_names
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.steps import Value
@@ -13,7 +13,7 @@ from tinymlaas.contract.tensors import DType
 
 
 def loop_kernel(
-    layer: LoopLayer, function: str, module: Module, *, passes_constants: bool
+    layer: LoopLayer, function: str, module: ModuleSource, *, passes_constants: bool
 ) -> KernelCode:
     """Return the C kernel of a loop layer, which runs the compiled body `module` in each iteration.
 
@@ -65,7 +65,7 @@ def loop_kernel(
     )
 
 
-def _pass_constants(module: Module) -> tuple[Module, dict[str, Constant]]:
+def _pass_constants(module: ModuleSource) -> tuple[ModuleSource, dict[str, Constant]]:
     """Make the constants of a body's kernels inputs of their steps.
 
     Also return them by their new names, since a tensor does not keep their alignment.

@@ -28,7 +28,7 @@ _CHANNEL_MULTIPLE = 4  # as the kernels of all cores like
 
 
 @dataclass(frozen=True)
-class Design:
+class NetworkFamily:
     """A family of networks, which differ only in their width.
 
     Attributes:
@@ -51,10 +51,10 @@ class Design:
 
 
 DESIGNS = (
-    Design("separable", 32, 8, 1, 7),
-    Design("coarse", 16, 8, 2, 7),
-    Design("fine", 96, 24, 1, 7),
-    Design("plain", 32, 8, 0, 3, separable=False, averages=False),
+    NetworkFamily("separable", 32, 8, 1, 7),
+    NetworkFamily("coarse", 16, 8, 2, 7),
+    NetworkFamily("fine", 96, 24, 1, 7),
+    NetworkFamily("plain", 32, 8, 0, 3, separable=False, averages=False),
 )
 
 
@@ -128,14 +128,14 @@ class Generator:
                 return node.name
         return None
 
-    def distinct_designs(self) -> list[Design]:
+    def distinct_designs(self) -> list[NetworkFamily]:
         """Return the designs that give different networks for this input."""
-        designs_by_layers: dict[object, Design] = {}
+        designs_by_layers: dict[object, NetworkFamily] = {}
         for design in DESIGNS:
             designs_by_layers.setdefault((*self._plan_layers(design), design.separable), design)
         return list(designs_by_layers.values())
 
-    def generate(self, design: Design, width: float) -> Network:
+    def generate(self, design: NetworkFamily, width: float) -> Network:
         """Return an untrained network whose layers have from `width` to twice as many channels."""
         layout = self._layout
         built = _Builder(self._original)
@@ -165,7 +165,7 @@ class Generator:
             built.end_at(y, end)
         return built.to_network(layout.stem, self._finishing)
 
-    def _plan_layers(self, design: Design) -> Iterator[_Layer]:
+    def _plan_layers(self, design: NetworkFamily) -> Iterator[_Layer]:
         """Yield the geometry of each layer. Where a stride is not possible, later layers dilate."""
         layout = self._layout
         steps = self._layout.steps

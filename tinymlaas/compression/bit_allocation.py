@@ -95,7 +95,7 @@ class RoundingCosts:
 
 
 def build_quantisation_grids(
-    network: Network, parts: Sequence[divergence.Term], inputs: Inputs, ranges: Ranges
+    network: Network, parts: Sequence[divergence.DivergenceTerm], inputs: Inputs, ranges: Ranges
 ) -> dict[int, QuantisationGrid]:
     """Return the quantisation grid (step sizes) of each layer with weights."""
     sensitivities = curvature.measure_curvature(network, parts, inputs).sums

@@ -23,7 +23,7 @@ from tinymlaas.compression import (
     running,
     variation,
 )
-from tinymlaas.compression.costs import Options, Sizes
+from tinymlaas.compression.costs import ModuleCosts, Options
 from tinymlaas.compression.divergence import Probe
 from tinymlaas.compression.equalising import equalise
 from tinymlaas.compression.float_layers import choose_float_layers
@@ -31,12 +31,12 @@ from tinymlaas.compression.hints import build_hint_terms
 from tinymlaas.compression.labelled_pool import KnownSamples, LabelledPool, label_pool
 from tinymlaas.compression.network import Inputs, Network
 from tinymlaas.compression.own_state import play_with_own_state
-from tinymlaas.compression.planning import Plan, Planner, Widths, estimate_weight_bytes
+from tinymlaas.compression.planning import CompressionPlan, Planner, Widths, estimate_weight_bytes
 from tinymlaas.compression.ranking import rank_channels
-from tinymlaas.compression.request import CompressedVariant, Request, Watcher
+from tinymlaas.compression.request import CompressedVariant, CompressionRequest, Watcher
 from tinymlaas.compression.rounding import QuantisationGrid
 from tinymlaas.compression.source import list_samples
-from tinymlaas.compression.task import Task
+from tinymlaas.compression.task import CompressionTask
 from tinymlaas.compression.time_axis import TimeLayout, find_time_layout
 from tinymlaas.compression.writing import ModelWriter, Ranges
 from tinymlaas.contract.models.model import ModelFormat
@@ -110,7 +110,9 @@ class Compressor:
     original, `student` says how it was made.
     """
 
-    def __init__(self, request: Request, task: Task, watcher: Watcher) -> None:
+    def __init__(
+        self, request: CompressionRequest, task: CompressionTask, watcher: Watcher
+    ) -> None:
         """Equalise the model's channel ranges, and train the student model if the user gave one."""
         self._request = request
         self._task = task
@@ -141,7 +143,7 @@ class Compressor:
         )
         self._teacher = distillation.Teacher(teacher, self._fitting, self._variation)
         self._validation_probe = Probe(teacher, self._heads, self._validation_samples(teacher))
-        self.estimator = costs.Estimator(request)
+        self.estimator = costs.VariantEstimator(request)
         self.student: Student | None = None
         self._pool: LabelledPool | None = None
         self._prefix = ""  # of the variants' names
@@ -225,7 +227,7 @@ class Compressor:
         )
         return max(_STUDENT_SHARE * pruning, _MIN_STUDENT_WORK)
 
-    def _load_examples(self) -> distillation.Examples:
+    def _load_examples(self) -> distillation.ExampleSource:
         """Return what students learn from: for a signal, a pool that is labelled on first use."""
         if self._pool is not None:
             return self._pool
@@ -290,7 +292,7 @@ class Compressor:
         if not step % max(-(-steps // _MAX_PROGRESS_REPORTS), _MIN_STEPS_BETWEEN_REPORTS):
             self._watcher.report_stage(f"{stage}: step {step:,} of {steps:,}")
 
-    def estimate_untrained(self, network: Network, options: Options) -> Sizes:
+    def estimate_untrained(self, network: Network, options: Options) -> ModuleCosts:
         """Estimate the sizes of a network that has the values of `base`, and perhaps new ones."""
         ranges = dict.fromkeys((node.output for node in network.nodes), _UNTRAINED_RANGE)
         model = self._writer.quantise(network, ranges | dict(self._ranges[self.base]))
@@ -389,7 +391,7 @@ class Compressor:
             base, self._channels, self._parts, self._augment(base, 2 * _PROBE_WORK), probe
         )
 
-        def estimate(network: Network, options: Options) -> Sizes:
+        def estimate(network: Network, options: Options) -> ModuleCosts:
             return self.estimator.sizes(network, self._writer.quantise(network, ranges), options)
 
         return Planner(
@@ -484,7 +486,7 @@ class Compressor:
         )
 
     def quantise_to_fit(
-        self, state: NetworkState, plan: Plan, flash: int, *, quickly: bool = False
+        self, state: NetworkState, plan: CompressionPlan, flash: int, *, quickly: bool = False
     ) -> CompressedVariant:
         """Quantise the network of `state` with as many bits per weight as `flash` bytes allow."""
         network = state.network

@@ -20,7 +20,7 @@ from tinymlaas.compiler.cycle_estimate import (
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import parse
 from tinymlaas.compression.network import Network
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import TooBigToAddress, UnsupportedModel
@@ -39,7 +39,7 @@ _UNLIMITED = 1 << 60
 
 
 @dataclass(frozen=True)
-class Sizes:
+class ModuleCosts:
     """The flash, RAM and instructions that a module needs, or the limits on them.
 
     A module that is not `possible` cannot be built. `unpacked` are the nodes whose weights are
@@ -53,11 +53,11 @@ class Sizes:
     possible: bool = True
     unpacked: frozenset[int] = frozenset()
 
-    def within(self, limits: Sizes) -> bool:
+    def within(self, limits: ModuleCosts) -> bool:
         """Return whether a module of these sizes meets `limits`."""
         return self.possible and self.max_ratio_to_limits(limits) <= 1
 
-    def max_ratio_to_limits(self, limits: Sizes) -> float:
+    def max_ratio_to_limits(self, limits: ModuleCosts) -> float:
         """Return the largest ratio of flash, RAM or instructions to its limit; above 1 is too
         large.
         """
@@ -66,7 +66,7 @@ class Sizes:
         return max(need / max(limit, 1) for need, limit in zip(needs, maximums, strict=True))
 
 
-def effective_limits(goal: Goal, target: CapabilityClass) -> Sizes:
+def effective_limits(goal: Goal, target: CapabilityClass) -> ModuleCosts:
     """Return the tighter of the user's and the board's limits on flash, RAM and instructions.
 
     For accelerators with memory of their own, see `Goal.own_memory`.
@@ -76,15 +76,15 @@ def effective_limits(goal: Goal, target: CapabilityClass) -> Sizes:
         return min((limit for limit in limits if limit is not None), default=_UNLIMITED)
 
     if goal.own_memory is not None:
-        return Sizes(least(goal.flash_bytes), _UNLIMITED, least(goal.instructions))
-    return Sizes(
+        return ModuleCosts(least(goal.flash_bytes), _UNLIMITED, least(goal.instructions))
+    return ModuleCosts(
         least(goal.flash_bytes, target.capacity(MemoryKind.FLASH) or None),
         least(goal.ram_bytes, target.capacity(MemoryKind.RAM) or None),
         least(goal.instructions),
     )
 
 
-def with_cycle_limit(request: Request) -> Request:
+def with_cycle_limit(request: CompressionRequest) -> CompressionRequest:
     """Return `request` with its `max_cycles` as a limit on the estimated instructions."""
     if request.max_cycles is None:
         return request
@@ -103,20 +103,20 @@ def packs_weights(options: Options) -> bool:
     return PACKED.items() <= options.items()
 
 
-class Estimator:
+class VariantEstimator:
     """Estimates the flash, RAM and instructions of the compressed variants of one network."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: CompressionRequest) -> None:
         """Prepare estimates; a measured instruction count in the goal calibrates the first one."""
         self._request = request
         self._measured_instructions = request.goal.plain_instructions
         self._instructions_per_cycle = _INSTRUCTIONS_PER_CYCLE
         # The first network that is estimated, with its sizes: the baseline for accelerator memory.
-        self._plain: tuple[Network, Sizes] | None = None
+        self._plain: tuple[Network, ModuleCosts] | None = None
         self.refusal: str | None = None
         """Why our compiler could not estimate, if it could not."""
 
-    def sizes(self, network: Network, model: bytes, options: Options) -> Sizes:
+    def sizes(self, network: Network, model: bytes, options: Options) -> ModuleCosts:
         """Estimate the flash, RAM and instructions of `network`, whose TFLite file is `model`."""
         try:
             estimated = self._sizes_from_compiler(network, model, options)
@@ -164,7 +164,7 @@ class Estimator:
         inspection = request.module.model_copy(update={"summary": summary})
         return inspection.with_features(request.features, request.target).summary
 
-    def _sizes_from_compiler(self, network: Network, model: bytes, options: Options) -> Sizes:
+    def _sizes_from_compiler(self, network: Network, model: bytes, options: Options) -> ModuleCosts:
         switches = parse(options)
         target = self._request.target
         module = self._module_summary(model)
@@ -183,10 +183,12 @@ class Estimator:
         ]
         cycles += estimate_unpacking_cycles(sum(n.weight_array.size for n in packed), target)
         unpacked = frozenset(node.output for node in network.trainable if node not in packed)
-        return Sizes(memory.flash_bytes, memory.ram_bytes, 0, cycles, unpacked=unpacked)
+        return ModuleCosts(memory.flash_bytes, memory.ram_bytes, 0, cycles, unpacked=unpacked)
 
 
-def original_sizes(model: InspectedModel, target: CapabilityClass, objective: str) -> Sizes | None:
+def original_sizes(
+    model: InspectedModel, target: CapabilityClass, objective: str
+) -> ModuleCosts | None:
     """Estimate the flash and RAM of the uncompressed model; None if our compiler rejects it."""
     switches = parse({"objective": objective})
     try:
@@ -194,11 +196,11 @@ def original_sizes(model: InspectedModel, target: CapabilityClass, objective: st
         module_sizes = estimate.sizes(to_c(program, "model", target, switches), target)
     except (TooBigToAddress, UnsupportedModel):
         return None
-    return Sizes(module_sizes.flash_bytes, module_sizes.ram_bytes, 0)
+    return ModuleCosts(module_sizes.flash_bytes, module_sizes.ram_bytes, 0)
 
 
 def _accelerator_bytes(
-    own_memory: OwnMemory, form: tuple[Network, Sizes], plain: tuple[Network, Sizes]
+    own_memory: OwnMemory, form: tuple[Network, ModuleCosts], plain: tuple[Network, ModuleCosts]
 ) -> int:
     """Estimate the accelerator memory of the variant `form` from the original's `own_memory`.
 
@@ -240,7 +242,7 @@ def _unpacked_weight_counts(built: BuiltModule) -> set[int]:
     return weight_counts
 
 
-def _estimate_sizes_roughly(network: Network) -> Sizes:
+def _estimate_sizes_roughly(network: Network) -> ModuleCosts:
     """Estimate a network's flash, RAM and cycles from its tensor sizes, without the compiler."""
     flash = sum(
         node.weight_array.size + FOR_A_CHANNEL * len(node.bias_array) for node in network.trainable
@@ -257,4 +259,4 @@ def _estimate_sizes_roughly(network: Network) -> Sizes:
         node.weight_array.size * network.channel_size(node.output) for node in network.trainable
     )
     every = frozenset(node.output for node in network.trainable)
-    return Sizes(flash, ram, 0, _CYCLES_PER_MAC * products, unpacked=every)
+    return ModuleCosts(flash, ram, 0, _CYCLES_PER_MAC * products, unpacked=every)

@@ -35,7 +35,7 @@ class Curvature:
 
 def measure_curvature(
     network: Network,
-    parts: Sequence[divergence.Term],
+    parts: Sequence[divergence.DivergenceTerm],
     inputs: Inputs,
     periods: dict[int, int] | None = None,
 ) -> Curvature:

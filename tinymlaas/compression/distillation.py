@@ -14,7 +14,7 @@ from typing import Protocol
 import numpy as np
 
 from tinymlaas.compression import divergence, running, weighted
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import DEPTHWISE, Inputs, Network, Node
 from tinymlaas.compression.optimiser import MAX_AXIS_SIZE, Optimiser
 from tinymlaas.compression.variation import Augmentation
@@ -37,7 +37,7 @@ _WORK_PER_WEIGHT = 400
 _EIGENBASIS_WORK = 12
 
 
-class Examples(Protocol):
+class ExampleSource(Protocol):
     """A source of samples with the teacher's answers."""
 
     @property
@@ -45,7 +45,7 @@ class Examples(Protocol):
         """Typical samples."""
 
     def draw(
-        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+        self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
         """Return `count` random inputs, followed by the answers for the teacher's `terms`."""
 
@@ -59,7 +59,7 @@ class Teacher:
     variation: Augmentation
 
     def draw(
-        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+        self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
         """Return `count` newly augmented inputs, followed by the answers for each of `terms`."""
         drawn = self.variation.augment(self.inputs, count, generator)
@@ -85,7 +85,9 @@ def estimate_step_work(teacher: Network | None, student: Network, batch: int = B
 class _LayerOptimiser:
     """The optimiser state for the weights and the bias of one layer during distillation."""
 
-    def __init__(self, node: Node, source: running.Moments, result: running.Moments) -> None:
+    def __init__(
+        self, node: Node, source: running.ChannelMoments, result: running.ChannelMoments
+    ) -> None:
         before, after = _channel_std(source), _channel_std(result)
         fan = max(node.weight_array.size // len(node.bias_array), _MIN_FAN_IN)
         unit = (
@@ -110,15 +112,15 @@ class _LayerOptimiser:
         )
 
 
-def _channel_std(moments: running.Moments) -> Array:
+def _channel_std(moments: running.ChannelMoments) -> Array:
     spread = np.sqrt(np.maximum(moments.square - moments.mean**2, 0))
     return np.asarray(np.maximum(spread, _MIN_RELATIVE_STD * float(spread.mean()) or 1.0))
 
 
 def distil_student(
-    teacher: Examples,
+    teacher: ExampleSource,
     student: Network,
-    pairs: Sequence[tuple[Term, Term]],
+    pairs: Sequence[tuple[DivergenceTerm, DivergenceTerm]],
     steps: int,
     report: Callable[[int], None],
     rate: float = RATE,
@@ -153,7 +155,7 @@ def distil_student(
 
 
 def gradients(
-    network: Network, parts: Sequence[Term], batch: Sequence[Array]
+    network: Network, parts: Sequence[DivergenceTerm], batch: Sequence[Array]
 ) -> dict[Node, tuple[Array, Array]]:
     """Return the gradient of the distillation loss for each layer's weights and bias.
 

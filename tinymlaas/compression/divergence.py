@@ -30,7 +30,7 @@ accuracy. With more classes about this share of it is between the two that compe
 
 
 @dataclass(frozen=True)
-class Term:
+class DivergenceTerm:
     """One output's contribution to the divergence between a compressed network and the original.
 
     Attributes:
@@ -109,7 +109,7 @@ def terms(
     inputs: Inputs,
     heads: Sequence[ComparedOutput],
     meanings: Mapping[int, Meaning] | None = None,
-) -> tuple[Term, ...]:
+) -> tuple[DivergenceTerm, ...]:
     """Return a divergence term for each of `heads`, scaled by its statistics on `inputs`.
 
     `meanings` are by the positions of the heads that are the model's outputs.
@@ -125,7 +125,7 @@ def terms(
 
 def _build_real_valued_term(
     head: ComparedOutput, x: Array, meaning: Meaning | None, signal: Array
-) -> Term:
+) -> DivergenceTerm:
     values = squeeze_inner(x)
     spread = float(np.ptp(x)) or 1.0
     variances = values.var(axis=0, dtype=np.float64, keepdims=True)
@@ -134,9 +134,9 @@ def _build_real_valued_term(
         # The median and the 90th percentile are known better than the last percent of the
         # scores, and the frequency of scores falls alike there.
         median_score, high_score = np.quantile(anomaly_scores(x, signal), (0.5, 0.9))
-        return Term(head, variance, spread, margin=float(high_score - median_score))
+        return DivergenceTerm(head, variance, spread, margin=float(high_score - median_score))
     if meaning not in (Meaning.VALUES, Meaning.BOXES) or (axis := mixed_unit_axis(values)) is None:
-        return Term(head, variance, spread)
+        return DivergenceTerm(head, variance, spread)
     other_axes = tuple(other_axis for other_axis in range(values.ndim) if other_axis != axis)
     spreads = np.ptp(values, axis=other_axes, keepdims=True)
     # All values share one int8 scale, so to keep one more exactly than that would gain nothing.
@@ -147,15 +147,17 @@ def _build_real_valued_term(
         np.broadcast_to(statistic[0], values.shape[1:]).astype(FLOAT).reshape(x.shape[1:])
         for statistic in (variances, spreads)
     )
-    return Term(head, variances, spreads)
+    return DivergenceTerm(head, variances, spreads)
 
 
-def _build_term(head: ComparedOutput, x: Array, meaning: Meaning | None, signal: Array) -> Term:
-    p = Term(head).transform(x)
+def _build_term(
+    head: ComparedOutput, x: Array, meaning: Meaning | None, signal: Array
+) -> DivergenceTerm:
+    p = DivergenceTerm(head).transform(x)
     if head.kind is OutputKind.REAL:
         return _build_real_valued_term(head, p, meaning, signal)
     pairs = np.stack([p, 1 - p], -1) if head.kind is OutputKind.BINARY else np.sort(p)[..., -2:]
-    return Term(head, doubt=float(pairs.prod(axis=-1).mean()))
+    return DivergenceTerm(head, doubt=float(pairs.prod(axis=-1).mean()))
 
 
 def barrier_heads(network: Network) -> list[ComparedOutput]:
@@ -174,7 +176,10 @@ def barrier_heads(network: Network) -> list[ComparedOutput]:
 
 
 def run_outputs(
-    network: Network, parts: Sequence[Term], inputs: Inputs, edits: running.Edits | None = None
+    network: Network,
+    parts: Sequence[DivergenceTerm],
+    inputs: Inputs,
+    edits: running.Edits | None = None,
 ) -> list[Array]:
     """Run `network` on `inputs`, and return the output that each divergence term compares."""
     head_outputs = running.run_in_batches(
@@ -183,7 +188,7 @@ def run_outputs(
     return [part.transform(x) for part, x in zip(parts, head_outputs, strict=True)]
 
 
-def total(parts: Sequence[Term], want: Sequence[Array], actual: Sequence[Array]) -> float:
+def total(parts: Sequence[DivergenceTerm], want: Sequence[Array], actual: Sequence[Array]) -> float:
     """Return the divergence between two networks' outputs, summed over the terms `parts`."""
     divergence_sum = sum(
         part.mean_divergence(a, b) for part, a, b in zip(parts, want, actual, strict=True)
@@ -191,10 +196,10 @@ def total(parts: Sequence[Term], want: Sequence[Array], actual: Sequence[Array])
     return divergence_sum if np.isfinite(divergence_sum) else 1 / _TINY
 
 
-def to_loss(parts: Sequence[Term], divergence: float, measure: Measure) -> float:
+def to_loss(parts: Sequence[DivergenceTerm], divergence: float, measure: Measure) -> float:
     """Convert a divergence from the original's outputs into the expected loss in `measure`."""
 
-    def loss_of_term(part: Term) -> float:
+    def loss_of_term(part: DivergenceTerm) -> float:
         if part.head.kind is OutputKind.REAL:
             squares = 2 * divergence * np.asarray(part.variance, np.float64)
             error = float(np.max(np.sqrt(squares) / part.spread))
@@ -211,9 +216,9 @@ def to_loss(parts: Sequence[Term], divergence: float, measure: Measure) -> float
 def _alarm_loss(rise: float) -> float:
     """Return an anomaly detector's loss from extra false alarms when its scores rise by `rise`.
 
-    `rise` is in units of `Term.margin`. The alarms grow tenfold with the first margin. A parabola
-    follows that, and still orders models that are far beyond it. ``--max-loss`` allows twice its
-    share of further false alarms.
+    `rise` is in units of `DivergenceTerm.margin`. The alarms grow tenfold with the first margin. A
+    parabola follows that, and still orders models that are far beyond it. ``--max-loss`` allows
+    twice its share of further false alarms.
     """
     # The slope at 0 is ln 10, and the parabola adds nine times the alarms at a rise of 1.
     return FALSE_ALARMS * (2.3 * rise + 6.7 * rise**2) / 2
@@ -222,7 +227,7 @@ def _alarm_loss(rise: float) -> float:
 class Probe:
     """Measures how far modified copies of a network diverge from it, on a few samples."""
 
-    def __init__(self, network: Network, parts: Sequence[Term], inputs: Inputs) -> None:
+    def __init__(self, network: Network, parts: Sequence[DivergenceTerm], inputs: Inputs) -> None:
         """Run the reference `network` on `inputs`, and keep its outputs for later comparisons."""
         self._parts = parts
         self._inputs = inputs
@@ -232,7 +237,7 @@ class Probe:
         self,
         network: Network,
         edits: running.Edits | None = None,
-        parts: Sequence[Term] | None = None,
+        parts: Sequence[DivergenceTerm] | None = None,
     ) -> float:
         """Return the divergence of `network` from the reference network.
 
@@ -241,7 +246,7 @@ class Probe:
         outputs = run_outputs(network, parts or self._parts, self._inputs, edits)
         return total(self._parts, self._want, outputs)
 
-    def measure_disagreement(self, network: Network, parts: Sequence[Term]) -> float:
+    def measure_disagreement(self, network: Network, parts: Sequence[DivergenceTerm]) -> float:
         """Return the share of samples that `network` puts into another class, counting one more.
 
         It is infinite unless every head has one row of classes.

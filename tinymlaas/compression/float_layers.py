@@ -14,9 +14,9 @@ import numpy as np
 
 from tinymlaas.compression import judging, running
 from tinymlaas.compression.network import Inputs, Network, to_graph
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.source import list_samples
-from tinymlaas.compression.task import Task
+from tinymlaas.compression.task import CompressionTask
 from tinymlaas.compression.writing import ModelWriter, Ranges
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
@@ -42,7 +42,11 @@ _MAX_LISTED_LAYERS = 4
 
 
 def choose_float_layers(
-    network: Network, request: Request, task: Task, writer: ModelWriter, ranges: Ranges
+    network: Network,
+    request: CompressionRequest,
+    task: CompressionTask,
+    writer: ModelWriter,
+    ranges: Ranges,
 ) -> frozenset[int]:
     """Return the nodes of `network` that must stay in float; none if int8 does well enough.
 
@@ -95,7 +99,7 @@ def choose_float_layers(
     )
 
 
-def _to_test_set(task: Task, inputs: Inputs, expected: Inputs) -> judging.HeldOutSet:
+def _to_test_set(task: CompressionTask, inputs: Inputs, expected: Inputs) -> judging.HeldOutSet:
     """Return unlabelled `inputs`, to be judged as the task's held-out samples are."""
     held_out_context = task.checking.context
     signal = None if held_out_context.signal is None else inputs[0]

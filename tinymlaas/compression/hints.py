@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from tinymlaas.compression import running
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import (
     DEPTHWISE,
     ComparedOutput,
@@ -27,7 +27,7 @@ _HINT_LOSS_WEIGHT = 15.0
 
 
 @dataclass(frozen=True)
-class HintTerm(Term):
+class HintTerm(DivergenceTerm):
     """A distillation loss on a feature map: each pixel's logits, minus their average over the
     image.
     """

@@ -13,7 +13,7 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compression import divergence, running, weighted
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import Inputs, Network, Node, OutputKind
 from tinymlaas.graph import FLOAT
 from tinymlaas.graph.operators import FUSED
@@ -24,7 +24,9 @@ _UNTRAINED_DIVERGENCE_SHARE = 0.8
 _MIN_RELATIVE_SPREAD = 0.05  # of a layer's mean: a channel that hardly varies is not blown up
 
 
-def is_untrained(parts: Sequence[Term], want: Sequence[Array], answers: Sequence[Array]) -> bool:
+def is_untrained(
+    parts: Sequence[DivergenceTerm], want: Sequence[Array], answers: Sequence[Array]
+) -> bool:
     """Return whether the `answers` are about as far from `want` as a constant, or further."""
     constant = [
         np.broadcast_to(teacher_output.mean(axis=0), teacher_output.shape)

@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.compression import running, variation
 from tinymlaas.compression.distillation import Teacher
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import Inputs, Network, OutputKind, to_graph
 from tinymlaas.compression.time_axis import TimeLayout
 from tinymlaas.compression.variation import Augmentation
@@ -51,7 +51,7 @@ class LabelledPool:
     corrected: bool = False
 
     def draw(
-        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+        self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
         """Return `count` random inputs, followed by the answers for each of `terms`."""
         rows = generator.integers(len(self.inputs[0]), size=count)
@@ -71,7 +71,7 @@ class KnownSamples:
 
 def label_pool(
     teacher: Teacher,
-    heads: Sequence[Term],
+    heads: Sequence[DivergenceTerm],
     layout: TimeLayout,
     known_samples: KnownSamples,
     max_count: int,
@@ -118,7 +118,7 @@ def _count_macs(network: Network) -> int:
     return macs + _MACS_PER_OPERATOR * len(network.nodes)
 
 
-def _run_teacher(network: Network, heads: Sequence[Term], x: Array) -> list[Array]:
+def _run_teacher(network: Network, heads: Sequence[DivergenceTerm], x: Array) -> list[Array]:
     graph, tensors = to_graph(network)
     values = list(dict.fromkeys(term.head.value for term in heads))
     graph = graph.subgraph([tensors[value] for value in values])
@@ -175,7 +175,7 @@ def _make_variation(
     return vary
 
 
-def _is_one_class(head: Term, answers: Array) -> bool:
+def _is_one_class(head: DivergenceTerm, answers: Array) -> bool:
     """Return whether `head` puts a whole sample into one class."""
     kind = head.head.kind
     size = answers[0].size

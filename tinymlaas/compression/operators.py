@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from tinymlaas.compression.network import Network, Node, to_graph
-from tinymlaas.compression.windows import Window
+from tinymlaas.compression.windows import KernelWindow
 from tinymlaas.graph import FLOAT, Graph, Tensor, float_run
 from tinymlaas.graph.operators import ACTIVATION, CLAMPS, FUSED, traits
 from tinymlaas.models.arrays import Array
@@ -160,7 +160,7 @@ def _evaluate_elementwise(node: Node, operands: Sequence[Array]) -> Array:
 def _pool(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
     images = inputs[0].reshape(-1, *inputs[0].shape[-3:])
     kernel = node.options["filter_height"], node.options["filter_width"]
-    window = Window.of(node.options, kernel, images)
+    window = KernelWindow.of(node.options, kernel, images)
     largest = node.name == "MAX_POOL_2D"
     view = window.patches(images, -np.inf if largest else 0.0)
     if largest:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.source import list_samples
-from tinymlaas.compression.task import Task
+from tinymlaas.compression.task import CompressionTask
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.quantise import deviation
 from tinymlaas.samples.readers.network_inputs import Run
 
 
 def play_with_own_state(
-    module: ModelSummary, request: Request, task: Task, run: Run
+    module: ModelSummary, request: CompressionRequest, task: CompressionTask, run: Run
 ) -> deviation.Outputs:
     """Return the real outputs of the model that `run` runs, for the held-out calls.
 

@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.compression import channels, costs, repair, rounding
 from tinymlaas.compression.bit_allocation import RoundingCosts
-from tinymlaas.compression.costs import Options, Sizes
+from tinymlaas.compression.costs import ModuleCosts, Options
 from tinymlaas.compression.network import DEPTHWISE, Network
 from tinymlaas.compression.ranking import ChannelRanking
 from tinymlaas.models.arrays import Array
@@ -33,7 +33,7 @@ _TIME_WEIGHT = 0.3
 
 
 @dataclass(frozen=True)
-class Plan:
+class CompressionPlan:
     """A proposed compression: the channels to keep, the compiler options, and predicted sizes.
 
     `overhead` is the module's flash without its weights, and `divergence` the predicted output
@@ -44,7 +44,7 @@ class Plan:
     options: Options
     overhead: float
     divergence: float
-    sizes: Sizes
+    sizes: ModuleCosts
 
 
 class Planner:
@@ -59,7 +59,7 @@ class Planner:
         channel_map: channels.ChannelMap,
         rankings: Sequence[ChannelRanking],
         prices: RoundingCosts,
-        estimate: Callable[[Network, Options], Sizes],
+        estimate: Callable[[Network, Options], ModuleCosts],
         preferred: Callable[[Sequence[tuple[float, float]]], int],
     ) -> None:
         """Prepare to plan the pruning of `network`.
@@ -73,7 +73,7 @@ class Planner:
         self._prices = prices
         self._estimate = estimate
         self._preferred = preferred
-        self._size_cache: dict[tuple[Widths, str], tuple[Sizes, float]] = {}
+        self._size_cache: dict[tuple[Widths, str], tuple[ModuleCosts, float]] = {}
         self.whole: Widths = tuple(len(group) for group in channel_map.groups)
         layers = network.trainable
         # Both are (layers, groups): the share of a layer's input, or of its output, that one
@@ -90,7 +90,7 @@ class Planner:
         pairs = zip(self._rankings, widths, strict=True)
         return self._channels.kept_masks(ranking.order[:-width] for ranking, width in pairs)
 
-    def plan(self, limits: Sizes, options: Options, start: Widths) -> Plan:
+    def plan(self, limits: ModuleCosts, options: Options, start: Widths) -> CompressionPlan:
         """Return the pruning plan with the minimum divergence that meets `limits`, or comes
         closest.
 
@@ -154,7 +154,7 @@ class Planner:
                 return
             widths = min(cuts)[1]
 
-    def _estimate_sizes(self, widths: Widths, options: Options) -> tuple[Sizes, float]:
+    def _estimate_sizes(self, widths: Widths, options: Options) -> tuple[ModuleCosts, float]:
         """Estimate a pruned network's sizes with typical weight rounding, and its
         non-weight flash.
         """
@@ -174,7 +174,11 @@ class Planner:
         return self._size_cache[key]
 
     def _first_fit(
-        self, path: Iterator[Widths], options: Options, need: Callable[[Sizes], int], limit: int
+        self,
+        path: Iterator[Widths],
+        options: Options,
+        need: Callable[[ModuleCosts], int],
+        limit: int,
     ) -> Widths:
         """Return the least pruned widths on `path` whose resource `need` is within `limit`.
 
@@ -197,7 +201,7 @@ class Planner:
         are then restored.
         """
 
-        def ram(sizes: Sizes) -> int:
+        def ram(sizes: ModuleCosts) -> int:
             return sizes.ram
 
         sizes = np.zeros(len(start))
@@ -243,7 +247,7 @@ class Planner:
                 for group, widths in enumerate(choices)
             )
 
-    def _plan_to_fit_flash(self, limit: int, options: Options, start: Widths) -> Plan:
+    def _plan_to_fit_flash(self, limit: int, options: Options, start: Widths) -> CompressionPlan:
         """Return the best trade of channels against bits per weight for `limit` bytes of flash.
 
         Estimating sizes is slow. So one plan is estimated, and the others are forecast from it. The
@@ -255,11 +259,13 @@ class Planner:
             return float(weights.sum() / self._weights.sum() + _TIME_WEIGHT * time)
 
         path = list(self._greedy_path(start, size))
-        plans = dict[Widths, Plan]()
+        plans = dict[Widths, CompressionPlan]()
         widths = start
         while widths not in plans:  # the overhead is known exactly only where it was estimated
             sizes, overhead = self._estimate_sizes(widths, options)
-            plans[widths] = self.forecast(Plan(widths, options, overhead, 0, sizes), limit)
+            plans[widths] = self.forecast(
+                CompressionPlan(widths, options, overhead, 0, sizes), limit
+            )
             if not sizes.possible:  # nor is any that is larger
                 path = path[path.index(widths) + 1 :] or path[-1:]
             outputs = self._layer_counts(widths)[1].sum()
@@ -281,7 +287,7 @@ class Planner:
             widths = self._choose_best_plan(list(forecasts), limit).widths
         return plans[widths]
 
-    def _choose_best_plan(self, plans: Sequence[Plan], limit: int) -> Plan:
+    def _choose_best_plan(self, plans: Sequence[CompressionPlan], limit: int) -> CompressionPlan:
         """Return the preferred plan among those that fit `limit` bytes of flash, or
         come closest.
         """
@@ -295,7 +301,7 @@ class Planner:
             self._preferred([(p.divergence, n) for p, n in zip(near, products, strict=True)])
         ]
 
-    def forecast(self, plan: Plan, limit: int) -> Plan:
+    def forecast(self, plan: CompressionPlan, limit: int) -> CompressionPlan:
         """Return `plan` with its predicted flash and divergence, for weights rounded to fit
         `limit`.
         """
@@ -308,7 +314,7 @@ class Planner:
         )
 
 
-def estimate_weight_bytes(network: Network, sizes: Sizes) -> float:
+def estimate_weight_bytes(network: Network, sizes: ModuleCosts) -> float:
     """Estimate the flash bytes of a quantised network's weights, packed where the module packs."""
     bits = np.array(
         [

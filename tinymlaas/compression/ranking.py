@@ -106,7 +106,7 @@ class _ChannelPredictor:
 def rank_channels(
     network: Network,
     channels: ChannelMap,
-    parts: Sequence[divergence.Term],
+    parts: Sequence[divergence.DivergenceTerm],
     inputs: Inputs,
     probe: divergence.Probe,
 ) -> list[ChannelRanking]:

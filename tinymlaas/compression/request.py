@@ -18,7 +18,7 @@ from tinymlaas.samples.user_files.excerpts import Excerpt
 
 
 @dataclass(frozen=True)
-class Request:
+class CompressionRequest:
     """A request to compress a model: the model, its samples, and the limits to meet on `target`.
 
     Attributes:
@@ -92,7 +92,7 @@ class CompressedVariant:
 
 
 @dataclass(frozen=True)
-class Result:
+class CompressionResult:
     """The outcome of a compression: the variants, best first, the held-out samples, and notes.
 
     `plain` is the unpruned int8 model, and `judge` names the interpreter that measured the losses.

@@ -162,7 +162,7 @@ def backward(network: Network, values: Values, tape: Tape, seeds: Values) -> Ite
 
 
 @dataclass(frozen=True)
-class Moments:
+class ChannelMoments:
     """The mean, the mean square and the largest magnitude of each channel of a value."""
 
     mean: Array
@@ -170,9 +170,9 @@ class Moments:
     peak: Array
 
 
-def channel_moments(network: Network, inputs: Inputs) -> dict[int, Moments]:
+def channel_moments(network: Network, inputs: Inputs) -> dict[int, ChannelMoments]:
     """Return the per-channel mean, mean square and peak of each activation over `inputs`."""
-    moments: dict[int, Moments] = {}
+    moments: dict[int, ChannelMoments] = {}
     for batch in batches(network, inputs):
         for value, x in forward(network, batch).items():
             if value in network.constants or not x.size:
@@ -180,9 +180,11 @@ def channel_moments(network: Network, inputs: Inputs) -> dict[int, Moments]:
             # Padding for a maximum stands for minus infinity.
             rows = np.maximum(x.reshape(-1, network.depth(value)).astype(np.float32), -1e15)
             row_weights = np.full(len(rows), len(x) / len(rows) / len(inputs[0]), np.float32)
-            new = Moments(row_weights @ rows, row_weights @ (rows * rows), np.abs(rows).max(axis=0))
+            new = ChannelMoments(
+                row_weights @ rows, row_weights @ (rows * rows), np.abs(rows).max(axis=0)
+            )
             if old := moments.get(value):
                 peak = np.maximum(old.peak, new.peak)
-                new = Moments(old.mean + new.mean, old.square + new.square, peak)
+                new = ChannelMoments(old.mean + new.mean, old.square + new.square, peak)
             moments[value] = new
     return moments

@@ -11,7 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.compression.request import CompressedVariant, Request, Result, Watcher
+from tinymlaas.compression.request import (
+    CompressedVariant,
+    CompressionRequest,
+    CompressionResult,
+    Watcher,
+)
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.module.compression import Form
 from tinymlaas.contract.progress import Progress
@@ -25,12 +30,12 @@ _TENSORFLOW = ("tinymlaas.frameworks.warm",)
 
 
 def compress(
-    request: Request,
+    request: CompressionRequest,
     log: Path,
     progress: Progress,
     seconds: float | None = None,
     found: Callable[[CompressedVariant], None] | None = None,
-) -> Result:
+) -> CompressionResult:
     """Compress a model in the sandbox; `found` is called with each new best variant.
 
     Raises:
@@ -50,7 +55,9 @@ def compress(
     )
 
 
-def select_test_set(request: Request, log: Path, seconds: float | None = None) -> Result:
+def select_test_set(
+    request: CompressionRequest, log: Path, seconds: float | None = None
+) -> CompressionResult:
     """Select, in the sandbox, the held-out samples that `compress` would use, without compressing.
 
     Raises:
@@ -68,21 +75,21 @@ def select_test_set(request: Request, log: Path, seconds: float | None = None) -
     )
 
 
-def _modules_to_preload(request: Request) -> tuple[str, ...]:
+def _modules_to_preload(request: CompressionRequest) -> tuple[str, ...]:
     has_keras = any(is_keras(model) for model in (request.model, request.student) if model)
     return _TENSORFLOW if has_keras else ()
 
 
-def select_test_set_in_process(request: Request) -> Result:
+def select_test_set_in_process(request: CompressionRequest) -> CompressionResult:
     """Select a compression's held-out samples in this process, with files in the
     working directory.
     """
     from tinymlaas.compression.task import load_test_set
 
-    return Result((), *load_test_set(request, Path.cwd()))
+    return CompressionResult((), *load_test_set(request, Path.cwd()))
 
 
-def compress_in_process(request: Request, forms: bool) -> Result:
+def compress_in_process(request: CompressionRequest, forms: bool) -> CompressionResult:
     """Compress a model in this process, printing each stage and, with `forms`, each
     best variant.
     """

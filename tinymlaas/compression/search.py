@@ -14,13 +14,19 @@ from pathlib import Path
 
 from tinymlaas.compression import costs, distillation, judging, record, source
 from tinymlaas.compression.compressor import Compressor, NetworkState
-from tinymlaas.compression.costs import Sizes
+from tinymlaas.compression.costs import ModuleCosts
 from tinymlaas.compression.float_layers import describe_float_layers
 from tinymlaas.compression.network import Network
-from tinymlaas.compression.planning import Plan, Planner, Widths
-from tinymlaas.compression.request import CompressedVariant, NullWatcher, Request, Result, Watcher
-from tinymlaas.compression.students import TRIAL_SHARE, StudentSearch, Trial
-from tinymlaas.compression.task import Task, load_task
+from tinymlaas.compression.planning import CompressionPlan, Planner, Widths
+from tinymlaas.compression.request import (
+    CompressedVariant,
+    CompressionRequest,
+    CompressionResult,
+    NullWatcher,
+    Watcher,
+)
+from tinymlaas.compression.students import TRIAL_SHARE, StudentSearch, StudentTrial
+from tinymlaas.compression.task import CompressionTask, load_task
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compression import Form, Loss
@@ -39,7 +45,7 @@ _SECOND_PLAN_LOSS_SHARE = 0.75
 _SIZE_TARGETS = ((0.995, 0, 0.98), (0.965, 64, 0.9), (0.91, 192, 0.75))
 # A variant may be this far above a limit, since the estimate may be too high.
 _OVERSHOOT = 1.03
-# The shares of flash for the smaller variants that `Request.front` asks for.
+# The shares of flash for the smaller variants that `CompressionRequest.front` asks for.
 _FRONT_FLASH_SHARES = (0.8, 0.65, 0.5)
 # Each step of the forecast of the smallest variant multiplies its flash by this.
 _FORECAST_FLASH_FACTOR = 0.88
@@ -66,7 +72,9 @@ _FLOAT_FLASH_MARGIN = 0.85
 _UNWATCHED = NullWatcher()
 
 
-def search_variants(request: Request, scratch: Path, watcher: Watcher = _UNWATCHED) -> Result:
+def search_variants(
+    request: CompressionRequest, scratch: Path, watcher: Watcher = _UNWATCHED
+) -> CompressionResult:
     """Compress the model of `request` into ranked variants; `scratch` is a folder for unpacking.
 
     Raises:
@@ -91,7 +99,9 @@ def search_variants(request: Request, scratch: Path, watcher: Watcher = _UNWATCH
         notes.append(
             f"sizes are rough, as our compiler refuses the model: {compressor.estimator.refusal}"
         )
-    return Result(variants, task.checking, tuple(notes), search.plain.form, compressor.judge)
+    return CompressionResult(
+        variants, task.checking, tuple(notes), search.plain.form, compressor.judge
+    )
 
 
 class _FloatBaseline:
@@ -101,12 +111,12 @@ class _FloatBaseline:
     compile job has the float module among its candidates anyway, and skips this check.
     """
 
-    def __init__(self, request: Request, task: Task, scratch: Path) -> None:
+    def __init__(self, request: CompressionRequest, task: CompressionTask, scratch: Path) -> None:
         self._request = request
         self._scratch = scratch
         self._applies = request.judge and task.is_float
         self._weight_bytes = sum(node.weight_array.nbytes for node in task.original.trainable)
-        self._sizes: dict[str, Sizes | None] = {}
+        self._sizes: dict[str, ModuleCosts | None] = {}
 
     @cached_property
     def _inspected_model(self) -> InspectedModel:
@@ -143,7 +153,11 @@ class _VariantSearch:
     """Decides which compressed variants of a model are made, and ranks them."""
 
     def __init__(
-        self, request: Request, compressor: Compressor, watcher: Watcher, original: _FloatBaseline
+        self,
+        request: CompressionRequest,
+        compressor: Compressor,
+        watcher: Watcher,
+        original: _FloatBaseline,
     ) -> None:
         goal = request.goal
         self._baseline = original
@@ -190,7 +204,7 @@ class _VariantSearch:
         self._make_variants(self._compressor, limits)
         return self._ranked_variants()
 
-    def _make_variants(self, compressor: Compressor, limits: Sizes) -> None:
+    def _make_variants(self, compressor: Compressor, limits: ModuleCosts) -> None:
         """Make variants of the base of `compressor` at and below `limits`; students compete."""
         target = _tighten_limits(limits, *_SIZE_TARGETS[0])
         unpruned_state = compressor.whole
@@ -219,7 +233,9 @@ class _VariantSearch:
             if any(form.fits and form.expected_loss <= self._allowed for form in forms):
                 return
 
-    def _make_student_variants(self, pruned: NetworkState, plan: Plan, limits: Sizes) -> None:
+    def _make_student_variants(
+        self, pruned: NetworkState, plan: CompressionPlan, limits: ModuleCosts
+    ) -> None:
         """Make the variants of the best student, unless the `pruned` network is far ahead of it."""
         if self._students is None:
             return
@@ -239,7 +255,9 @@ class _VariantSearch:
         if rival is None or trial.loss <= _HOPELESS_STUDENT * rival.form.expected_loss:
             self._make_variants(self._finish_student(trial), limits)
 
-    def _skips_hopeless_pruning(self, pruned: NetworkState, plan: Plan, limits: Sizes) -> bool:
+    def _skips_hopeless_pruning(
+        self, pruned: NetworkState, plan: CompressionPlan, limits: ModuleCosts
+    ) -> bool:
         """Return whether a student fits, and the `pruned` network is not worth its training.
 
         That is so only if it cannot fit, or would both lose too much and lose more than the
@@ -268,7 +286,7 @@ class _VariantSearch:
         return True
 
     def _train_pruned_briefly(
-        self, state: NetworkState, plan: Plan, flash: int
+        self, state: NetworkState, plan: CompressionPlan, flash: int
     ) -> CompressedVariant | None:
         """Return a pruned network after a student's brief training, if that can train it."""
         compressor = self._compressor
@@ -283,7 +301,7 @@ class _VariantSearch:
         self._briefly_trained[key] = compressor.quantise_to_fit(trained, plan, flash, quickly=True)
         return self._briefly_trained[key]
 
-    def _finish_student(self, trial: Trial) -> Compressor:
+    def _finish_student(self, trial: StudentTrial) -> Compressor:
         assert self._students is not None  # noqa: S101 - for the type checker: it has run the trial
         compressor = self._students.finish(trial)
         self._student_bases[trial.name] = compressor.base
@@ -293,7 +311,7 @@ class _VariantSearch:
         """Make faster and faster variants while accuracy suffices; return whether one fits."""
         pruned = [self._compressor.whole]
 
-        def teach(limits: Sizes) -> Form | None:
+        def teach(limits: ModuleCosts) -> Form | None:
             trial = (
                 self._students.choose_student(limits, self._goal_options)
                 if self._students
@@ -306,7 +324,7 @@ class _VariantSearch:
             )
             return new.form
 
-        def prune(limits: Sizes) -> Form | None:
+        def prune(limits: ModuleCosts) -> Form | None:
             # `student_passed` is assigned below, before this function is first called.
             if student_passed and len(pruned) == 1 and not self._may_prune_to(limits):
                 return None
@@ -329,7 +347,7 @@ class _VariantSearch:
         )
         return any(variant.form.fits for variant in self._variants)
 
-    def _may_prune_to(self, limits: Sizes) -> bool:
+    def _may_prune_to(self, limits: ModuleCosts) -> bool:
         """Return whether a whole training might make the original accurate within `limits`."""
         compressor = self._compressor
         unpruned_state = self._compressor.whole
@@ -347,7 +365,7 @@ class _VariantSearch:
 
     def _bisect_time(
         self,
-        make: Callable[[Sizes], Form | None],
+        make: Callable[[ModuleCosts], Form | None],
         first: float,
         trials: int,
         *,
@@ -388,7 +406,7 @@ class _VariantSearch:
                 return
             time = (failed_time * best_time) ** 0.5 if failed_time else _NEXT_TIME_SHARE * best_time
 
-    def _shrink_while_accurate(self) -> Sizes:
+    def _shrink_while_accurate(self) -> ModuleCosts:
         """Compress further and further while accuracy suffices; return the last good size limits.
 
         The forecast only gives the start, since it cannot know what training will win back. After
@@ -415,7 +433,9 @@ class _VariantSearch:
             )
         return replace(self._limits, flash=best_flash)
 
-    def _build_trial_variant(self, state: NetworkState, limits: Sizes) -> tuple[NetworkState, Form]:
+    def _build_trial_variant(
+        self, state: NetworkState, limits: ModuleCosts
+    ) -> tuple[NetworkState, Form]:
         """Prune, distil and quantise `state` into a variant that meets `limits`, or
         comes closest.
         """
@@ -425,7 +445,7 @@ class _VariantSearch:
         self._add_variant(new := compressor.quantise_to_fit(state, plan, limits.flash))
         return state, new.form
 
-    def _smallest_predicted_limits(self) -> Sizes:
+    def _smallest_predicted_limits(self) -> ModuleCosts:
         """Return the size limits of the smallest variant that is predicted to be
         accurate enough.
         """
@@ -441,12 +461,12 @@ class _VariantSearch:
                 return limits
             limits = less
 
-    def _predict_loss(self, plan: Plan) -> float:
+    def _predict_loss(self, plan: CompressionPlan) -> float:
         return self._compressor.to_loss(plan.divergence)
 
     def _candidate_plans(
-        self, compressor: Compressor, limits: Sizes, start: Widths
-    ) -> Iterator[Plan]:
+        self, compressor: Compressor, limits: ModuleCosts, start: Widths
+    ) -> Iterator[CompressionPlan]:
         """Yield the preferred pruning plan for `limits`, then a clearly more accurate one, if any.
 
         They keep only channels that `start` keeps.
@@ -481,7 +501,11 @@ class _VariantSearch:
             yield other
 
     def _try_smaller_size_targets(
-        self, compressor: Compressor, state: NetworkState, first: Plan, limits: Sizes
+        self,
+        compressor: Compressor,
+        state: NetworkState,
+        first: CompressionPlan,
+        limits: ModuleCosts,
     ) -> None:
         """Make a variant for each size target in turn, each from the one before."""
         options = dict(first.options)
@@ -577,7 +601,9 @@ class _VariantSearch:
         return judging.is_acceptable(loss, self._request.goal.max_loss, self._request.criteria)
 
 
-def _plan_smaller(planner: Planner, above: Plan, target: Sizes, options: dict[str, str]) -> Plan:
+def _plan_smaller(
+    planner: Planner, above: CompressionPlan, target: ModuleCosts, options: dict[str, str]
+) -> CompressionPlan:
     """Return the plan for a smaller size target. Rounding is quick; pruning needs training."""
     same = planner.forecast(above, target.flash)
     new = planner.plan(target, options, above.widths)
@@ -585,18 +611,20 @@ def _plan_smaller(planner: Planner, above: Plan, target: Sizes, options: dict[st
     return same if enough else new
 
 
-def _ratio_over_limits(sizes: Sizes, limits: Sizes) -> float:
+def _ratio_over_limits(sizes: ModuleCosts, limits: ModuleCosts) -> float:
     return max(sizes.max_ratio_to_limits(limits), 1) if sizes.possible else float("inf")
 
 
-def _variant_sizes(form: Form) -> Sizes:
-    return Sizes(form.flash_bytes, form.ram_bytes, form.instructions)
+def _variant_sizes(form: Form) -> ModuleCosts:
+    return ModuleCosts(form.flash_bytes, form.ram_bytes, form.instructions)
 
 
-def _tighten_limits(limits: Sizes, flash: float, ram: int, instructions: float) -> Sizes:
+def _tighten_limits(
+    limits: ModuleCosts, flash: float, ram: int, instructions: float
+) -> ModuleCosts:
     """Return `limits` lowered to one of the `_SIZE_TARGETS`."""
     # Below 2 KiB of RAM, the margin shrinks in proportion.
     less = min(ram, limits.ram * ram // 2048)
-    return Sizes(
+    return ModuleCosts(
         int(limits.flash * flash), limits.ram - less, int(limits.instructions * instructions)
     )

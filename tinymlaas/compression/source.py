@@ -30,8 +30,8 @@ from tinymlaas.models.reference import OnnxReference, Reference, TfliteReference
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.models.tflite.signatures import read_signature_names
 from tinymlaas.quantise import deviation
-from tinymlaas.quantise.from_onnx import OnnxModel
-from tinymlaas.quantise.from_tflite import TfliteModel
+from tinymlaas.quantise.from_onnx import FloatOnnxModel
+from tinymlaas.quantise.from_tflite import FloatTfliteModel
 from tinymlaas.quantise.integer_model import prepare_and_calibrate
 from tinymlaas.quantise.precheck import choose_signature, detect_format
 from tinymlaas.quantise.source_model import (
@@ -215,14 +215,14 @@ def read(
     if kind is FloatFormat.KERAS:
         model = ConvertedModel(data, name, shapes, scratch)
     elif not is_quantised((inspection := inspect(data, name, shapes)).summary):
-        model = (OnnxModel if kind is FloatFormat.ONNX else TfliteModel)(
+        model = (FloatOnnxModel if kind is FloatFormat.ONNX else FloatTfliteModel)(
             data, name, shapes, scratch
         )
     else:
         if kind is FloatFormat.ONNX:
             from tinymlaas.compression.real_onnx import dequantise_onnx_model
 
-            model = OnnxModel(dequantise_onnx_model(inspection.model, name), name, {}, scratch)
+            model = FloatOnnxModel(dequantise_onnx_model(inspection.model, name), name, {}, scratch)
         else:
             model = _DequantisedModel(inspection.model, inspection.summary)
         notes = (*notes, *inspection.notes, f"{name} {_ALREADY_QUANTISED_NOTE}")

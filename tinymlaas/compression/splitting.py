@@ -45,7 +45,7 @@ _TRAINING, _TEST, _VALIDATION = range(3)  # in the order in which they get a rar
 
 
 @dataclass(frozen=True)
-class SampleFile:
+class LabelledFile:
     """The samples of one calibration or data file, with their classes.
 
     Attributes:
@@ -81,7 +81,7 @@ class SampleFile:
 
 
 @dataclass(frozen=True)
-class Split:
+class SampleSplit:
     """The indices of the training (`fitting`), validation (`choosing`) and test (`checking`)
     samples.
 
@@ -96,7 +96,7 @@ class Split:
     notes: tuple[str, ...] = ()
 
 
-def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
+def split_samples(calibration: LabelledFile, data: LabelledFile | None) -> SampleSplit:
     """Split the samples deterministically into training, validation and test sets.
 
     Raises:
@@ -121,17 +121,17 @@ def split_samples(calibration: SampleFile, data: SampleFile | None) -> Split:
         notes.append(
             Code.SHARED_GROUPS(groups=groups, calibration=calibration.name, data=data.name)
         )
-    return Split(training, validation, test, data.count_overlap(), tuple(notes))
+    return SampleSplit(training, validation, test, data.count_overlap(), tuple(notes))
 
 
-def _split_single_file(file: SampleFile, order: Array, runs: SampleRuns | None) -> Split:
+def _split_single_file(file: LabelledFile, order: Array, runs: SampleRuns | None) -> SampleSplit:
     """Split one file into all three sets: by groups if possible, else by stretches or singly."""
     if (is_held_out := hold_out_groups(file, order, len(order) // _TEST_ONE_IN)) is not None:
         training, validation = _split_off_validation(file, order[~is_held_out], runs)
         test = np.sort(order[is_held_out][:_MAX_TEST_SAMPLES])
         groups = name_list(sorted(file.name_groups(test)))
         note: str = Code.GROUPS_KEPT_APART(file=file.name, samples=len(test), groups=groups)
-        return Split(training, validation, test, file.count_overlap(), (note,))
+        return SampleSplit(training, validation, test, file.count_overlap(), (note,))
     parts = None if runs is None else _split_by_runs(order, file.classes, runs, check=True)
     if parts is None and file.overlap > 1:
         raise UsageError(
@@ -152,11 +152,11 @@ def _split_single_file(file: SampleFile, order: Array, runs: SampleRuns | None) 
             f"apart to measure the loss: {len(test):,} samples"
         )
     few = [Code.TOO_FEW_GROUPS(file=file.name)] if len(file.name_groups(order)) > 1 else []
-    return Split(training, validation, np.sort(test), file.count_overlap(), (note, *few))
+    return SampleSplit(training, validation, np.sort(test), file.count_overlap(), (note, *few))
 
 
 def _split_off_validation(
-    file: SampleFile, order: Array, runs: SampleRuns | None
+    file: LabelledFile, order: Array, runs: SampleRuns | None
 ) -> tuple[Array, Array]:
     """Split the samples `order` into training and validation: by groups, stretches or singly."""
     is_held_out = hold_out_groups(file, order, max(len(order) // _VALIDATION_ONE_IN, 2))
@@ -167,7 +167,7 @@ def _split_off_validation(
     return training, validation
 
 
-def hold_out_groups(file: SampleFile, order: Array, count: int) -> Array | None:
+def hold_out_groups(file: LabelledFile, order: Array, count: int) -> Array | None:
     """Return which of the samples `order` to hold out: about `count` of them, in whole groups.
 
     None if there are no groups, or so few that one side would lack classes, as when each class is
@@ -195,7 +195,7 @@ def hold_out_groups(file: SampleFile, order: Array, count: int) -> Array | None:
 
 
 def _drop_duplicate_samples(
-    calibration_digests: Array, order: Array, name: str, data: SampleFile
+    calibration_digests: Array, order: Array, name: str, data: LabelledFile
 ) -> tuple[Array, Array, list[str]]:
     """Return the usable indices of the calibration and data files, with duplicates removed.
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.compression import running
-from tinymlaas.compression.architectures import Design, Generator
+from tinymlaas.compression.architectures import Generator, NetworkFamily
 from tinymlaas.compression.compressor import Compressor
-from tinymlaas.compression.costs import Options, Sizes
+from tinymlaas.compression.costs import ModuleCosts, Options
 from tinymlaas.compression.network import Network
 from tinymlaas.compression.request import Watcher
 from tinymlaas.contract.codes import Code
@@ -26,10 +26,10 @@ TRIAL_SHARE = 0.06
 
 
 @dataclass(frozen=True)
-class Trial:
+class StudentTrial:
     """A student after its brief training, with its expected `loss` at that point."""
 
-    design: Design
+    design: NetworkFamily
     width: int
     network: Network
     loss: float
@@ -48,8 +48,8 @@ class StudentSearch:
         self._compressor = compressor
         self._generator = generator
         self._watcher = watcher
-        self._sizes: dict[tuple[Design, int], Sizes] = {}
-        self._trained: set[tuple[Design, int]] = set()
+        self._sizes: dict[tuple[NetworkFamily, int], ModuleCosts] = {}
+        self._trained: set[tuple[NetworkFamily, int]] = set()
 
     @staticmethod
     def create(compressor: Compressor, watcher: Watcher, notes: list[str]) -> StudentSearch | None:
@@ -76,7 +76,7 @@ class StudentSearch:
             return None
         return StudentSearch(compressor, generator, watcher) if generator.can_replace else None
 
-    def choose_student(self, limits: Sizes, options: Options) -> Trial | None:
+    def choose_student(self, limits: ModuleCosts, options: Options) -> StudentTrial | None:
         """Return the student within `limits` that learns best; None if no new one fits."""
         self._watcher.report_stage("sizing new networks")
         designs = self._generator.distinct_designs()
@@ -94,16 +94,16 @@ class StudentSearch:
                 f"trying new network {number} of {len(sized)}: {design.name}"
             )
             network = compressor.train_student(network, TRIAL_SHARE)
-            trials.append(Trial(design, width, network, compressor.expected_loss(network)))
+            trials.append(StudentTrial(design, width, network, compressor.expected_loss(network)))
         return min(trials, key=lambda trial: trial.loss, default=None)
 
-    def finish(self, trial: Trial) -> Compressor:
+    def finish(self, trial: StudentTrial) -> Compressor:
         """Train the student of `trial` to the end, and return the compressor for it."""
         self._trained.add((trial.design, trial.width))
         network = self._compressor.train_student(trial.network, 1.0, trial.name)
         return self._compressor.with_student(network, trial.name)
 
-    def _find_width(self, design: Design, limits: Sizes, options: Options) -> int:
+    def _find_width(self, design: NetworkFamily, limits: ModuleCosts, options: Options) -> int:
         """Return the largest width at which `design` meets the limits, or 0."""
         low, high = 0, len(_WIDTHS)
         while low < high:
@@ -112,7 +112,9 @@ class StudentSearch:
             low, high = (middle + 1, high) if fits else (low, middle)
         return _WIDTHS[low - 1] if low else 0
 
-    def _fits(self, design: Design, width: int, limits: Sizes, options: Options) -> bool:
+    def _fits(
+        self, design: NetworkFamily, width: int, limits: ModuleCosts, options: Options
+    ) -> bool:
         if (design, width) not in self._sizes:
             network = self._generator.generate(design, width)
             if running.macs_per_sample(network) > _MAX_WORK and width > _WIDTHS[0]:

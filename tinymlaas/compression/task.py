@@ -16,9 +16,9 @@ from tinymlaas.compression import running, source
 from tinymlaas.compression.endings import copy_endings, find_ending
 from tinymlaas.compression.judging import HeldOutSet
 from tinymlaas.compression.network import Inputs, Network, OutputKind, from_graph, to_graph
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.source import SourceModel
-from tinymlaas.compression.splitting import SampleFile, Split, split_samples
+from tinymlaas.compression.splitting import LabelledFile, SampleSplit, split_samples
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, TaskName
 from tinymlaas.contract.models.model import ModelSummary
@@ -56,7 +56,7 @@ _MAX_CLASSIFIED = 8192
 
 
 @dataclass(frozen=True)
-class Task:
+class CompressionTask:
     """The loaded inputs of one compression: the original network, any student, and the sample sets.
 
     Attributes:
@@ -99,13 +99,13 @@ class _ModelAndSamples:
     given: SourceModel
     own: LoadResult
     data: LoadResult | None
-    parts: Split
+    parts: SampleSplit
     played: CollectedInputs | None
     shown: Sequence[int]
     raw: RawSignals | None
 
     @staticmethod
-    def from_request(request: Request, scratch: Path) -> _ModelAndSamples:
+    def from_request(request: CompressionRequest, scratch: Path) -> _ModelAndSamples:
         shapes = request.shapes or {}
         name = request.calibration_name
         source_model = source.read(
@@ -129,11 +129,11 @@ class _ModelAndSamples:
             )
             visible_outputs = module.stream.shown if module.stream else visible_outputs
 
-        def file(loaded: LoadResult, name: str) -> SampleFile:
+        def file(loaded: LoadResult, name: str) -> LabelledFile:
             overlap = played.overlap if played and loaded is played.loaded else 1
             overlap = max(overlap, ceil(loaded.overlap))
             classes = _sample_classes(source_model, loaded, visible_outputs[0], request)
-            return SampleFile(
+            return LabelledFile(
                 loaded.inputs, name, classes, overlap, loaded.groups, loaded.group_names
             )
 
@@ -148,7 +148,9 @@ class _ModelAndSamples:
     def evaluation_samples(self) -> LoadResult:
         return self.data or self.own
 
-    def test_set(self, request: Request, graph: Graph | None) -> tuple[HeldOutSet, tuple[str, ...]]:
+    def test_set(
+        self, request: CompressionRequest, graph: Graph | None
+    ) -> tuple[HeldOutSet, tuple[str, ...]]:
         """Run the original on the checking samples, and infer what its outputs mean."""
         source_model = self.given
         data = self.data
@@ -208,7 +210,7 @@ class _ModelAndSamples:
         return checking, notes
 
     def _find_anomaly_threshold(
-        self, request: Request, graph: Graph | None, checking: HeldOutSet
+        self, request: CompressionRequest, graph: Graph | None, checking: HeldOutSet
     ) -> float | None:
         """Return the original's threshold on the training samples, as firmware would set it."""
         calibration_samples = self.own
@@ -225,7 +227,7 @@ class _ModelAndSamples:
 
 
 def _sample_classes(
-    source_model: SourceModel, loaded: LoadResult, output: int, request: Request
+    source_model: SourceModel, loaded: LoadResult, output: int, request: CompressionRequest
 ) -> Array:
     """Return a class number for each sample, from its label or else from the model's prediction.
 
@@ -283,7 +285,7 @@ def _is_at_chance_level(checking: HeldOutSet) -> bool:
 
 
 def _replay_sample_files(
-    source_model: SourceModel, request: Request, module: ModelSummary
+    source_model: SourceModel, request: CompressionRequest, module: ModelSummary
 ) -> tuple[LoadResult, LoadResult | None, CollectedInputs, RawSignals | None]:
     """Feed the sample files through the streaming or feature-extracting module.
 
@@ -321,7 +323,7 @@ def _replay_sample_files(
     return calibration_replay.loaded, played.loaded, played, calibration_replay.raw
 
 
-def load_task(request: Request, scratch: Path) -> Task:
+def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
     """Load the models and samples of a compression request; `scratch` is a folder for unpacking.
 
     Raises:
@@ -372,7 +374,7 @@ def load_task(request: Request, scratch: Path) -> Task:
         if has_useful_labels and calibration_samples.labels is not None
         else None
     )
-    return Task(
+    return CompressionTask(
         original=original,
         student=student,
         written=written,
@@ -389,7 +391,7 @@ def load_task(request: Request, scratch: Path) -> Task:
 
 
 def _read_student(
-    data: bytes, original: SourceModel, request: Request, folder: Path
+    data: bytes, original: SourceModel, request: CompressionRequest, folder: Path
 ) -> SourceModel:
     """Read the user's student, whose inputs get the original's shapes if ``--shape`` set those.
 
@@ -412,7 +414,7 @@ def _read_student(
     return student
 
 
-def load_test_set(request: Request, scratch: Path) -> tuple[HeldOutSet, tuple[str, ...]]:
+def load_test_set(request: CompressionRequest, scratch: Path) -> tuple[HeldOutSet, tuple[str, ...]]:
     """Return a request's held-out samples and notes, even if the model cannot be quantised."""
     try:
         task = load_task(request, scratch)
@@ -448,7 +450,7 @@ def _find_logit_outputs(
 
 
 def _warn_of_other_endings(
-    original: Network, student: Network, source_model: SourceModel, request: Request
+    original: Network, student: Network, source_model: SourceModel, request: CompressionRequest
 ) -> Iterator[str]:
     """Yield a note for each output that only one of two networks turns into probabilities.
 
@@ -471,7 +473,9 @@ def _warn_of_other_endings(
             )
 
 
-def _check_student_interface(teacher: SourceModel, student: SourceModel, request: Request) -> None:
+def _check_student_interface(
+    teacher: SourceModel, student: SourceModel, request: CompressionRequest
+) -> None:
     def written(specs: tuple[TensorSpec, ...]) -> str:
         return ", ".join(f"{spec.dtype} {'×'.join(map(str, spec.shape))}" for spec in specs)
 

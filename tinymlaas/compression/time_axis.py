@@ -9,7 +9,7 @@ from math import isqrt, prod
 import numpy as np
 
 from tinymlaas.compression import running, variation
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import CONV, DENSE, DEPTHWISE, Inputs, Network, Node
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.models.model import ModelSummary
@@ -52,7 +52,7 @@ class TimeLayout:
 
 
 def find_time_layout(
-    network: Network, heads: Sequence[Term], inputs: Inputs, module: ModelSummary | None
+    network: Network, heads: Sequence[DivergenceTerm], inputs: Inputs, module: ModelSummary | None
 ) -> TimeLayout | None:
     """Return how the only input of `network` runs along time; None for pictures and tables.
 

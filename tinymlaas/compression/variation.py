@@ -134,7 +134,7 @@ def vary_recording(signal: Array, other: Array, generator: np.random.Generator) 
 
 
 def make_harm_test(
-    network: Network, parts: Sequence[divergence.Term], inputs: Inputs
+    network: Network, parts: Sequence[divergence.DivergenceTerm], inputs: Inputs
 ) -> Callable[[int, Array], bool]:
     """Return a test of whether new values for the input at a position hardly change the output."""
     want = divergence.run_outputs(network, parts, inputs)
@@ -152,7 +152,9 @@ def make_harm_test(
     return indifferent
 
 
-def find_safe(network: Network, parts: Sequence[divergence.Term], inputs: Inputs) -> Augmentation:
+def find_safe(
+    network: Network, parts: Sequence[divergence.DivergenceTerm], inputs: Inputs
+) -> Augmentation:
     """Find the shifts and mirrorings of the input that hardly change the outputs of `network`."""
     indifferent = make_harm_test(network, parts, inputs)
     shifts = []

@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compression.network import CONV, DENSE, DEPTHWISE, TRANSPOSED, Node
-from tinymlaas.compression.windows import Window
+from tinymlaas.compression.windows import KernelWindow
 from tinymlaas.graph import FLOAT
 from tinymlaas.graph.operators import VALID
 from tinymlaas.models.arrays import Array
@@ -66,7 +66,7 @@ def input_patches(node: Node, x: Array) -> Array:
     if node.name == TRANSPOSED:
         return input_patches(_as_convolution(node), _insert_zeros(node, x)[0])[:, :, :, ::-1, ::-1]
     images = _depthwise_input_images(node, x)
-    return Window.of(node.options, node.weight_array.shape[1:3], images).patches(images)
+    return KernelWindow.of(node.options, node.weight_array.shape[1:3], images).patches(images)
 
 
 def _depthwise_input_images(node: Node, x: Array) -> Array:
@@ -89,7 +89,7 @@ def _insert_zeros(node: Node, x: Array) -> tuple[Array, tuple[slice, ...]]:
     images = _depthwise_input_images(node, x)
     kernel = node.weight_array.shape[1:3]
     # Its padding is that of the convolution from the result back to the source.
-    window = Window.of(node.options, kernel, np.empty((0, *node.size, 0)))
+    window = KernelWindow.of(node.options, kernel, np.empty((0, *node.size, 0)))
     places = [slice(None)]
     sides = []
     for axis, stride in enumerate(window.stride):
@@ -190,7 +190,7 @@ def _input_gradient(node: Node, x: Array, gradient: Array) -> Array:
     if node.name == DENSE:
         return np.asarray(flat @ node.weight_array)
     images = _depthwise_input_images(node, x)
-    window = Window.of(node.options, node.weight_array.shape[1:3], images)
+    window = KernelWindow.of(node.options, node.weight_array.shape[1:3], images)
     flipped = node.weight_array[:, ::-1, ::-1]
     if node.name == DEPTHWISE:
         if window.stride == (1, 1):

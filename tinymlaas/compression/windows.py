@@ -16,7 +16,7 @@ Pair = tuple[int, int]
 
 
 @dataclass(frozen=True)
-class Window:
+class KernelWindow:
     """The geometry of a kernel that slides over an image of `size`, with `pads` around
     each axis.
     """
@@ -28,7 +28,7 @@ class Window:
     pads: tuple[Pair, Pair]
 
     @classmethod
-    def of(cls, options: Mapping[str, Any], kernel: tuple[int, ...], x: Array) -> Window:
+    def of(cls, options: Mapping[str, Any], kernel: tuple[int, ...], x: Array) -> KernelWindow:
         """Return the window of an operator with TFLite's `options` on the images `x`."""
         stride = options["stride_h"], options["stride_w"]
         dilation = options.get("dilation_h_factor", 1), options.get("dilation_w_factor", 1)
@@ -53,7 +53,7 @@ class Window:
             axis
         ] + 1
 
-    def backprop_window(self) -> Window:
+    def backprop_window(self) -> KernelWindow:
         """Return the window that backpropagates a stride-1 convolution, given the
         flipped kernel.
         """
@@ -62,7 +62,7 @@ class Window:
             for axis, (before, after) in enumerate(self.pads)
         )
         size = self.count_positions(0), self.count_positions(1)
-        return Window(size, self.kernel, self.stride, self.dilation, (rows, columns))
+        return KernelWindow(size, self.kernel, self.stride, self.dilation, (rows, columns))
 
     def patches(self, x: Array, fill: float = 0.0) -> Array:
         """Return all windows of the images `x`, as (samples, rows, columns, window h,

@@ -23,8 +23,8 @@ from tinymlaas.contract.fleets.field import (
 from tinymlaas.devices.differences import (
     FULL_WATCH_SECONDS,
     MIN_SITUATIONS,
-    Difference,
-    Findings,
+    ComparisonFindings,
+    ModuleDifference,
     compare_share,
     count_situations,
     is_spread_proven,
@@ -147,7 +147,9 @@ class AnswerPool:
             1 + 2 * math.sqrt(self._unseen_margin)
         )
 
-    def compare_failures(self, limits: Mapping[Signal, float], min_devices: int) -> Findings:
+    def compare_failures(
+        self, limits: Mapping[Signal, float], min_devices: int
+    ) -> ComparisonFindings:
         """Report a defect if the new module fails on too many inputs that the former one answers.
 
         That takes a share above the limit for errors, three failures, and `min_devices` that have
@@ -160,11 +162,13 @@ class AnswerPool:
             failed >= 3 and sum(comparison.failed > 0 for comparison in self._all) >= min_devices
         )
         if not enough or share <= limits.get(Signal.ERRORS, 1):
-            return Findings()
+            return ComparisonFindings()
         words = f"it fails on {share:.1%} of the inputs that the former one answers"
-        return Findings(differences=(Difference(Signal.ERRORS, words, proven=True, defect=True),))
+        return ComparisonFindings(
+            differences=(ModuleDifference(Signal.ERRORS, words, proven=True, defect=True),)
+        )
 
-    def find_dead_output(self, *, has_classes: bool) -> tuple[Difference, ...]:
+    def find_dead_output(self, *, has_classes: bool) -> tuple[ModuleDifference, ...]:
         """Return a defect if the new module's answer is constant while the former one's varies.
 
         A good classifier may also give one class for hours. So it counts as dead only after a full
@@ -191,11 +195,11 @@ class AnswerPool:
             return ()
         words = f"it gives class {self.new.argmax()} to inputs that the former module tells apart"
         words = words if has_classes else self.describe_values(0)
-        return (Difference(Signal.CLASSES, words, proven=True, defect=True),)
+        return (ModuleDifference(Signal.CLASSES, words, proven=True, defect=True),)
 
     def compare_classes(
         self, limits: Mapping[Signal, float], class_counts: Sequence[int]
-    ) -> Findings:
+    ) -> ComparisonFindings:
         """Find the ways in which the new module's predicted classes differ by more than `limits`.
 
         It checks the share of changed answers, among all inputs and among the confident ones, and
@@ -207,7 +211,7 @@ class AnswerPool:
         confident = self.former.sum()
         # The share of the inputs that each class gets rightly, and did not get before.
         repaired = self.new / max(confident, 1) * (1 - np.array(self.expected.known))
-        differences: list[Difference] = []
+        differences: list[ModuleDifference] = []
         if (limit := limits.get(Signal.CLASSES)) is not None:
             words = f"{self._changed / total:.0%} of the same inputs get another class"
             explained = max(repaired.sum(), self.expected.changed)
@@ -230,10 +234,12 @@ class AnswerPool:
         )
         if signals and sum(counts) and sum(counts) - max(counts) < MIN_SITUATIONS:
             missing = f"nearly all of {self.inputs:,} inputs had one class"
-            return Findings(signals, tuple(differences), missing, needs_more=is_often_confident)
-        return Findings(signals, tuple(differences))
+            return ComparisonFindings(
+                signals, tuple(differences), missing, needs_more=is_often_confident
+            )
+        return ComparisonFindings(signals, tuple(differences))
 
-    def _compare_class(self, number: int, limit: float, repaired: float) -> list[Difference]:
+    def _compare_class(self, number: int, limit: float, repaired: float) -> list[ModuleDifference]:
         """Test whether the class `number` has lost or gained too many of the confident inputs.
 
         `repaired` is the share of the inputs that it is expected to gain, by labelled samples.
@@ -261,22 +267,24 @@ class AnswerPool:
             *compare_share(Signal.RATES, new_count - kept_count, confident, may_gain, gained),
         ]
 
-    def compare_values(self, yardstick: Yardstick, limits: Mapping[Signal, float]) -> Findings:
+    def compare_values(
+        self, yardstick: Yardstick, limits: Mapping[Signal, float]
+    ) -> ComparisonFindings:
         """Check whether the new module's output values differ too much from the former module's.
 
         It compares their standard deviations, and measures their difference in units of the former
         one. If the former module's values hardly varied, the result also asks for more inputs.
         """
         if (limit := limits.get(Signal.VALUES)) is None:
-            return Findings()
+            return ComparisonFindings()
         limit = max(limit, yardstick.least_limit)
         rows = (self._compare_row(number, yardstick, limit) for number in range(len(self.values)))
         differences = tuple(filter(None, rows))
         least = max(yardstick.floor, self._step)
         if all(math.sqrt(row.former_variance) <= least for row in self.values):
             missing = f"the former module's output hardly varied over {self.inputs:,} inputs"
-            return Findings((Signal.VALUES,), differences, missing, needs_more=True)
-        return Findings((Signal.VALUES,), differences)
+            return ComparisonFindings((Signal.VALUES,), differences, missing, needs_more=True)
+        return ComparisonFindings((Signal.VALUES,), differences)
 
     def describe_scatter(self) -> str:
         """Describe an output on which the modules disagree by more than its usual variation.
@@ -296,7 +304,9 @@ class AnswerPool:
         """Return the smallest difference of values that is more than rounding noise."""
         return max(2 * self._step, 1e-4 * abs(row.former_mean))
 
-    def _compare_row(self, number: int, yardstick: Yardstick, limit: float) -> Difference | None:
+    def _compare_row(
+        self, number: int, yardstick: Yardstick, limit: float
+    ) -> ModuleDifference | None:
         """Return how one row of the output differs beyond `limit`, or None if it does not.
 
         It differs if the RMS distance of the two modules' values is too large. A smaller but
@@ -332,7 +342,7 @@ class AnswerPool:
         if _measure_distance(row, unit, hidden) > noticeable:
             excess = max(excess, stretch)
         proven = self.inputs >= MIN_SITUATIONS and is_spread_proven(excess, self.situations)
-        return Difference(Signal.VALUES, self.describe_values(number), proven)
+        return ModuleDifference(Signal.VALUES, self.describe_values(number), proven)
 
     def _estimate_hidden_spread(self, row: Moments) -> float:
         """Return a floor for an output's standard deviation, which few devices may understate.

@@ -21,7 +21,12 @@ from dataclasses import dataclass, replace
 from tinymlaas.contract.fleets.field import AnswerComparison, ExpectedChange, Signal
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.devices.answer_pool import AnswerPool, Yardstick
-from tinymlaas.devices.differences import MIN_SITUATIONS, Difference, Findings, is_spread_proven
+from tinymlaas.devices.differences import (
+    MIN_SITUATIONS,
+    ComparisonFindings,
+    ModuleDifference,
+    is_spread_proven,
+)
 from tinymlaas.evaluate.tasks import TASKS, DeviceCheck
 
 MIN_PAIRS = 32
@@ -61,7 +66,7 @@ class AnswerVerdict:
     devices: int
     pool: AnswerPool
     signals: tuple[Signal, ...] = ()
-    difference: Difference | None = None
+    difference: ModuleDifference | None = None
     missing: str = ""
     awaited: bool = False
 
@@ -90,8 +95,8 @@ def judge_answers(
     if not useful:
         return None
     pool = AnswerPool(useful, fleet, expected)
-    findings = Findings(needs_more=bool(limits.keys() & {Signal.CLASSES, Signal.VALUES}))
-    dead: tuple[Difference, ...] = ()
+    findings = ComparisonFindings(needs_more=bool(limits.keys() & {Signal.CLASSES, Signal.VALUES}))
+    dead: tuple[ModuleDifference, ...] = ()
     if pool.inputs:
         findings = _check_task(pool, task, meaning, limits, classes)
         has_classes = _has_classes(pool, task, meaning)
@@ -144,7 +149,7 @@ def _check_task(
     meaning: Meaning | None,
     limits: Limits,
     class_counts: Sequence[int],
-) -> Findings:
+) -> ComparisonFindings:
     """Compare the answers in the way that suits the output's task, or else its meaning."""
     classes = pool.compare_classes(limits, class_counts)
     is_one_score = meaning is Meaning.SCORE and pool.elements == 1
@@ -160,13 +165,15 @@ def _check_task(
         return classes
     value_findings = pool.compare_values(_YARDSTICKS[check], limits)
     if check is DeviceCheck.RANGE:
-        return Findings((), value_findings.differences, "only the range of boxes is compared")
+        return ComparisonFindings(
+            (), value_findings.differences, "only the range of boxes is compared"
+        )
     return value_findings
 
 
 def _check_single_score(
-    pool: AnswerPool, limits: Limits, classes: Findings, *, may_be_anomaly_score: bool
-) -> Findings:
+    pool: AnswerPool, limits: Limits, classes: ComparisonFindings, *, may_be_anomaly_score: bool
+) -> ComparisonFindings:
     """Check a number that may be the probability of a class, or an anomaly score."""
     as_anomaly_score = pool.compare_values(_YARDSTICKS[DeviceCheck.ANOMALY_SCORE], limits)
     if not _may_be_probability(pool):
@@ -181,7 +188,7 @@ def _check_single_score(
         # A few false alarms make a high mean too. Only the situations that carry the mean count.
         carrying = pool.situations * high**2 / (high**2 + variance)
         is_proven = carrying >= MIN_SITUATIONS and is_spread_proven(excess, pool.situations)
-        mean_change = Difference(Signal.VALUES, pool.describe_values(0), is_proven)
+        mean_change = ModuleDifference(Signal.VALUES, pool.describe_values(0), is_proven)
         return replace(classes, differences=(*classes.differences, mean_change))
     if classes.missing and as_anomaly_score.signals and may_be_anomaly_score:
         if not (as_anomaly_score.differences or as_anomaly_score.missing):
@@ -191,7 +198,7 @@ def _check_single_score(
     return classes
 
 
-def _check_value_or_anomaly_score(pool: AnswerPool, limits: Limits) -> Findings:
+def _check_value_or_anomaly_score(pool: AnswerPool, limits: Limits) -> ComparisonFindings:
     """Check one number of unknown meaning, by limits between those of its two likely meanings."""
     findings = pool.compare_values(_VALUE_OR_ANOMALY_SCORE, limits)
     if pool.compare_values(_YARDSTICKS[DeviceCheck.VALUES], limits).differences:
@@ -199,21 +206,25 @@ def _check_value_or_anomaly_score(pool: AnswerPool, limits: Limits) -> Findings:
     return findings
 
 
-def _check_logits_or_values(pool: AnswerPool, limits: Limits, classes: Findings) -> Findings:
+def _check_logits_or_values(
+    pool: AnswerPool, limits: Limits, classes: ComparisonFindings
+) -> ComparisonFindings:
     """Check an output of unknown meaning: a difference counts if it would under either meaning."""
     values = pool.compare_values(_YARDSTICKS[DeviceCheck.VALUES], limits)
     if gross := pool.compare_values(_YARDSTICKS[DeviceCheck.RANGE], limits).differences:
-        return Findings(values.signals, gross)
+        return ComparisonFindings(values.signals, gross)
     if classes.differences and values.differences:
         proven = all(
             any(difference.proven for difference in findings.differences)
             for findings in (classes, values)
         )
-        return Findings(values.signals, (values.differences[0]._replace(proven=proven),))
+        return ComparisonFindings(values.signals, (values.differences[0]._replace(proven=proven),))
     if classes.differences or values.differences:
-        return Findings(missing=_NO_MEANING.format("classes" if classes.differences else "values"))
+        return ComparisonFindings(
+            missing=_NO_MEANING.format("classes" if classes.differences else "values")
+        )
     if not (classes.signals and values.signals):
-        return Findings()
+        return ComparisonFindings()
     if classes.missing:
         return values
     return replace(values, signals=(*classes.signals, *values.signals))

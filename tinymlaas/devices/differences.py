@@ -23,7 +23,7 @@ _FIRST_SITUATIONS = 3
 _SITUATION_SECONDS = 30.0
 
 
-class Difference(NamedTuple):
+class ModuleDifference(NamedTuple):
     """A way in which the new module differs from the former one by more than its limit.
 
     `words` describe it to the user. It is `proven` if chance cannot explain it, and a `defect` if
@@ -37,14 +37,14 @@ class Difference(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Findings:
+class ComparisonFindings:
     """The result of comparing two modules on some `signals`, such as errors or classes.
 
     `missing` says why there is no verdict yet. `needs_more` is true if more inputs could give one.
     """
 
     signals: tuple[Signal, ...] = ()
-    differences: tuple[Difference, ...] = ()
+    differences: tuple[ModuleDifference, ...] = ()
     missing: str = ""
     needs_more: bool = False
 
@@ -74,8 +74,8 @@ def is_spread_proven(excess: float, situations: float) -> bool:
 
 def compare_share(
     signal: Signal, count: float, total: float, limit: float, words: str
-) -> tuple[Difference, ...]:
-    """Return one `Difference`, described by `words`, if `count` / `total` exceeds `limit`.
+) -> tuple[ModuleDifference, ...]:
+    """Return one `ModuleDifference`, described by `words`, if `count` / `total` exceeds `limit`.
 
     Both numbers count independent inputs: for example, 30 of 100 got another answer. The difference
     is marked as proven if chance cannot explain it.
@@ -84,4 +84,4 @@ def compare_share(
     if count <= limit * total + 1e-9:
         return ()
     proven = exceeds_by_more_than_chance(count, total - count, limit / (1 - limit))
-    return (Difference(signal, words, proven and count >= MIN_SITUATIONS),)
+    return (ModuleDifference(signal, words, proven and count >= MIN_SITUATIONS),)

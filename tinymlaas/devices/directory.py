@@ -9,7 +9,7 @@ from aiocoap import Code, Message, error, resource
 from tinymlaas.devices import bootstrap, downloads, facts, senml
 from tinymlaas.devices.lwm2m import MAX_PAYLOAD_BYTES, CoapError, NoAnswer, Server
 from tinymlaas.devices.refusals import RejectionLog
-from tinymlaas.devices.resources import Malformed
+from tinymlaas.devices.resources import MalformedPayload
 from tinymlaas.devices.transport import Peer
 from tinymlaas.observability.logs import get_logger
 
@@ -90,7 +90,7 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
             raise error.UnsupportedContentFormat("send SenML JSON, SenML CBOR or LwM2M CBOR")
         try:
             sent = senml.decode_resource_values(request.payload, int(kind))
-        except Malformed as problem:
+        except MalformedPayload as problem:
             raise error.BadRequest(str(problem)) from None
         facts.record_sent(self._registry, device, sent)
 

@@ -31,7 +31,7 @@ from tinymlaas.module.exports.esp32_memory import (
     RamUse,
     find_board,
 )
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import BuildSystem
 from tinymlaas.module.image_sequence import count_sequence_bytes
 from tinymlaas.module.updatable import linked_weights, require_updatable
@@ -141,7 +141,7 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
         "stack_bytes": manifest.footprint.stack_bytes or 0,
         "arena_alignment": max(linked.arena_alignment, _MIN_ARENA_ALIGNMENT),
     }
-    files = make_files(archive, _COMPONENT, Metadata(), facts)
+    files = make_files(archive, _COMPONENT, PackageMetadata(), facts)
     files |= dict.fromkeys(_TABLES, table.text.encode())
     has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
     macros = (*_AGENT_MACROS, *list_agent_macros(archive))

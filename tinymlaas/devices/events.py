@@ -27,7 +27,7 @@ from tinymlaas.devices.comparison import CLASS_BINS, WITHOUT_CLASSES, explain_sh
 from tinymlaas.devices.differences import (
     FULL_WATCH_SECONDS,
     MIN_SITUATIONS,
-    Difference,
+    ModuleDifference,
     count_situations,
     exceeds_by_more_than_chance,
 )
@@ -49,7 +49,7 @@ class EventVerdict:
     """
 
     rates: tuple[EventRate, ...] = ()
-    difference: Difference | None = None
+    difference: ModuleDifference | None = None
     missing: str = ""
     confirmed: frozenset[int] = frozenset()
     certain: bool = True
@@ -90,7 +90,7 @@ class ClassHistory:
         # Each class's events per device and hour: by the former module, and by the new one.
         self._hourly = [hourly @ device_shares for device_shares in shares]
 
-    def find_dead_output(self) -> Difference | None:
+    def find_dead_output(self) -> ModuleDifference | None:
         """Return a defect if the new module gives only one class, and the former one gave several.
 
         The defect is marked as proven once that has lasted for half a day.
@@ -101,7 +101,9 @@ class ClassHistory:
             return None
         only_class = self._new_shares.argmax()
         words = f"it has given only class {only_class}, where the former one gave several"
-        return Difference(Signal.CLASSES, words, self._seconds >= FULL_WATCH_SECONDS, defect=True)
+        return ModuleDifference(
+            Signal.CLASSES, words, self._seconds >= FULL_WATCH_SECONDS, defect=True
+        )
 
     def describe_unmet_class(self, pool: AnswerPool) -> str:
         """Name a usually frequent class that never occurred while both modules were compared.
@@ -166,7 +168,7 @@ class ClassHistory:
 
     def _test_rate(
         self, number: int, former_share: float, new_share: float, is_confirmed: bool
-    ) -> Difference:
+    ) -> ModuleDifference:
         past = self._past_counts.sum()
         new_events = new_share * self._situations
         before = former_share * past
@@ -182,4 +184,6 @@ class ClassHistory:
             f"class {number} has {new_share:.2%} of its inferences, compared with "
             f"{self._former_shares[number]:.2%} before"
         )
-        return Difference(Signal.RATES, words, bool(proven and (is_confirmed or is_lasting_rise)))
+        return ModuleDifference(
+            Signal.RATES, words, bool(proven and (is_confirmed or is_lasting_rise))
+        )

@@ -15,7 +15,7 @@ from tinymlaas.devices import facts
 from tinymlaas.devices.lwm2m import TEXT, CoapError, NoAnswer
 from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.resources import to_int
-from tinymlaas.devices.transfer import Interrupted, PackageResources
+from tinymlaas.devices.transfer import PackageResources, TransferInterrupted
 from tinymlaas.devices.update import MAX_REFUSALS, DeviceSideFailure, Failed, Update
 
 _OBJECT = "5/0"
@@ -85,7 +85,7 @@ class FirmwareUpdate(Update):
                 problem = "it lost the firmware"
             except NoAnswer:
                 problem = "it did not answer"
-            except (CoapError, Interrupted) as refusal:
+            except (CoapError, TransferInterrupted) as refusal:
                 problem = str(refusal)
             problem = _FAILURE_REASONS.get((await self._read_state())[1], problem)
             activated = False

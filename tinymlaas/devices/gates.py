@@ -17,7 +17,7 @@ from tinymlaas.contract.fleets.rollout_status import (
     Step,
 )
 from tinymlaas.contract.fleets.rollout_status import RolloutState as State
-from tinymlaas.devices.judgement import Evaluator, HaltReason
+from tinymlaas.devices.judgement import HaltReason, RolloutEvaluator
 from tinymlaas.devices.membership import Membership
 
 # A rollout halts if this many devices refuse the update before any has installed it.
@@ -46,7 +46,9 @@ class Gatekeeper:
     set whenever the status changes.
     """
 
-    def __init__(self, members: Membership, judgement: Evaluator, before: RolloutStatus) -> None:
+    def __init__(
+        self, members: Membership, judgement: RolloutEvaluator, before: RolloutStatus
+    ) -> None:
         """Restore the state of a rollout's gates from its stored status `before`."""
         self._members = members
         self._judgement = judgement

@@ -30,7 +30,7 @@ from tinymlaas.contract.fleets.rollout_status import DeviceProgress, Gates, Roll
 from tinymlaas.devices import field
 from tinymlaas.devices.answers import AnswerVerdict, judge_answers
 from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots
-from tinymlaas.devices.differences import MIN_SITUATIONS, Difference
+from tinymlaas.devices.differences import MIN_SITUATIONS, ModuleDifference
 from tinymlaas.devices.events import ClassHistory, EventVerdict
 from tinymlaas.devices.membership import Membership
 from tinymlaas.devices.uncompared import explain_no_pairs, find_obstacle
@@ -68,7 +68,7 @@ class HaltReason(NamedTuple):
     differ: bool = False
 
 
-class Evaluator:
+class RolloutEvaluator:
     """Judges one rollout's module. `changed` is set when its part of the status changes.
 
     `field` has the devices' counters by version, and `evidence` the result of the last comparison.
@@ -467,7 +467,7 @@ def _choose_finding(
     return HaltReason(regression.words, is_certain, Signal.CLASSES, differ=True)
 
 
-def _describe_doubt(difference: Difference | Regression | None) -> str:
+def _describe_doubt(difference: ModuleDifference | Regression | None) -> str:
     return (
         f"{difference.words}, but chance or the devices' surroundings may explain that"
         if difference

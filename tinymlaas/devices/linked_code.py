@@ -12,7 +12,7 @@ from tinymlaas.devices.management.fleet_room import measure_room, measure_room_w
 from tinymlaas.devices.simulation import AGENT, WEIGHTS_ONLY
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports.package import Metadata, make_files, render
+from tinymlaas.module.exports.package import PackageMetadata, make_files, render
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.exports.tflm_layout import format_module_id
 from tinymlaas.module.image import Image
@@ -110,7 +110,7 @@ def updatable_sources(archive: Archive) -> dict[str, bytes]:
         UsageError: it is not updatable, or one of its files is named like one of the agent's.
     """
     files = code_sources(archive)
-    exported = make_files(archive, find_build_systems(["cmake"])[0], Metadata())
+    exported = make_files(archive, find_build_systems(["cmake"])[0], PackageMetadata())
     for path, content in exported.items():
         if path.startswith(("src/", "include/")) or path == NOTICE_PATH:
             files[path.rpartition("/")[2]] = content

@@ -77,7 +77,7 @@ class Server:
         TLV is optional for clients in LwM2M 1.1. Without it, the `text_resources` are read as
         text, and the `opaque` ones as bytes.
         """
-        with contextlib.suppress(CoapError, resources.Malformed):
+        with contextlib.suppress(CoapError, resources.MalformedPayload):
             return dict(resources.decode_tlv(await self._get(device, path, TLV)))
         resource_values: dict[int, Value] = {}
         for number in text_resources:

@@ -23,7 +23,7 @@ _MULTIPLE = 2
 _OBJECT = 0
 
 
-class Malformed(ValueError):
+class MalformedPayload(ValueError):
     """A client has sent data that violates the specification."""
 
 
@@ -96,11 +96,11 @@ def _iter_tlv_items(data: bytes) -> Iterator[tuple[int, int, bytes]]:
         length_bytes = head >> 3 & 3
         begin = offset + 1 + id_bytes + length_bytes
         if begin > len(data):
-            raise Malformed("a TLV is truncated")
+            raise MalformedPayload("a TLV is truncated")
         number = int.from_bytes(data[offset + 1 : offset + 1 + id_bytes])
         size = int.from_bytes(data[begin - length_bytes : begin]) if length_bytes else head & 7
         if begin + size > len(data):
-            raise Malformed("a TLV is truncated")
+            raise MalformedPayload("a TLV is truncated")
         yield head >> 6, number, data[begin : begin + size]
         offset = begin + size
 

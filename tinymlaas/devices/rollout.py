@@ -23,7 +23,7 @@ from tinymlaas.contract.fleets.rollout_status import (
 )
 from tinymlaas.contract.fleets.rollout_status import RolloutState as State
 from tinymlaas.devices.gates import Gatekeeper
-from tinymlaas.devices.judgement import Evaluator
+from tinymlaas.devices.judgement import RolloutEvaluator
 from tinymlaas.devices.membership import Membership
 from tinymlaas.devices.roster import example_names
 from tinymlaas.storage.fleet_store import parse_number
@@ -48,7 +48,7 @@ class Rollout:
         self.commands = before.commands
         self._changed = True
         self._members = Membership(order, before, observe)
-        self._judgement = Evaluator(self._members, before)
+        self._judgement = RolloutEvaluator(self._members, before)
         self._gatekeeper = Gatekeeper(self._members, self._judgement, before)
         self._parts = self._members, self._judgement, self._gatekeeper
         self.progress = self._members.progress

@@ -15,7 +15,7 @@ from typing import Any
 
 import cbor2
 
-from tinymlaas.devices.resources import Malformed, Settings
+from tinymlaas.devices.resources import MalformedPayload, Settings
 
 JSON = 110
 CBOR = 112
@@ -42,7 +42,7 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
             )  # CBOR can repeat branches
         timed = sorted(_iter_senml_records(document), key=lambda record: record[0])
     except (cbor2.CBORError, ValueError, TypeError, ArithmeticError, RecursionError):
-        raise Malformed("the payload is not in the format that it names") from None
+        raise MalformedPayload("the payload is not in the format that it names") from None
     return {path: value for _, path, value in timed}
 
 

@@ -34,7 +34,7 @@ _SWITCHES = (
 
 
 @dataclass(frozen=True)
-class Devices:
+class SimulatedFleet:
     """Devices to simulate, as the options of ``tinymlaas devices simulate`` describe them.
 
     Attributes:
@@ -154,7 +154,7 @@ def parse_server_address(server: str | None) -> tuple[str, int]:
 
 
 def run(
-    devices: Devices,
+    devices: SimulatedFleet,
     key: PublicKey,
     folder: Path | None,
     say: Callable[[str], None],

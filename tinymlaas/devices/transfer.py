@@ -42,7 +42,7 @@ _NOTE_SECONDS = 2.0
 _log = get_logger(__name__)
 
 
-class Interrupted(Exception):
+class TransferInterrupted(Exception):
     """A package has not arrived, or the device has dropped it; the text is the reason."""
 
 
@@ -187,7 +187,7 @@ class Transfer:
                 await self.server.put(self.device, target.uri, offer.uri(offset).encode(), TEXT)
             await self._await_download(offer, target)
             if offset is None and not offer.whole.is_set():  # it may have fetched another package
-                raise Interrupted("it has not gone on with its download")
+                raise TransferInterrupted("it has not gone on with its download")
 
     async def _await_download(self, offer: Offer, target: PackageResources) -> None:
         """Wait for a download. The device is asked about it only while it fetches nothing."""
@@ -216,7 +216,7 @@ class Transfer:
             if reason := _download_failure_reason(state, fetched, silent):
                 if offer.whole.is_set():  # its state will tell what has become of the package
                     return
-                raise Interrupted(reason)
+                raise TransferInterrupted(reason)
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
 
 

@@ -19,7 +19,7 @@ from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.resources import Value, to_int
-from tinymlaas.devices.transfer import Interrupted, PackageResources, Transfer
+from tinymlaas.devices.transfer import PackageResources, Transfer, TransferInterrupted
 from tinymlaas.observability.logs import get_logger
 
 # Resource ids of object 9.
@@ -194,7 +194,7 @@ class Update:
                 continue
             except NoAnswer:
                 await self.server.back_off(self.device)
-            except (CoapError, Interrupted) as refusal:
+            except (CoapError, TransferInterrupted) as refusal:
                 code = refusal.code if isinstance(refusal, CoapError) else None
                 if code == Code.SERVICE_UNAVAILABLE:  # a test or an inference has the slot
                     self._waits = "it is busy: a self-test or an inference holds its free slot"
@@ -354,7 +354,7 @@ class Update:
             if state == target_state:
                 return bool(to_int(resource_values.get(facts.ACTIVE)))
             if state not in before or to_int(resource_values.get(facts.RESULT)) >= _FIRST_ERROR:
-                raise Interrupted("it lost the image")
+                raise TransferInterrupted("it lost the image")
             await self.device.wait_for_registration(seconds)
             seconds = min(2 * seconds, _MAX_POLL_SECONDS)
 

@@ -35,7 +35,7 @@ _UNCLEAR = {
 """What an output of an unclear task may be, and the `--meaning` for it besides ``values``."""
 
 
-class Row(NamedTuple):
+class MetricCells(NamedTuple):
     """One metric as the cells of a table. A cell is empty if there is no such figure."""
 
     metric: str
@@ -192,7 +192,7 @@ def format_change(metric: Metric, evaluation: Evaluation) -> str:
     return f"{subject} {verb} from {percent(metric.original.value)} to {now} {samples}"
 
 
-def metric_rows(evaluation: Evaluation) -> Iterator[Row]:
+def metric_rows(evaluation: Evaluation) -> Iterator[MetricCells]:
     """Yield each metric with the original's figure beside the module's."""
     for metric in evaluation.all_metrics:
         if metric.samples:
@@ -201,9 +201,9 @@ def metric_rows(evaluation: Evaluation) -> Iterator[Row]:
             if metric.threshold is not None:
                 title += f" at a threshold of {metric.threshold:.4g}"
             if metric.name.of_events:
-                yield Row(title, "", _format_event_metric(metric), count_text(metric))
+                yield MetricCells(title, "", _format_event_metric(metric), count_text(metric))
             else:
-                yield Row(
+                yield MetricCells(
                     title,
                     original=show(metric.original),
                     module=show(metric.module),

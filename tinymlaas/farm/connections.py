@@ -114,7 +114,7 @@ def retry_until_success(ask: Callable[[], T], stop: Stop) -> T:
     raise AssertionError  # pragma: no cover - pauses never end
 
 
-class Consumer(Protocol):
+class ConsumerConnection(Protocol):
     """A consumer that may or may not be connected."""
 
     @property
@@ -135,7 +135,7 @@ class TopologyDeclarer:
         url: str,
         topology: Topology,
         publisher: Reconnector,
-        needed: Consumer,
+        needed: ConsumerConnection,
         *,
         checks: bool = False,
     ) -> None:

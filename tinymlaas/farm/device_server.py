@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from tinymlaas import settings
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.broker.wakes import WakeListener
 from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutSummary
@@ -160,7 +160,7 @@ def _rollout_event_publisher(
             id=uuid.uuid4().hex, source="tinymlaas/devices", time=datetime.now(UTC), data=summary
         )
         key = f"{farm.tenant}.{summary.rollout_id}.{summary.state}"
-        publisher.publish(Message(Names(farm.prefix).rollout_events, key, event.to_json()))
+        publisher.publish(OutgoingMessage(Names(farm.prefix).rollout_events, key, event.to_json()))
         end_publisher.queue_if_ended(summary)
 
     publisher.open()

@@ -90,7 +90,7 @@ class HistoryWriter:
         self.limits = limits
         self._store = store
         self._active = active
-        self._appender = job_history.Appender(store)
+        self._appender = job_history.HistoryAppender(store)
         self._changed = threading.Condition()
         self._waiting: dict[str, list[_Entry]] = defaultdict(list)
         self._batches: list[_Batch] = []

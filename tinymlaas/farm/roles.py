@@ -23,7 +23,7 @@ STORE_GC = "store-gc"
 class Role:
     """One user's permissions on the RabbitMQ broker and in the S3 bucket."""
 
-    broker: on_broker.Rights
+    broker: on_broker.BrokerRights
     bucket: in_bucket.Rights
 
 

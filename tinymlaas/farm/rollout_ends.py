@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from tinymlaas.broker.farm_publisher import ignoring_listeners
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutSummary
 from tinymlaas.contract.webhooks import ROLLOUT_END
@@ -82,7 +82,7 @@ class RolloutEndPublisher:
         event = RolloutChanged(id=name, source="tinymlaas/devices", time=time, data=summary)
         key = f"{self._tenant}.{summary.rollout_id}.{summary.state}"
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
-        message = Message(self._exchange, key, event.to_json())
+        message = OutgoingMessage(self._exchange, key, event.to_json())
         self._publisher.publish(message, ignoring_listeners(key, answers.put))
         if (error := answers.get()) is not None:
             raise error

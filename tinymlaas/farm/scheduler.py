@@ -77,15 +77,15 @@ from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.app import files
-from tinymlaas.web.status.access import OFF, Guard
+from tinymlaas.web.status.access import OFF, VisitorGuard
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.web.status.backlog import backlog_response
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.site import StatusSite
-from tinymlaas.web.status.status_client import BrokerLink
+from tinymlaas.web.status.status_client import StatusBrokerLink
 from tinymlaas.webhooks.dispatcher import Dispatcher
 from tinymlaas.webhooks.queues import with_webhook_queues
-from tinymlaas.webhooks.registry import Registry
+from tinymlaas.webhooks.registry import WebhookRegistry
 from tinymlaas.workers.compilers import registry
 
 _POLL_SECONDS = 0.5
@@ -277,7 +277,7 @@ class _Scheduler:
         self._is_running = False
         self._service: Service | None = None
         self._records: Records | None = None
-        self._broker_link: BrokerLink | None = None
+        self._broker_link: StatusBrokerLink | None = None
         # The pages are served before the farm's services answer. So their callbacks read attributes
         # that are set only further down.
         access = environment.status
@@ -288,7 +288,7 @@ class _Scheduler:
             policy.removed,
             answers_early=environment.answers_early,
         )
-        site = StatusSite(Guard(access), own_name, lambda: self._records) if access else None
+        site = StatusSite(VisitorGuard(access), own_name, lambda: self._records) if access else None
         pages = Pages(
             self._metrics.render_page,
             self._check_liveness,
@@ -363,7 +363,7 @@ class _Scheduler:
             purge_pool=sender.purge,
         )
         self._service = Service(core, ports, name=own_name)
-        self._broker_link = BrokerLink(
+        self._broker_link = StatusBrokerLink(
             amqp, names, self._publisher.publish, lambda: self._publisher.is_ready
         )
         if site is not None:
@@ -447,7 +447,9 @@ class _Scheduler:
         are off.
         """
         amqp = environment.farm.amqp_url
-        hooks = Registry(store, environment.webhooks) if environment.webhooks.origins else None
+        hooks = (
+            WebhookRegistry(store, environment.webhooks) if environment.webhooks.origins else None
+        )
         api.open(self._client_for_tenant, Records(services.store, _DOWNLOADS), self._history, hooks)
         if hooks is None:
             return None

@@ -68,7 +68,7 @@ def open_workbench(place: WorkbenchConfig) -> BuildTools:
         place.bucket, endpoint=place.endpoint, lent=place.credentials, latency=place.store_latency
     )
     return BuildTools(
-        registry.Registry(compilers, {}),
+        registry.CompilerRegistry(compilers, {}),
         WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),
         signer or NoSigner(),
         place.own.toolchain_cache,

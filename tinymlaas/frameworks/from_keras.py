@@ -43,7 +43,7 @@ _NO_CODE = f"Python code in a file is not run; {EXPORT_ADVICE}"
 _OTHER_FLOATS = ("float16", "bfloat16", "float64", "mixed_float16", "mixed_bfloat16")
 
 
-def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> KerasModel:
+def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> FloatKerasModel:
     """Load a ``.keras`` or HDF5 file without running any code in it.
 
     Raises:
@@ -65,7 +65,7 @@ def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> Ke
         raise UnsupportedModel(f"{name}: Keras cannot load it: {first_line(error)}") from error
     if not getattr(model, "inputs", None):
         raise UnsupportedModel(f"{name}: a subclassed model has no fixed inputs: {EXPORT_ADVICE}")
-    return KerasModel(tf, reference, original, model, types, name=name, shapes=shapes)
+    return FloatKerasModel(tf, reference, original, model, types, name=name, shapes=shapes)
 
 
 def _with_readable_weights(data: bytes, name: str, keras: Any) -> bytes:
@@ -79,7 +79,7 @@ def _with_readable_weights(data: bytes, name: str, keras: Any) -> bytes:
         raise InvalidModel(f"{name}: damaged .keras file: {first_line(error)}") from None
 
 
-class KerasModel:
+class FloatKerasModel:
     """A functional or sequential model, run by Keras itself on TensorFlow."""
 
     def __init__(

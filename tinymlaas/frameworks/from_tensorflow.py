@@ -78,7 +78,7 @@ class ConvertedModel:
         `scratch` is a folder to unpack it in. A model that is already quantised is refused.
 
         Raises:
-            Rejection: see `KerasModel` and `SavedModel`.
+            Rejection: see `FloatKerasModel` and `SavedModel`.
         """
         self._name = name
         self._model = _load_model(data, name, shapes, scratch)

@@ -24,7 +24,7 @@ from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel, UsageErr
 from tinymlaas.frameworks import keras_names, libraries
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.frameworks.from_keras import (
-    KerasModel,
+    FloatKerasModel,
     check_keras_file,
     name_outputs,
     reject_custom_code,
@@ -182,7 +182,7 @@ def _list_output_layers(model: Any) -> list[str]:
     return [name(tensor._keras_history[0]) for tensor in model.outputs]
 
 
-class _LiveModel(KerasModel):
+class _LiveModel(FloatKerasModel):
     """Wraps a user's Keras model in memory (`object`), so that it can be run and converted."""
 
     def __init__(self, model: Any, reference: str, example: object, samples: UserSamples) -> None:

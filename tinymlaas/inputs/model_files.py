@@ -30,7 +30,7 @@ _Samples = Callable[[], UserSamples]
 
 
 @dataclass(frozen=True, kw_only=True)
-class ModelFile(UserFile):
+class UserModelFile(UserFile):
     """A model as the single file that a job takes.
 
     Attributes:
@@ -50,7 +50,7 @@ class ModelFile(UserFile):
 
 def load_model(
     model: object, limit: int, example: object = None, samples: _Samples = UserSamples
-) -> ModelFile:
+) -> UserModelFile:
     """Read a model from its path or from memory, and convert it if it is a framework's.
 
     A folder or ZIP file stands for the model in it; see `find_model` and `read_plain_model`.
@@ -74,7 +74,7 @@ def load_model(
             conversion, source = _read(origin, limit, samples)
     name = origin.name if origin else ""
     data = conversion.model
-    return ModelFile(
+    return UserModelFile(
         name,
         len(data),
         sha256(data),

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from tinymlaas.compression import judging, sandboxed
-from tinymlaas.compression.request import CompressedVariant, Request, Result
+from tinymlaas.compression.request import CompressedVariant, CompressionRequest, CompressionResult
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -42,7 +42,7 @@ def make_compression_request(
     student: Path | None,
     effort: float,
     front: bool,
-) -> Request:
+) -> CompressionRequest:
     """Read the files and validated `options` of `tinymlaas compress` into a request.
 
     `output` is where the compressed model will be written.
@@ -89,7 +89,7 @@ def make_compression_request(
         options.data, "data file", classes=classes or None, pattern=options.file_pattern
     )
     shapes = options.shapes if isinstance(options.shapes, dict) else None
-    return Request(
+    return CompressionRequest(
         model=content,
         model_name=model.name,
         calibration=fitting.whole(),
@@ -141,7 +141,9 @@ def _inspect_module(
     return inspection if inspection.summary.stream or features else None
 
 
-def run(asked: Request, progress: Progress, found: Callable[[CompressedVariant], None]) -> Result:
+def run(
+    asked: CompressionRequest, progress: Progress, found: Callable[[CompressedVariant], None]
+) -> CompressionResult:
     """Compress a model in the sandbox; `found` receives each variant that is the best so far.
 
     Raises:
@@ -153,7 +155,9 @@ def run(asked: Request, progress: Progress, found: Callable[[CompressedVariant],
     return result
 
 
-def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> CompressionReport:
+def report(
+    asked: CompressionRequest, result: CompressionResult, board: DeviceProfile, path: Path
+) -> CompressionReport:
     """Return the report on a compression, whose best variant was written to `path`."""
     written, *other_forms = (variant.form for variant in result.forms)
     reasons = (*_size_limit_violations(written, asked), *_loss_errors(written, asked, result.plain))
@@ -174,7 +178,7 @@ def report(asked: Request, result: Result, board: DeviceProfile, path: Path) -> 
     )
 
 
-def _size_limit_violations(form: Form, request: Request) -> Iterator[str]:
+def _size_limit_violations(form: Form, request: CompressionRequest) -> Iterator[str]:
     goal = request.goal
     capacity = request.target.capacity
     needs = (
@@ -193,7 +197,7 @@ def _size_limit_violations(form: Form, request: Request) -> Iterator[str]:
         yield "the closest compressed model is too large for the board's core"
 
 
-def _loss_errors(form: Form, request: Request, plain: Form | None) -> Iterator[str]:
+def _loss_errors(form: Form, request: CompressionRequest, plain: Form | None) -> Iterator[str]:
     if form.loss is None:
         return
     limit = request.goal.max_loss
@@ -219,7 +223,7 @@ def _loss_errors(form: Form, request: Request, plain: Form | None) -> Iterator[s
         yield f"--max-loss {percent(limit)} is met only on average: {lost}; {advice}"
 
 
-def _accuracy_warnings(form: Form, request: Request) -> Iterator[str]:
+def _accuracy_warnings(form: Form, request: CompressionRequest) -> Iterator[str]:
     if form.loss is None:
         return
     limit = request.goal.max_loss

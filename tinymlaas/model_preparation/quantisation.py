@@ -59,7 +59,10 @@ def quantise_file(
         Failure: a step of ours broke.
     """
     from tinymlaas.features.extraction import read_features
-    from tinymlaas.workers.build.models.quantised_model import Request, quantise_with_cache
+    from tinymlaas.workers.build.models.quantised_model import (
+        QuantisationRequest,
+        quantise_with_cache,
+    )
 
     configure_sandbox()
     store = open_local_results(from_environment())
@@ -67,7 +70,7 @@ def quantise_file(
     reading = Options(classes=tuple(classes) or None, file_pattern=file_pattern)
     samples = open_job_samples(calibration, "calibration file", False, reading)
     labelled = None if data is None else open_job_samples(data, DATA, True, reading)
-    request = Request(
+    request = QuantisationRequest(
         content,
         model.name or "model",
         samples,

@@ -21,7 +21,7 @@ from tinymlaas.scheduler.rules.fitting import CandidateEstimate, fit
 from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.workers.build.compiling.size_estimate import checked_estimates
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 _THREADS = 2
 # Starting a sandbox job costs more than estimating a small model, so estimates are batched. A
@@ -42,13 +42,13 @@ class _EstimateRequest:
 
 
 @dataclass(frozen=True)
-class Estimator:
+class CandidateEstimator:
     """Estimates the flash and RAM of one model's candidates without building them.
 
     `model` is the model's file with static shapes, and `name` is the module's symbol prefix.
     """
 
-    registry: Registry
+    registry: CompilerRegistry
     options: Options
     inspection: Inspection
     model: bytes

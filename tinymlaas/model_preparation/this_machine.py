@@ -25,7 +25,7 @@ from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import (
-    Registry,
+    CompilerRegistry,
     discover,
     discover_accelerators,
     source_trees,
@@ -68,7 +68,7 @@ def list_compilers() -> CompilerList:
     )
 
 
-def _compiler_entries(registry: Registry) -> tuple[CompilerEntry, ...]:
+def _compiler_entries(registry: CompilerRegistry) -> tuple[CompilerEntry, ...]:
     named_compilers = sorted(registry.compilers.items())
     return tuple(
         CompilerEntry(
@@ -132,7 +132,7 @@ class LocalMachine:
         Raises:
             Rejection: the model is not accepted.
         """
-        from tinymlaas.model_preparation.size_estimates import Estimator
+        from tinymlaas.model_preparation.size_estimates import CandidateEstimator
 
         compilers = self._registry.select_compilers(options.compiler).values()
         # First, since this imports much, and the sandbox may still be starting.
@@ -140,6 +140,6 @@ class LocalMachine:
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         name = symbol_prefix(module_name(Path(model.name).stem))
-        return Estimator(self._registry, options, inspection, data, name).estimate(
+        return CandidateEstimator(self._registry, options, inspection, data, name).estimate(
             descriptions, groups
         )

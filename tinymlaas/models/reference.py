@@ -322,7 +322,7 @@ class IntegerReference:
 
     def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
         """Load a TFLite flatbuffer and prepare its operators; see `open_reference`."""
-        self._interpreter = integer_interpreter.Interpreter(data)
+        self._interpreter = integer_interpreter.IntegerInterpreter(data)
         self._kept = _kept_tensor_indices(read_tflite(data).graphs[0], keep)
 
     @property

@@ -13,7 +13,7 @@ Aggregate = Literal["sum", "average", "min", "max"]
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
+class VotingLeaf:
     """A leaf of a tree. Its `votes` are pairs of a score's column and the weight it gets."""
 
     votes: tuple[tuple[int, float], ...]
@@ -47,7 +47,7 @@ class Branch:
     depth: int
 
 
-Tree = Leaf | Branch
+Tree = VotingLeaf | Branch
 
 
 @dataclass(frozen=True)
@@ -106,7 +106,7 @@ class Ensemble:
         return [node for tree in self.trees for node in nodes(tree) if isinstance(node, Branch)]
 
     @cached_property
-    def leaves(self) -> list[Leaf]:
+    def leaves(self) -> list[VotingLeaf]:
         """The leaves of all decision trees. A shared leaf is listed at each use."""
         return [leaf for tree in self.trees for leaf in leaves(tree)]
 
@@ -124,7 +124,7 @@ class Ensemble:
         weights = (weight for leaf in set(self.leaves) for _, weight in leaf.votes)
         return all(score >= 0 for score in (*self.base, *weights))
 
-    def leaf_votes(self, leaf: Leaf) -> tuple[tuple[int, float], ...]:
+    def leaf_votes(self, leaf: VotingLeaf) -> tuple[tuple[int, float], ...]:
         """Return a tree leaf's (score column, weight) pairs, or a placeholder if it has none.
 
         The placeholder's weight is 0, or NaN if `counts_absence` is set.
@@ -141,6 +141,6 @@ def nodes(tree: Tree) -> Iterator[Tree]:
             pending += (node.right, node.left)
 
 
-def leaves(tree: Tree) -> Iterator[Leaf]:
+def leaves(tree: Tree) -> Iterator[VotingLeaf]:
     """Yield the leaves of `tree` from left to right."""
-    return (node for node in nodes(tree) if isinstance(node, Leaf))
+    return (node for node in nodes(tree) if isinstance(node, VotingLeaf))

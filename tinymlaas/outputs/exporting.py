@@ -17,7 +17,7 @@ from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.quoting import command_line
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory, teensy
-from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders
+from tinymlaas.module.exports.package import PackageMetadata, make_files, path_placeholders
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
@@ -64,7 +64,7 @@ def export(
     archive: Archive,
     system: BuildSystem,
     directory: Path,
-    release: Metadata,
+    release: PackageMetadata,
     array: Path | None = None,
     features: FeatureSource | None = None,
 ) -> Export:
@@ -130,7 +130,7 @@ def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[
 
 
 def pack_as_file(
-    archive: Archive, system: BuildSystem, release: Metadata, files: Mapping[str, bytes]
+    archive: Archive, system: BuildSystem, release: PackageMetadata, files: Mapping[str, bytes]
 ) -> tuple[str, bytes]:
     """Zip the `files` of a build system's package; return the ZIP file's name and its bytes."""
     names = path_placeholders(archive, system, release)
@@ -172,7 +172,7 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
     return MemoryCheck()
 
 
-def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, bytes]:
+def _make_micropython_files(archive: Archive, release: PackageMetadata) -> dict[str, bytes]:
     """Return a module's MicroPython package, after linking and verifying it on this machine."""
     from tinymlaas.module.exports import micropython
     from tinymlaas.settings import from_environment

@@ -13,7 +13,7 @@ from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.quantise.source_model import read_float_model
 
 
-class OnnxModel:
+class FloatOnnxModel:
     """A float ONNX model, run by onnxruntime."""
 
     remarks: tuple[str, ...] = ()

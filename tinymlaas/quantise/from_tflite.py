@@ -13,7 +13,7 @@ from tinymlaas.quantise.source_model import RunWithVariables, read_float_model
 _HYBRID = "{} weight tensors were already int8: the float results include their rounding"
 
 
-class TfliteModel:
+class FloatTfliteModel:
     """A float TFLite file, run by LiteRT's reference kernels."""
 
     def __init__(

@@ -18,7 +18,7 @@ from tinymlaas.reports import summary
 from tinymlaas.reports.layer_names import rename_layers
 from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
-from tinymlaas.reports.tables import Table
+from tinymlaas.reports.tables import ReportTable
 from tinymlaas.reports.templating import Templates, sanitise
 from tinymlaas.reports.training import list_training_tables
 from tinymlaas.running.profiles import profile_of
@@ -37,7 +37,7 @@ class ModuleDisplay:
     file: str
     verdict: str
     facts: Sequence[tuple[str, str]]
-    tables: Sequence[Table]
+    tables: Sequence[ReportTable]
     omitted: int
 
     def to_html(self) -> str:
@@ -88,7 +88,7 @@ def describe_module(
     layers = _list_slowest_layers(profile) if profile else []
     omitted = len(profile.layers) - len(layers) if profile else 0
     tables = list_training_tables(result.training, board) if result.training else []
-    tables += [Table(title, _HEADINGS, layers, _NAME_COLUMNS)] if layers else []
+    tables += [ReportTable(title, _HEADINGS, layers, _NAME_COLUMNS)] if layers else []
     return ModuleDisplay(str(path), winner.verdict, facts, tables, omitted)
 
 

@@ -84,7 +84,9 @@ def comparison_lines(report: QuantisationReport) -> Iterator[str]:
     """Yield the lines of a table with each metric of the float model and of the quantised one."""
     if (evaluation := report.evaluation) is None:
         return
-    heading = text.Row("", "float", MIXED if report.mixed else report.activations.value, "samples")
+    heading = text.MetricCells(
+        "", "float", MIXED if report.mixed else report.activations.value, "samples"
+    )
     rows = [heading, *text.metric_rows(evaluation)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     yield f"evaluated   on {_describe_samples(report, evaluation)}, with 95% confidence intervals"

@@ -18,7 +18,7 @@ _MAX_UNFOLDED_ROWS = 4  # of single classes or values; more get a table that can
 
 
 @dataclass(frozen=True)
-class CandidateRow:
+class FormattedCandidate:
     """One candidate, formatted as the table of `tinymlaas compile` has it.
 
     Attributes:
@@ -76,7 +76,7 @@ class MemoryRow:
 
 
 @dataclass(frozen=True)
-class BoardFit:
+class CandidateFit:
     """How one candidate fits its board."""
 
     name: str
@@ -148,9 +148,9 @@ def _compression_changes(result: CompileResult) -> dict[str, Any] | None:
     }
 
 
-def _make_row(result: CompileResult, index: int) -> CandidateRow:
+def _make_row(result: CompileResult, index: int) -> FormattedCandidate:
     report = result.candidates[index]
-    return CandidateRow(
+    return FormattedCandidate(
         name_of(report),
         report.label,
         index == result.chosen,
@@ -166,9 +166,11 @@ def _make_row(result: CompileResult, index: int) -> CandidateRow:
     )
 
 
-def _board_fit(report: CandidateReport) -> BoardFit:
+def _board_fit(report: CandidateReport) -> CandidateFit:
     estimate = tuple(report_text.estimate_error_lines(report))
-    return BoardFit(name_of(report), str(report.size_level), tuple(_memory_rows(report)), estimate)
+    return CandidateFit(
+        name_of(report), str(report.size_level), tuple(_memory_rows(report)), estimate
+    )
 
 
 def _memory_rows(report: CandidateReport) -> Iterator[MemoryRow]:

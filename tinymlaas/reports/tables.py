@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tinymlaas.reports.templating import sanitise
 
 
-class Table(NamedTuple):
+class ReportTable(NamedTuple):
     """A table of `rows` under `headings`. The first `name_columns` hold names, the rest numbers."""
 
     title: str

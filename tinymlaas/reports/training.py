@@ -15,7 +15,7 @@ from tinymlaas.contract.module.training_report import (
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import time_text
 from tinymlaas.reports.report_text import format_3_digits
-from tinymlaas.reports.tables import Table
+from tinymlaas.reports.tables import ReportTable
 
 _MAX_MATRIX_CLASSES = 20
 _MAX_HEADING_CHARS = 8
@@ -180,14 +180,16 @@ def _list_stream_figures(stream: StreamReport) -> Iterator[tuple[str, str]]:
     yield "detector", f"{stream.detector.text}, as in the header; a hop is {hop} ms"
 
 
-def _make_event_table(stream: StreamReport) -> Table:
+def _make_event_table(stream: StreamReport) -> ReportTable:
     rows = [
         (x.name, f"{x.events:,}", f"{x.found:,}", f"{x.false_alarms:,}") for x in stream.classes
     ]
-    return Table("The held-out stream by class", ("class", "events", "found", "false alarms"), rows)
+    return ReportTable(
+        "The held-out stream by class", ("class", "events", "found", "false alarms"), rows
+    )
 
 
-def list_training_tables(report: TrainingReport, board: DeviceProfile | None) -> list[Table]:
+def list_training_tables(report: TrainingReport, board: DeviceProfile | None) -> list[ReportTable]:
     """Return a table of the candidates' scores and costs, and one of the results by class.
 
     The second is the confusion matrix, or a stream's events and false alarms. The `board`'s clock
@@ -212,7 +214,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
         score = "F1"
         by_class = _make_event_table(report.stream)
     headings = ("candidate", "window", score, "ms", "cycles", "flash B", "RAM B")
-    tables = [Table(title, headings, rows), by_class]
+    tables = [ReportTable(title, headings, rows), by_class]
     return [table for table in tables if table.rows]
 
 
@@ -230,7 +232,7 @@ def _describe_score(candidate: TrainingCandidate, form: str) -> str:
     return f"{candidate.score:{form}}"
 
 
-def _make_confusion_table(report: TrainingReport) -> Table:
+def _make_confusion_table(report: TrainingReport) -> ReportTable:
     width = len(report.classes) if len(report.classes) <= _MAX_MATRIX_CLASSES else 0
     names = list(report.classes)
     answers = names[:width]
@@ -248,7 +250,7 @@ def _make_confusion_table(report: TrainingReport) -> Table:
     title = (
         "Test windows by class (rows) and answer" if width else "--json has the confusion matrix"
     )
-    return Table(title, ("class", *answers, "recall"), rows)
+    return ReportTable(title, ("class", *answers, "recall"), rows)
 
 
 def _describe(interval: Interval, form: str = ".1%") -> str:

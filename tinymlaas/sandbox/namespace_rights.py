@@ -26,7 +26,7 @@ _CONTAINERS = (".dockerenv", "run/.containerenv", "run/secrets/kubernetes.io")
 
 
 @dataclass(frozen=True)
-class Obstacle:
+class NamespaceObstacle:
     """Why this machine forbids user namespaces, and a `command` that fixes it, if there is one."""
 
     cause: str
@@ -46,34 +46,38 @@ def no_sandbox_error(reason: str = "", remedy: str | None = None) -> NotInstalle
     )
 
 
-def diagnose_obstacle(root: Path = Path("/")) -> Obstacle:
+def diagnose_obstacle(root: Path = Path("/")) -> NamespaceObstacle:
     """Return the likeliest reason why bubblewrap has failed on the system at `root`."""
     if any((root / name).exists() for name in _CONTAINERS):
-        return Obstacle(f"a container needs our seccomp profile: {_CONTAINER_OPTIONS}")
+        return NamespaceObstacle(f"a container needs our seccomp profile: {_CONTAINER_OPTIONS}")
     for name, value in _SWITCHES.items():
         if _read_sysctl(root, name) == "0":
             file = f"/etc/sysctl.d/99-{name.partition('.')[2]}.conf"
             allow = f"echo {name}={value} > {file} && sysctl -p {file}"
-            return Obstacle(f"{name} is 0", f"sudo sh -c '{allow}'")
+            return NamespaceObstacle(f"{name} is 0", f"sudo sh -c '{allow}'")
     if _read_sysctl(root, "kernel.apparmor_restrict_unprivileged_userns") == "1":
         return _apparmor_obstacle(root)
     # Not every container runtime leaves a file by which it is known.
-    return Obstacle(
+    return NamespaceObstacle(
         "allow user namespaces here (docs/security.md#requirements); if this is a container, "
         + _CONTAINER_OPTIONS
     )
 
 
-def _apparmor_obstacle(root: Path) -> Obstacle:
+def _apparmor_obstacle(root: Path) -> NamespaceObstacle:
     cause = "AppArmor allows user namespaces only to programs with a profile"
     bwrap_path = shutil.which("bwrap")
     if bwrap_path and os.path.realpath(bwrap_path) != _PROFILED and (root / _PROFILED[1:]).exists():
-        return Obstacle(f"{cause}, and {bwrap_path} has none: put {_PROFILED} before it on PATH")
+        return NamespaceObstacle(
+            f"{cause}, and {bwrap_path} has none: put {_PROFILED} before it on PATH"
+        )
     steps = [f"apparmor_parser -r {_LOADED}"]
     if not (root / _LOADED[1:]).exists():
         install = "apt-get update && apt-get install -y apparmor-profiles"
         steps[:0] = [install, f"cp {_OFFERED} {_LOADED}"]
-    return Obstacle(f"{cause}; load bubblewrap's profile", f"sudo sh -c '{' && '.join(steps)}'")
+    return NamespaceObstacle(
+        f"{cause}; load bubblewrap's profile", f"sudo sh -c '{' && '.join(steps)}'"
+    )
 
 
 def _read_sysctl(root: Path, name: str) -> str | None:

@@ -16,7 +16,7 @@ from typing import NoReturn
 from tinymlaas.sandbox import linux, seccomp
 from tinymlaas.sandbox.frames import JobRequest
 from tinymlaas.sandbox.job_function import compute_answer
-from tinymlaas.sandbox.procfs import Monitor
+from tinymlaas.sandbox.procfs import ResourceMonitor
 from tinymlaas.sandbox.step_limits import Limits
 from tinymlaas.system import guardian, tool_paths
 
@@ -45,7 +45,7 @@ class Descriptors:
 
 
 def run_job(
-    order: JobRequest, folder: Path, ends: Descriptors, processes: Monitor | None
+    order: JobRequest, folder: Path, ends: Descriptors, processes: ResourceMonitor | None
 ) -> NoReturn:
     """Run the requested sandbox job in `folder`, then exit the process; never raises.
 

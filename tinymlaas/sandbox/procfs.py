@@ -46,7 +46,7 @@ _TMPFS_OPTIONS = "size=64k,nr_inodes=64,mode=0755"
 
 
 @dataclass(frozen=True)
-class Usage:
+class ProcessUsage:
     """What a process uses: threads, and bytes of memory outside files, with its page tables."""
 
     threads: int
@@ -65,7 +65,7 @@ class _ProcStatus:
     inside: tuple[int, ...]
 
 
-class Monitor:
+class ResourceMonitor:
     """Reads the resource use of a sandbox job's processes, except PID 1, from an open /proc."""
 
     def __init__(self, descriptor: int, *, own: bool) -> None:
@@ -74,7 +74,7 @@ class Monitor:
         self._own = own
         self._depth = 1 if own else len(self._read_status("self/status").inside)
 
-    def usages(self) -> Iterator[Usage]:
+    def usages(self) -> Iterator[ProcessUsage]:
         """Yield what each process uses; processes that end meanwhile are left out.
 
         Raises:
@@ -123,15 +123,15 @@ class Monitor:
         finally:
             os.close(descriptor)
 
-    def _read_usage(self, name: str, status: _ProcStatus) -> Usage:
+    def _read_usage(self, name: str, status: _ProcStatus) -> ProcessUsage:
         """Return a process's threads and memory; ask another thread if the main one is gone."""
         if status.memory is None:
             for thread in self._list_threads(name):
                 with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                     memory_bytes = self._read_status(f"{name}/task/{thread}/status").memory
                     if memory_bytes is not None:
-                        return Usage(status.threads, memory_bytes)
-        return Usage(status.threads, status.memory or 0)
+                        return ProcessUsage(status.threads, memory_bytes)
+        return ProcessUsage(status.threads, status.memory or 0)
 
     def _list_threads(self, name: str) -> list[str]:
         flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
@@ -167,7 +167,7 @@ class Monitor:
             os.close(file)
 
 
-def mount_job_proc(staging: str, threads: int) -> Monitor:
+def mount_job_proc(staging: str, threads: int) -> ResourceMonitor:
     """Mount the job's /proc, for at most `threads` threads; `staging` is a folder to mount on.
 
     Raises:
@@ -178,7 +178,7 @@ def mount_job_proc(staging: str, threads: int) -> Monitor:
         linux.mount("proc", PROC, _MOUNT_FLAGS)
     except PermissionError:
         _mount_substitute_proc(staging)
-        return Monitor(outer, own=False)
+        return ResourceMonitor(outer, own=False)
     os.close(outer)
     if linux.has_per_namespace_pid_max():
         with contextlib.suppress(OSError):  # only a second limit: we count them as well
@@ -188,9 +188,9 @@ def mount_job_proc(staging: str, threads: int) -> Monitor:
     return open_job_proc()
 
 
-def open_job_proc() -> Monitor:
+def open_job_proc() -> ResourceMonitor:
     """Open a /proc that was mounted for this sandbox job alone, to monitor it. Raises OSError."""
-    return Monitor(os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), own=True)
+    return ResourceMonitor(os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), own=True)
 
 
 def _mount_substitute_proc(staging: str) -> None:

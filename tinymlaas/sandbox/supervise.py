@@ -101,7 +101,7 @@ def _tmpfs_quotas(limits: Limits) -> dict[str, tuple[int, int]]:
     return {JOB: (limits.files, inodes), SHM: (SHM_BYTES, _SHM_INODES)}
 
 
-def _mount_filesystems(limits: Limits, mounted: bool) -> tuple[Path, procfs.Monitor]:
+def _mount_filesystems(limits: Limits, mounted: bool) -> tuple[Path, procfs.ResourceMonitor]:
     """Mount a sandbox job's /proc and tmpfs; return its working folder and process monitor."""
     if mounted:
         processes = procfs.open_job_proc()
@@ -131,7 +131,7 @@ class _SupervisedJob:
         connection: socket.socket,
         order: JobRequest,
         folder: Path,
-        processes: procfs.Monitor | None,  # None: there are no namespaces
+        processes: procfs.ResourceMonitor | None,  # None: there are no namespaces
     ) -> None:
         self._connection = connection
         self._limits = order.limits

@@ -58,7 +58,7 @@ class ChipGroup(Model):
     note: str = ""
 
 
-class Family(Model):
+class ChipFamily(Model):
     """A family of microcontrollers that share a CPU core and a kind of flash memory.
 
     `ram` maps the name of each RAM region to its address. `wait_state_mhz` has the highest clock
@@ -134,7 +134,7 @@ class FamilyTable(Model):
 
     source: dict[str, SpecSource]
     numbering: dict[str, PartNumbering]
-    family: tuple[Family, ...]
+    family: tuple[ChipFamily, ...]
     unsupported: tuple[UnsupportedChips, ...]
 
 
@@ -147,7 +147,7 @@ class Part:
     other chips in KiB.
     """
 
-    family: Family
+    family: ChipFamily
     row: ChipGroup
     line: str
     flash_kib: int

@@ -19,7 +19,7 @@ _UNINITIALISED = re.compile("bss|noinit|heap|stack|dummy|uninit", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
-class Region:
+class LinkerRegion:
     """A region of the linker script's MEMORY command, with ld's `attributes`, such as ``xrw``."""
 
     name: str
@@ -34,7 +34,7 @@ class LinkerMap:
     Initialised data takes RAM, and flash for its values. `bss` is the address of that section.
     """
 
-    regions: tuple[Region, ...]
+    regions: tuple[LinkerRegion, ...]
     taken: tuple[range, ...]
     bss: int | None
 
@@ -43,7 +43,7 @@ def parse_map(text: str) -> LinkerMap | None:
     """Parse a map file; return None unless it is GNU ld's and has memory regions."""
     head, _, body = text.partition(_REGIONS)[2].partition(_SECTIONS)
     regions = tuple(
-        Region(name, _span(origin, length), attributes)
+        LinkerRegion(name, _span(origin, length), attributes)
         for name, origin, length, attributes in _REGION.findall(head)
         if 0 < int(length, 16) <= 1 << 32
     )

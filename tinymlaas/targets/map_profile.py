@@ -15,7 +15,7 @@ from tinymlaas.targets import derived_profiles, families, linker_map, overrides
 from tinymlaas.targets.address_ranges import overlap, subtract
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.derived_profiles import Derived
-from tinymlaas.targets.linker_map import Region
+from tinymlaas.targets.linker_map import LinkerRegion
 
 # The names of files that SDKs link for one chip only, most telling first.
 _CHIP_CLUES = (
@@ -146,13 +146,13 @@ class MapFile:
         profile = overrides.with_memory(chip, tuple(memory.values()))
         return replace(derivation, profile=profile, assumed=assumed)
 
-    def _count_taken(self, region: Region) -> int:
+    def _count_taken(self, region: LinkerRegion) -> int:
         """Return the bytes of `region` outside its largest gap."""
         return len(region.span) - max(map(len, subtract([region.span], self._map.taken)), default=0)
 
     def _choose_regions(
         self, chip: DeviceProfile, notes: dict[str, str]
-    ) -> tuple[list[Region], list[Region]]:
+    ) -> tuple[list[LinkerRegion], list[LinkerRegion]]:
         """Return the flash and the RAM regions, each beginning with the firmware's main one.
 
         Those that are larger than the `chip`'s are cut, with a sentence in `notes`.
@@ -179,7 +179,7 @@ class MapFile:
         flash, ram = (
             [_cut_to_chip(candidate, chip, notes) for candidate in kind] for kind in (flash, ram)
         )
-        disjoint_regions: list[Region] = []
+        disjoint_regions: list[LinkerRegion] = []
         for region in (flash[0], ram[0], *flash[1:], *ram[1:]):  # Zephyr lists some memory twice
             if not any(overlap(region.span, other.span) for other in disjoint_regions):
                 disjoint_regions.append(region)
@@ -189,7 +189,9 @@ class MapFile:
             candidate for candidate in ram if candidate in disjoint_regions
         ]
 
-    def _choose_esp_regions(self, chip: DeviceProfile) -> tuple[list[Region], list[Region]] | None:
+    def _choose_esp_regions(
+        self, chip: DeviceProfile
+    ) -> tuple[list[LinkerRegion], list[LinkerRegion]] | None:
         """Return an ESP32's segments for constants and static data; None for another chip.
 
         The first is a window onto the flash, so the app's partition or the flash limits it.
@@ -215,7 +217,7 @@ class MapFile:
         return min(sizes, default=None)
 
 
-def _cut_to_chip(region: Region, chip: DeviceProfile, notes: dict[str, str]) -> Region:
+def _cut_to_chip(region: LinkerRegion, chip: DeviceProfile, notes: dict[str, str]) -> LinkerRegion:
     """Return `region` without what lies beyond the chip's own memory, and add a note if any does.
 
     ld does not know the chip, so a script with ``128M`` for ``128K`` links.
@@ -244,7 +246,7 @@ def _cut_to_chip(region: Region, chip: DeviceProfile, notes: dict[str, str]) -> 
     return replace(region, span=range(start, end))
 
 
-def _is_flash(region: Region) -> bool:
+def _is_flash(region: LinkerRegion) -> bool:
     name = region.name.lower()
     if _FLASH.search(name) or _MORE_FLASH.search(name):
         return "ram" not in name.replace("program", "")

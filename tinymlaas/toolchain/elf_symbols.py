@@ -33,7 +33,7 @@ _STT_TLS = 6
 _RELOCATED = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
 
 
-class Section(NamedTuple):
+class SectionHeader(NamedTuple):
     """An ELF section header, with its fields in file order.
 
     Attributes:
@@ -95,15 +95,15 @@ class ElfObject:
             raise DamagedObject("it is not a valid ELF file: its symbols cannot be read") from None
         self._relocations = {s.info: s for s in self.sections if s.kind in (_REL, _RELA)}
 
-    def _read_sections(self) -> tuple[list[Section], int, bytes]:
+    def _read_sections(self) -> tuple[list[SectionHeader], int, bytes]:
         """Return the section headers, their offset in the file, and the table of their names."""
         # These are the ELF header's e_shoff, e_shnum and e_shstrndx.
         layout = self._byte_order + ("40xQ12xHH" if self._is_64_bit else "32xI12xHH")
         first, count, names = struct.unpack_from(layout, self._data)
         # Section 0 holds the count and the index of the names if they do not fit 16 bits.
-        zero = Section(*self._header_struct.unpack_from(self._data, first))
+        zero = SectionHeader(*self._header_struct.unpack_from(self._data, first))
         table = self._data[first : first + (count or zero.size) * self._header_struct.size]
-        sections = [Section(*fields) for fields in self._header_struct.iter_unpack(table)]
+        sections = [SectionHeader(*fields) for fields in self._header_struct.iter_unpack(table)]
         return sections, first, self._content(sections[zero.link if names == _XINDEX else names])
 
     def _read_symbols(self) -> Iterator[Symbol]:
@@ -128,7 +128,7 @@ class ElfObject:
             variable = info & 0xF in (_STT_OBJECT, _STT_TLS)
             yield Symbol(_string_table_entry(names, name), info >> 4 != 0, variable, section, size)
 
-    def _content(self, section: Section) -> bytes:
+    def _content(self, section: SectionHeader) -> bytes:
         return self._data[section.offset : section.offset + section.size]
 
     def name_of(self, section: int) -> str:
@@ -216,9 +216,9 @@ class ElfObject:
 
     def disable_section(self, section: int) -> bytes:
         """Return this object's bytes with an inactive header (SHT_NULL) in place of a section's."""
-        return self._with_header(section, Section(*(0 for _ in Section._fields)))
+        return self._with_header(section, SectionHeader(*(0 for _ in SectionHeader._fields)))
 
-    def _with_header(self, section: int, header: Section) -> bytes:
+    def _with_header(self, section: int, header: SectionHeader) -> bytes:
         data = bytearray(self._data)
         self._header_struct.pack_into(
             data, self._headers_offset + section * self._header_struct.size, *header

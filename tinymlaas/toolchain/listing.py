@@ -35,7 +35,7 @@ _STACK_FORMS = re.compile(r"(16sp|4spn|sp)$")
 _DESTRUCTIVE = ("add", "addi", "sub", "and", "andi", "or", "xor", "slli", "srli", "srai")
 
 
-class Symbol(NamedTuple):
+class ListedSymbol(NamedTuple):
     """A function or an array. `name` is without the suffix of gcc's copies (``.isra.0``)."""
 
     name: str
@@ -44,7 +44,7 @@ class Symbol(NamedTuple):
     local: bool
 
 
-class Line(NamedTuple):
+class DisassembledLine(NamedTuple):
     """A disassembled instruction. An unknown one has no `mnemonic`."""
 
     address: int
@@ -62,7 +62,7 @@ class Listing(Protocol):
     """The disassembly, sections and symbols of a linked program."""
 
     sections: dict[str, range]
-    symbols: tuple[Symbol, ...]
+    symbols: tuple[ListedSymbol, ...]
 
     def function_addresses(self, name: str) -> range:
         """Return the addresses of an external function; empty if there is none."""
@@ -71,13 +71,13 @@ class Listing(Protocol):
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. Bytes that are taken for data count as a nop."""
 
-    def line_at(self, address: int) -> Line | None:
+    def line_at(self, address: int) -> DisassembledLine | None:
         """Return the text of the Thumb or RV32 instruction at `address`; None for data."""
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
 
-    def list_lines(self, place: range) -> Iterator[Line]:
+    def list_lines(self, place: range) -> Iterator[DisassembledLine]:
         """Yield the instructions of a function."""
         address = place.start
         while address < place.stop:
@@ -162,13 +162,15 @@ class ObjdumpListing(Listing):
             self._decoded[line] = self._decode(line[1], line[2], size)
         return self._decoded[line]
 
-    def line_at(self, address: int) -> Line | None:
+    def line_at(self, address: int) -> DisassembledLine | None:
         """Return the text of the instruction at `address`; None for data."""
         digits, mnemonic, operands = self._lines.get(address, ("", ".word", ""))
         if mnemonic in (".word", ".short", ".byte"):
             return None
         valid_mnemonic = "" if mnemonic.startswith(".") else mnemonic
-        return Line(address, len(digits.replace(" ", "")) // 2, valid_mnemonic, operands.strip())
+        return DisassembledLine(
+            address, len(digits.replace(" ", "")) // 2, valid_mnemonic, operands.strip()
+        )
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
@@ -209,37 +211,37 @@ class CapstoneListing(Listing):
         else:
             mode = cs.CS_MODE_THUMB | cs.CS_MODE_MCLASS | cs.CS_MODE_V8
             self._capstone = cs.Cs(cs.CS_ARCH_ARM, mode)
-        self._lines: dict[int, Line] = {}
+        self._lines: dict[int, DisassembledLine] = {}
         self._decoded: dict[int, Instruction] = {}
 
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. An unknown one counts as a nop."""
         if address not in self._decoded:
-            line = self._disassemble(address) or Line(address, 0, "nop", "")
+            line = self._disassemble(address) or DisassembledLine(address, 0, "nop", "")
             decode = decode_riscv if self._riscv else decode_thumb
             self._decoded[address] = decode(line.mnemonic, line.operands, line.size)
         return self._decoded[address]
 
-    def line_at(self, address: int) -> Line | None:
+    def line_at(self, address: int) -> DisassembledLine | None:
         """Return the text of the instruction at `address`; None for data."""
         marks = bisect_right(self._marks, (address, True))
         if address not in self._place:
             return None
         if marks and not self._marks[marks - 1][1]:
             return self._find_vector_instruction(address)
-        return self._disassemble(address) or Line(address, 2, "", "")
+        return self._disassemble(address) or DisassembledLine(address, 2, "", "")
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
         offset = address - self._place.start
         return int.from_bytes(self._code[offset : offset + 4], "little")
 
-    def _find_vector_instruction(self, address: int) -> Line | None:
+    def _find_vector_instruction(self, address: int) -> DisassembledLine | None:
         """Return the ESP32-P4's vector instruction at `address`, which is marked as data."""
         text = disassemble_p4_pie(self.word_at(address)) if self._riscv else None
-        return Line(address, 4, *text) if text else None
+        return DisassembledLine(address, 4, *text) if text else None
 
-    def _disassemble(self, address: int) -> Line | None:
+    def _disassemble(self, address: int) -> DisassembledLine | None:
         """Read the instruction at `address`, and with an IT the instructions that it governs."""
         if vector := self._find_vector_instruction(address):
             return vector
@@ -248,7 +250,7 @@ class CapstoneListing(Listing):
             instructions = self._capstone.disasm_lite(
                 self._code[offset : offset + _IT_BLOCK_BYTES], address
             )
-            lines = list(map(Line._make, instructions))
+            lines = list(map(DisassembledLine._make, instructions))
             first = lines[0].mnemonic if lines else ""
             # An IT block has as many instructions, with the IT, as its mnemonic has letters.
             for line in lines[: len(first) if _IT.match(first) else 1]:
@@ -256,7 +258,7 @@ class CapstoneListing(Listing):
         return self._lines.get(address)
 
 
-def _respell_riscv(line: Line) -> Line:
+def _respell_riscv(line: DisassembledLine) -> DisassembledLine:
     """Return Capstone's line as objdump has it: not compressed, and with an absolute target."""
     name = line.mnemonic
     operands = line.operands.split(", ")
@@ -269,14 +271,14 @@ def _respell_riscv(line: Line) -> Line:
     return line._replace(mnemonic=name, operands=", ".join(operands))
 
 
-def _read_symbols(table: list[Any]) -> Iterator[Symbol]:
+def _read_symbols(table: list[Any]) -> Iterator[ListedSymbol]:
     for symbol in table:
         info = symbol["st_info"]
         start = symbol["st_value"]
         if (function := info["type"] == "STT_FUNC") or info["type"] == "STT_OBJECT":
             start &= ~1 if function else ~0  # the lowest bit marks Thumb code
             place = range(start, start + symbol["st_size"])
-            yield Symbol(
+            yield ListedSymbol(
                 symbol.name.partition(".")[0], place, function, info["bind"] == "STB_LOCAL"
             )
 
@@ -289,9 +291,11 @@ def _read_code(program: Path, tables: str) -> bytes:
         return file.read(int(size, 16))
 
 
-def _parse_symbols(tables: str) -> Iterator[Symbol]:
+def _parse_symbols(tables: str) -> Iterator[ListedSymbol]:
     for address, scope, kind, size, name in _SYMBOL.findall(tables):
-        yield Symbol(name.partition(".")[0], _to_range(address, size), kind == "F", scope == "l")
+        yield ListedSymbol(
+            name.partition(".")[0], _to_range(address, size), kind == "F", scope == "l"
+        )
 
 
 def _to_range(address: str, size: str) -> range:

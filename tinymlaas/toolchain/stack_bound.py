@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from tinymlaas.contract.device import Core
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.toolchain.listing import Line, Listing, can_disassemble
+from tinymlaas.toolchain.listing import DisassembledLine, Listing, can_disassemble
 from tinymlaas.toolchain.stack_effects import (
     Effect,
     Flow,
@@ -69,11 +69,11 @@ class _Call:
     switches: list[_Switch] = field(default_factory=list)
     cases: dict[range, list[int]] = field(default_factory=dict)
     depths: dict[int, list[int]] = field(default_factory=dict)
-    previous: dict[int, Line] = field(default_factory=dict)
+    previous: dict[int, DisassembledLine] = field(default_factory=dict)
     max_bytes: int = 0
     kept_bytes: int = 0
 
-    def add_successor(self, line: Line, address: int, depth: int) -> None:
+    def add_successor(self, line: DisassembledLine, address: int, depth: int) -> None:
         if address not in self.depths:
             self.previous[address] = line
         self.pending.append((address, depth))
@@ -83,7 +83,7 @@ class _Call:
         self.switches.sort(key=lambda switch: not switch.may_be_tail_call)
         return self.switches.pop()
 
-    def list_earlier(self, line: Line) -> Iterator[Line]:
+    def list_earlier(self, line: DisassembledLine) -> Iterator[DisassembledLine]:
         while line.address in self.previous:
             line = self.previous[line.address]
             yield line
@@ -159,7 +159,7 @@ class _Program:
             call.switches.append(_Switch(address, depth, may_be_tail_call))
 
     def _visit_callee(
-        self, call: _Call, line: Line, effect: Effect, depth: int, nesting: int
+        self, call: _Call, line: DisassembledLine, effect: Effect, depth: int, nesting: int
     ) -> None:
         target = self._require_code(effect.target)
         if target in self._names or effect.flow is Flow.PROLOGUE_CALL:
@@ -179,5 +179,5 @@ class _Program:
         return address
 
 
-def _is_padding(line: Line) -> bool:
+def _is_padding(line: DisassembledLine) -> bool:
     return line.mnemonic.startswith("nop") or (line.mnemonic, line.operands) == ("mov", "r8, r8")

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from tinymlaas.targets.instructions import CONDITION
-from tinymlaas.toolchain.listing import Line, Listing
+from tinymlaas.toolchain.listing import DisassembledLine, Listing
 
 
 class UnboundedStack(Exception):
@@ -43,7 +43,7 @@ class Effect(NamedTuple):
     is_conditional: bool = False
 
 
-Earlier = Iterator[Line]
+Earlier = Iterator[DisassembledLine]
 """The instructions that have led to one, the latest first."""
 
 _NO_EFFECT = Effect()
@@ -56,7 +56,7 @@ _THUMB_WRITEBACK = re.compile(r"\[sp, #(-?\w+)\]!|\[sp\], #(-?\w+)")
 _TRAPS = ("udf", "trap", "unimp")
 
 
-def decode_thumb_effect(line: Line, earlier: Earlier, listing: Listing) -> Effect:
+def decode_thumb_effect(line: DisassembledLine, earlier: Earlier, listing: Listing) -> Effect:
     """Return the effect of a Cortex-M's instruction.
 
     Raises:
@@ -77,7 +77,9 @@ def decode_thumb_effect(line: Line, earlier: Earlier, listing: Listing) -> Effec
     return _NO_EFFECT
 
 
-def _decode_thumb_branch(name: str, line: Line, earlier: Earlier, listing: Listing) -> Effect:
+def _decode_thumb_branch(
+    name: str, line: DisassembledLine, earlier: Earlier, listing: Listing
+) -> Effect:
     if name in ("b", "bl"):
         return Effect(Flow.JUMP if name == "b" else Flow.CALL, _parse_target(line))
     if name == "blx":
@@ -87,7 +89,9 @@ def _decode_thumb_branch(name: str, line: Line, earlier: Earlier, listing: Listi
     return Effect(Flow.RETURN if is_return else Flow.COMPUTED_JUMP)
 
 
-def _decode_thumb_write(name: str, line: Line, earlier: Earlier, listing: Listing) -> Effect:
+def _decode_thumb_write(
+    name: str, line: DisassembledLine, earlier: Earlier, listing: Listing
+) -> Effect:
     """Decode an instruction that is no branch, but may write `sp` or `pc`."""
     operands = _split_operands(line)
     multiple = _THUMB_MULTIPLE.fullmatch(name)
@@ -117,7 +121,7 @@ def _decode_thumb_write(name: str, line: Line, earlier: Earlier, listing: Listin
     return _NO_EFFECT
 
 
-def decode_riscv_effect(line: Line, earlier: Earlier, listing: Listing) -> Effect:
+def decode_riscv_effect(line: DisassembledLine, earlier: Earlier, listing: Listing) -> Effect:
     """Return the effect of an RV32 instruction. Raises as `decode_thumb_effect` does."""
     name = line.mnemonic
     if name.startswith(("beq", "bne", "blt", "ble", "bgt", "bge")):
@@ -135,7 +139,7 @@ def decode_riscv_effect(line: Line, earlier: Earlier, listing: Listing) -> Effec
     return Effect(pushed_bytes=amount if name == "sub" else -amount)
 
 
-def _decode_riscv_jump(line: Line, earlier: Earlier) -> Effect:
+def _decode_riscv_jump(line: DisassembledLine, earlier: Earlier) -> Effect:
     operands = _split_operands(line)
     is_direct = line.mnemonic in ("j", "jal")
     *links, base = operands if is_direct else [x for x in operands if x[0].isalpha()]
@@ -181,16 +185,16 @@ def _evaluate(operand: str, earlier: Earlier, listing: Listing) -> int:
     return (value + (1 << 31)) % (1 << 32) - (1 << 31)
 
 
-def _find_writer(register: str, earlier: Earlier, listing: Listing) -> Line:
+def _find_writer(register: str, earlier: Earlier, listing: Listing) -> DisassembledLine:
     for line in earlier:
         if register in listing.instruction_at(line.address).writes:
             return line
     raise UnboundedStack(f"{register} comes from the caller")
 
 
-def _split_operands(line: Line) -> list[str]:
+def _split_operands(line: DisassembledLine) -> list[str]:
     return re.findall(r"-?\w+", line.operands.partition(" # ")[0])
 
 
-def _parse_target(line: Line) -> int:
+def _parse_target(line: DisassembledLine) -> int:
     return int(_split_operands(line)[-1], 16)

@@ -25,14 +25,14 @@ from tinymlaas.training.model_files import (
     INPUT,
     PROBABILITIES,
     Fitted,
-    ModelFile,
     Scaler,
+    TrainedModelFile,
     add_dense,
     count_tree_bytes,
     write_graph,
 )
-from tinymlaas.training.request import Design, Request
-from tinymlaas.training.windows import Pool
+from tinymlaas.training.request import Design, TrainingRequest
+from tinymlaas.training.windows import WindowPool
 
 _ABSENT_CLASS_LOGIT = -100.0  # the logit of a class that a fold lacks
 # Each tree may have this many leaves for every tree in the forest.
@@ -47,7 +47,7 @@ _PENALTIES = np.geomspace(1e-3, 1e4, 15)
 _FEW_COLUMNS = 10
 
 
-def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+def fit_linear(design: Design, pool: WindowPool, rows: Array, effort: float) -> Fitted:
     """Fit a logistic regression to the `rows` of `pool`, or a ridge for a regression task.
 
     `effort` is not used.
@@ -69,7 +69,7 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
         weights[fitted] = model.coef_
         bias[fitted] = model.intercept_
 
-    def write() -> ModelFile:
+    def write() -> TrainedModelFile:
         graph = Graph([Tensor((1, *inputs.shape[1:]))])
         logits = add_dense(graph, graph.inputs[0], weights, bias)
         graph.outputs = [graph.add("SOFTMAX", logits, beta=1.0)]
@@ -83,7 +83,7 @@ def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
     x = scaler.apply(inputs).reshape(len(inputs), -1).astype(np.float64)
     model = RidgeCV(_PENALTIES).fit(x[rows], values[rows])
 
-    def write() -> ModelFile:
+    def write() -> TrainedModelFile:
         graph = Graph([Tensor((1, *inputs.shape[1:]))])
         bias = np.array([model.intercept_])
         graph.outputs = [add_dense(graph, graph.inputs[0], model.coef_[None], bias)]
@@ -92,7 +92,7 @@ def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
     return Fitted(lambda test_rows: model.predict(x[test_rows])[:, None], write)
 
 
-def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fitted:
+def fit_forest(design: Design, pool: WindowPool, rows: Array, request: TrainingRequest) -> Fitted:
     """Fit an extra-trees classifier or regressor of `design.size` trees to the `rows` of `pool`.
 
     The number of leaves is limited, to keep the module small. If the trees exceed the request's
@@ -119,8 +119,8 @@ def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fit
 
 
 def _fit_within_capacity(
-    model: Any, x: Array, y: Array, request: Request
-) -> Callable[[], ModelFile]:
+    model: Any, x: Array, y: Array, request: TrainingRequest
+) -> Callable[[], TrainedModelFile]:
     """Fit the forest `model` in place; return a function that writes its file.
 
     If not even one split in each tree fits, the file has the full trees, so that the compiler's
@@ -143,7 +143,7 @@ def _fit_within_capacity(
     return lambda: file
 
 
-def _write_forest(model: Any) -> ModelFile:
+def _write_forest(model: Any) -> TrainedModelFile:
     nodes = Builder(OPSETS[""])
     shape = (1, model.n_features_in_)
     classes = len(getattr(model, "classes_", ()))
@@ -161,4 +161,4 @@ def _write_forest(model: Any) -> ModelFile:
         opset_imports=[helper.make_opsetid(*opset) for opset in OPSETS.items()],
         ir_version=_IR_VERSION,
     )
-    return ModelFile(file.SerializeToString(deterministic=True), shape, ModelFormat.ONNX)
+    return TrainedModelFile(file.SerializeToString(deterministic=True), shape, ModelFormat.ONNX)

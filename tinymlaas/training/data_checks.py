@@ -16,7 +16,7 @@ from itertools import pairwise
 
 import numpy as np
 
-from tinymlaas.compression.splitting import SampleFile, hash_samples, hold_out_groups
+from tinymlaas.compression.splitting import LabelledFile, hash_samples, hold_out_groups
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
@@ -34,7 +34,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
 from tinymlaas.training.copy_families import drop_copies_of_test, group_near_copies
 from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
-from tinymlaas.training.request import Request
+from tinymlaas.training.request import TrainingRequest
 
 MIN_READINGS = 4
 MAX_AXES = 64
@@ -61,7 +61,7 @@ _MAX_COMPARED_WINDOWS = 1000  # to see whether neighbours are alike
 
 
 @dataclass(frozen=True)
-class Parts:
+class TrainTestSplit:
     """A data set split for training and testing. Each recording has one class and a group.
 
     Attributes:
@@ -108,7 +108,7 @@ class _UserSplit:
     is_detector: bool
 
 
-def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
+def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> TrainTestSplit:
     """Clean the request's recordings, and split them into a training set and a test set.
 
     Recordings are cut where their label changes, duplicates are dropped, and near copies stay on
@@ -151,7 +151,7 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     learnt_from = pooled or regrouped_training
     notes += describe_telling_levels(learnt_from, np.array([*map(class_of, learnt_from)]), data)
     relabelled = replace(data, classes=user_split.classes)
-    return Parts(
+    return TrainTestSplit(
         training=_with_groups(relabelled, regrouped_training),
         test=_with_groups(relabelled, test + user_split.anomalies),
         is_detector=user_split.is_detector,
@@ -162,7 +162,7 @@ def split_recordings(request: Request, *, has_groups: bool = True) -> Parts:
     )
 
 
-def _clean_recordings(request: Request, notes: list[str]) -> _UserSplit:
+def _clean_recordings(request: TrainingRequest, notes: list[str]) -> _UserSplit:
     """Cut recordings by label, drop duplicates and number the classes. Appends to `notes`."""
     data = request.data
     stretches = [part for recording in data.recordings for part in _split_by_label(recording, data)]
@@ -246,7 +246,7 @@ def _describe_untested_classes(
         )
 
 
-def _check_task(request: Request) -> None:
+def _check_task(request: TrainingRequest) -> None:
     data = request.data
     if (data.is_table or data.has_values) and request.normal is not None:
         raise UsageError("--normal does not go with --table or --regression: leave it out")
@@ -261,7 +261,9 @@ def _check_task(request: Request) -> None:
             raise UsageError("the values to predict are all the same: check --regression's column")
 
 
-def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
+def split_into_folds(
+    parts: TrainTestSplit, seed: int
+) -> tuple[TrainTestSplit, list[TrainTestSplit]]:
     """Return a split that trains on all `pooled` recordings, and cross-validation folds.
 
     Each recording is tested in one fold. A detector's anomalies are distributed among the folds.
@@ -271,7 +273,7 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
     anomalies = [recording for recording in parts.test.recordings if _is_anomaly(recording, parts)]
     everything = _with_groups(parts.test, [*pooled, *anomalies])
 
-    def make_parts(training: Sequence[Recording], test: Sequence[Recording]) -> Parts:
+    def make_parts(training: Sequence[Recording], test: Sequence[Recording]) -> TrainTestSplit:
         divided, _ = _divide_single_groups(training, everything)
         tested = replace(everything, recordings=test)
         return replace(parts, training=_with_groups(everything, divided), test=tested, pooled=())
@@ -291,7 +293,7 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
     return make_parts(pooled, anomalies), result
 
 
-def add_test_to_training(parts: Parts) -> Parts:
+def add_test_to_training(parts: TrainTestSplit) -> TrainTestSplit:
     """Return a split that also trains on the held-out recordings, except a detector's anomalies."""
     test_recordings = [
         recording for recording in parts.test.recordings if not _is_anomaly(recording, parts)
@@ -300,7 +302,7 @@ def add_test_to_training(parts: Parts) -> Parts:
     return replace(parts, training=_with_groups(parts.training, recordings))
 
 
-def _is_anomaly(recording: Recording, parts: Parts) -> bool:
+def _is_anomaly(recording: Recording, parts: TrainTestSplit) -> bool:
     return parts.is_detector and class_of(recording) != _NORMAL
 
 
@@ -393,7 +395,7 @@ def _drop_duplicates(
 
 
 def _choose_classes(
-    request: Request, training: Sequence[Recording], notes: list[str]
+    request: TrainingRequest, training: Sequence[Recording], notes: list[str]
 ) -> tuple[dict[int, int], tuple[str, ...], bool]:
     """Choose the classes to learn: those in `training`, or "normal" and "anomaly" for a detector.
 
@@ -419,7 +421,7 @@ def _choose_classes(
     return {label: int(label != normal) for label in range(len(names))}, ("normal", "anomaly"), True
 
 
-def _check_shapes(request: Request, axes: int, outputs: int) -> None:
+def _check_shapes(request: TrainingRequest, axes: int, outputs: int) -> None:
     max_axes = MAX_COLUMNS if request.data.is_table else MAX_AXES
     if axes > max_axes:
         raise UsageError(f"a reading has {axes:,} values: choose up to {max_axes:,} with --columns")
@@ -540,7 +542,7 @@ def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
     rank = np.random.default_rng(seed).permutation(groups.max() + 1)[groups]
     order = np.argsort(rank, kind="stable")
     order = order.repeat(repeats[order])
-    file = SampleFile([], "", classes, groups=groups)
+    file = LabelledFile([], "", classes, groups=groups)
     test_rows = hold_out_groups(file, order, int(_TEST_SHARE * len(order)))
     return np.asarray(order[:0] if test_rows is None else order[test_rows])
 

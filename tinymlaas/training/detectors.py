@@ -14,9 +14,15 @@ from tinymlaas.evaluate.anomalies import FALSE_ALARMS, threshold_for_false_alarm
 from tinymlaas.graph import FLOAT, Graph, Tensor, constant, indices
 from tinymlaas.models.arrays import Array
 from tinymlaas.training.filters import add_average
-from tinymlaas.training.model_files import ModelFile, Scaler, add_dense, run_graph, write_graph
+from tinymlaas.training.model_files import (
+    Scaler,
+    TrainedModelFile,
+    add_dense,
+    run_graph,
+    write_graph,
+)
 from tinymlaas.training.request import Design
-from tinymlaas.training.windows import Pool
+from tinymlaas.training.windows import WindowPool
 
 FAMILIES = ("distance", "variogram")
 THRESHOLD = 0.5
@@ -57,7 +63,7 @@ def _build_summary(design: Design, shape: tuple[int, ...]) -> Graph:
 
 
 @dataclass(frozen=True)
-class Detector:
+class PrototypeDetector:
     """A fitted anomaly detector, which measures the distance to the nearest normal prototype.
 
     Attributes:
@@ -92,7 +98,7 @@ class Detector:
         """Return the squared distance of each of `inputs` from what is normal."""
         return run_graph(self._build(), self.scaler.apply(inputs))[:, 0]
 
-    def write(self, limit: float) -> ModelFile:
+    def write(self, limit: float) -> TrainedModelFile:
         """Write a model whose score rises from 0 to 1, and is `THRESHOLD` at the distance `limit`.
 
         The limit is one of the model's constants, so an update of the weights updates it too.
@@ -104,7 +110,7 @@ class Detector:
         return write_graph(graph, self.scaler, output="anomaly")
 
 
-def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
+def fit_detector(design: Design, pool: WindowPool, rows: Array) -> PrototypeDetector:
     """Fit an anomaly detector to the normal windows at `rows`: k-means centres and a whitening."""
     inputs = pool.inputs(design)[rows]
     scaler = Scaler.fit(inputs)
@@ -122,7 +128,7 @@ def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
     # With few samples the prototypes repeat, so that the design keeps its shapes.
     centres = np.resize(clusters.cluster_centers_, (design.size, x.shape[1]))
     centres -= centres @ directions.T * shrinking @ directions
-    return Detector(design, inputs.shape[1:], scaler, directions, shrinking, centres)
+    return PrototypeDetector(design, inputs.shape[1:], scaler, directions, shrinking, centres)
 
 
 def choose_limit(distances: Array) -> float:

@@ -23,15 +23,15 @@ from tinymlaas.graph.operators import ACTIVATION, FUSED, SAME, VALID
 from tinymlaas.models.arrays import Array
 from tinymlaas.training.model_files import (
     Fitted,
-    ModelFile,
     Scaler,
+    TrainedModelFile,
     add_dense,
     complete_graph,
     run_graph,
     write_graph,
 )
 from tinymlaas.training.request import Design
-from tinymlaas.training.windows import Pool, balance_weights
+from tinymlaas.training.windows import WindowPool, balance_weights
 
 MAX_FILTERS = 3072
 _SCALES = 8
@@ -198,7 +198,7 @@ class _Features:
     which scales the ridge's outputs to logits.
     """
 
-    def __init__(self, design: Design, few: bool, pool: Pool) -> None:
+    def __init__(self, design: Design, few: bool, pool: WindowPool) -> None:
         inputs = pool.inputs(design)
         random = np.random.default_rng(pool.seed)
         self.scaler = Scaler.fit(inputs)
@@ -269,7 +269,7 @@ def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[A
     return solved[:-1].T, solved[-1] * unit**0.5
 
 
-def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
+def _tune_ridge(x: Array, pool: WindowPool, step: int) -> tuple[float, float, float]:
     """Cross-validate the ridge; return the best Brier score, its penalty and its logit scale.
 
     `x` has every `step`-th row of `pool`.
@@ -292,7 +292,7 @@ def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
     return min(trials)
 
 
-def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+def fit_filters(design: Design, pool: WindowPool, rows: Array, effort: float) -> Fitted:
     """Fit a ridge classifier on random convolution filters to the `rows` of `pool`.
 
     The less useful half of the filters is dropped repeatedly, until about `design.size` are left.
@@ -327,7 +327,7 @@ def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
         ]
         kept_filters = np.sort(np.take_along_axis(kept_filters, best, axis=1), axis=1)
 
-    def write() -> ModelFile:
+    def write() -> TrainedModelFile:
         inputs = pool.inputs(design)
         banks = [
             bank.keep(bank_filters % bank_size)

@@ -25,7 +25,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import open_reference
 from tinymlaas.quantise import mixed_graph
 from tinymlaas.samples.readers.naming import REAL_READINGS
-from tinymlaas.training.request import Design, Request
+from tinymlaas.training.request import Design, TrainingRequest
 
 INPUT = REAL_READINGS
 PROBABILITIES = "probabilities"
@@ -37,7 +37,7 @@ _MAX_SCALER_VALUES = 1 << 20
 
 
 @dataclass(frozen=True)
-class ModelFile:
+class TrainedModelFile:
     """A trained model as the bytes of a TFLite or ONNX file, with its float32 input's `shape`.
 
     `notes` are remarks for the user about how it was trained.
@@ -64,7 +64,7 @@ class Fitted:
     """
 
     score: Callable[[Array], Array]
-    write: Callable[[], ModelFile]
+    write: Callable[[], TrainedModelFile]
 
 
 @dataclass(frozen=True)
@@ -151,10 +151,10 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
 
 def write_graph(
     graph: Graph, scaler: Scaler, calibration: Array | None = None, output: str = PROBABILITIES
-) -> ModelFile:
+) -> TrainedModelFile:
     """Return `graph` as a TFLite file with input scaling; as int8 if `calibration` is given."""
     full_graph = complete_graph(graph, scaler, calibration)
-    return ModelFile(to_tflite.write(full_graph, [INPUT, output]), graph.inputs[0].shape)
+    return TrainedModelFile(to_tflite.write(full_graph, [INPUT, output]), graph.inputs[0].shape)
 
 
 @dataclass(frozen=True)
@@ -174,7 +174,7 @@ class Needs:
         return {"cycles": self.cycles, "flash_bytes": self.flash_bytes, "ram_bytes": self.ram_bytes}
 
 
-def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
+def list_excesses(needs: Needs, request: TrainingRequest) -> list[tuple[float, str]]:
     """List the limits on cycles, flash and RAM that `needs`, plus a safety margin, exceed.
 
     Each entry has the ratio of the need to the limit, and a description. The capacity for trees is
@@ -199,7 +199,7 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
     return excesses
 
 
-def fits_in_memory(needs: Needs, request: Request) -> bool:
+def fits_in_memory(needs: Needs, request: TrainingRequest) -> bool:
     """Return whether `needs` are within the request's flash and RAM limits, ignoring cycles."""
     return not list_excesses(replace(needs, cycles=0), request)
 
@@ -209,7 +209,7 @@ def has_fpu(target: CapabilityClass) -> bool:
     return target.core.hosted or target.fpu is not Fpu.NONE
 
 
-def count_tree_bytes(file: ModelFile, target: CapabilityClass) -> int:
+def count_tree_bytes(file: TrainedModelFile, target: CapabilityClass) -> int:
     """Return how much of an updatable module's capacity the forest in `file` takes on `target`."""
     default_switches = switches.parse({})
     program = pipeline.to_program(
@@ -227,7 +227,7 @@ def count_tree_bytes(file: ModelFile, target: CapabilityClass) -> int:
     return packed["trees"].nbytes
 
 
-def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
+def estimate_needs(file: TrainedModelFile, design: Design, request: TrainingRequest) -> Needs:
     """Estimate the cycles, flash and RAM that the model `file` needs on the requested board.
 
     For a streaming model, the cycles are those of one call.

@@ -8,14 +8,14 @@ import numpy as np
 
 from tinymlaas.compression import distillation, initialisation, network, running
 from tinymlaas.compression.architectures import DESIGNS, Generator
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.time_axis import TimeLayout
 from tinymlaas.compression.variation import vary_along_time
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
-from tinymlaas.training.model_files import Fitted, ModelFile, Scaler, write_graph
+from tinymlaas.training.model_files import Fitted, Scaler, TrainedModelFile, write_graph
 from tinymlaas.training.request import Design
-from tinymlaas.training.windows import Pool, balance_weights
+from tinymlaas.training.windows import WindowPool, balance_weights
 
 FAMILIES = {family.name: family for family in DESIGNS}
 _STEPS = 900
@@ -31,7 +31,7 @@ DISTILLATION_TEMPERATURE = 2.0
 class _Examples:
     """A source of augmented training windows with labels. All classes are drawn equally often."""
 
-    def __init__(self, x: Array, pool: Pool, rows: Array, classes: int) -> None:
+    def __init__(self, x: Array, pool: WindowPool, rows: Array, classes: int) -> None:
         self._x = x[:, None]
         self._random = np.random.default_rng(pool.seed)
         self._answers = (
@@ -45,7 +45,7 @@ class _Examples:
         self.inputs = self.draw((), 256, self._random)[:1]
 
     def draw(
-        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+        self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
         rows = self._random.choice(len(self._x), count, p=self._shares)
         varied = vary_along_time(self._x[rows], self._random, stretch=True)
@@ -76,7 +76,7 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
     return generator.generate(FAMILIES[design.family], design.size)
 
 
-def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+def fit_network(design: Design, pool: WindowPool, rows: Array, effort: float) -> Fitted:
     """Train a small convolutional classifier on the `rows` of `pool`, with augmentation.
 
     `effort` scales the number of training steps; 1 is a full training.
@@ -90,7 +90,7 @@ def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
     model = initialisation.standardise(model, examples.inputs, [np.zeros(0)])
     affordable = _MAX_WORK / distillation.estimate_step_work(None, model, batch)
     steps = round(min(effort * min(_STEPS, affordable), _EPOCHS * len(rows) / batch))
-    term = Term(model.heads[0])
+    term = DivergenceTerm(model.heads[0])
     steps = max(steps, _MIN_STEPS)
     model = distillation.distil_student(
         examples, model, [(term, term)], steps, lambda _: None, distillation.NEW_RATE, batch
@@ -100,7 +100,7 @@ def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitte
         test_inputs = scaler.apply(inputs[test_rows], int8=design.int8)[:, None]
         return running.run_in_batches(model, [test_inputs], [term.head.value])[0][:, 0]
 
-    def write() -> ModelFile:
+    def write() -> TrainedModelFile:
         return write_graph(
             network.to_graph(model)[0], scaler, inputs[rows] if design.int8 else None
         )

@@ -69,7 +69,7 @@ class Design(Model):
 
 
 @dataclass(frozen=True)
-class Request:
+class TrainingRequest:
     """Recordings to learn from, and the limits that the module must meet.
 
     With fewer than two classes, the result is an anomaly detector.
@@ -116,7 +116,7 @@ class Request:
 
 
 @dataclass(frozen=True)
-class Samples:
+class LabelledWindows:
     """Windows `x` in the form that the module takes, with their `labels` and `groups`."""
 
     x: Array
@@ -139,7 +139,7 @@ class WrongAnswer:
 
 
 @dataclass(frozen=True)
-class Result:
+class TrainingResult:
     """A trained model, with what `compile` needs to make its module.
 
     Attributes:
@@ -165,6 +165,6 @@ class Result:
     threshold: float | None
     design: Design
     report: TrainingReport
-    test: Samples
+    test: LabelledWindows
     notes: tuple[str, ...] = ()
     wrong_answers: tuple[WrongAnswer, ...] = ()

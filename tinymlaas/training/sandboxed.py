@@ -22,7 +22,7 @@ from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.training.packing import unpack_data_set
-from tinymlaas.training.request import Design, Request, Result
+from tinymlaas.training.request import Design, TrainingRequest, TrainingResult
 from tinymlaas.training.units import measure_means, measure_rms
 from tinymlaas.training.verdict import add_verdict
 
@@ -71,8 +71,8 @@ def train(
     )
 
 
-def make_request(data: DataSet, goal: TrainingGoal) -> Request:
-    """Convert a training `goal` and its `data` into the `Request` for the model search.
+def make_request(data: DataSet, goal: TrainingGoal) -> TrainingRequest:
+    """Convert a training `goal` and its `data` into the `TrainingRequest` for the model search.
 
     Raises:
         UsageError: the design that is to be kept is unknown to this version, or options conflict.
@@ -86,7 +86,7 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
         design = None if training.design is None else Design.model_validate(training.design)
     except ValidationError:
         raise UsageError("the module was trained by a newer tinymlaas: upgrade tinymlaas") from None
-    return Request(
+    return TrainingRequest(
         data,
         goal.target,
         goal.timing,
@@ -154,14 +154,14 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     return TrainedFiles(TrainedModel.model_validate(facts), model, samples)
 
 
-def _find_held_out(data: DataSet, result: Result) -> str:
+def _find_held_out(data: DataSet, result: TrainingResult) -> str:
     if any(map(Code.CLASS_FROM_ONE_GROUP.matches, result.notes)):
         return "parts"
     are_files = len(data.groups) > 1 and not has_named_groups(data)
     return "files" if are_files else "groups"
 
 
-def _with_names(result: Result, data: DataSet) -> bytes:
+def _with_names(result: TrainingResult, data: DataSet) -> bytes:
     """Return the model's file with its class names, axes and rate embedded, for the C header."""
     readings = Readings(
         axes=result.design.axes,

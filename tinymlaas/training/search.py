@@ -32,7 +32,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
 )
 from tinymlaas.training import classical, detectors, filters, networks
 from tinymlaas.training.data_checks import (
-    Parts,
+    TrainTestSplit,
     add_test_to_training,
     split_into_folds,
     split_recordings,
@@ -44,18 +44,24 @@ from tinymlaas.training.front_ends import ASSUMED_RATE, compute_inputs, to_modul
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (
     Fitted,
-    ModelFile,
     Needs,
+    TrainedModelFile,
     estimate_needs,
     fits_in_memory,
     has_fpu,
     list_excesses,
 )
 from tinymlaas.training.previews import find_wrong_answers
-from tinymlaas.training.request import Design, Progress, Request, Result, Samples
+from tinymlaas.training.request import (
+    Design,
+    LabelledWindows,
+    Progress,
+    TrainingRequest,
+    TrainingResult,
+)
 from tinymlaas.training.windows import (
     FOLDS,
-    Pool,
+    WindowPool,
     balance_weights,
     choose_padding,
     cut_test_windows,
@@ -65,7 +71,7 @@ from tinymlaas.training.windows import (
     propose_lengths,
 )
 
-_FITS: dict[str, Callable[[Design, Pool, Array, float], Fitted]] = {
+_FITS: dict[str, Callable[[Design, WindowPool, Array, float], Fitted]] = {
     "linear": classical.fit_linear,
     "filters": filters.fit_filters,
     **dict.fromkeys(networks.FAMILIES, networks.fit_network),
@@ -112,7 +118,7 @@ class _Trial:
     """
 
     design: Design
-    pool: Pool
+    pool: WindowPool
     needs: Needs | None = None
     fits: bool = True
     folds_done: int = 0
@@ -178,7 +184,11 @@ class _Search:
     """
 
     def __init__(
-        self, request: Request, parts: Parts, progress: Progress, final: _Search | None = None
+        self,
+        request: TrainingRequest,
+        parts: TrainTestSplit,
+        progress: Progress,
+        final: _Search | None = None,
     ) -> None:
         self._request = request
         self._parts = parts
@@ -188,13 +198,15 @@ class _Search:
         self._needs: dict[tuple[str, int], Needs] = {} if final is None else final._needs
         self.trials: list[_Trial] = []
 
-    def cut_pool(self, length: int, max_windows: int | None = None, copies: int = 1) -> Pool:
+    def cut_pool(self, length: int, max_windows: int | None = None, copies: int = 1) -> WindowPool:
         """Cut the training data into windows of `length` readings; keep about `max_windows`."""
         parts = self._parts
         cut = cut_training_windows(
             parts.training, length, hides_lengths=parts.hides_lengths, copies=copies
         )
-        pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values, parts.by_time)
+        pool = WindowPool(
+            cut.x, cut.labels, cut.groups, self._request.seed, cut.values, parts.by_time
+        )
         if max_windows is None:
             return pool
         return pool.subsample(
@@ -391,7 +403,7 @@ class _Search:
             )
             results = intervals.delong_placements(normal, faulty_distances)[0]
             trial.distances = np.concatenate([trial.distances, normal])
-            write: Callable[[], ModelFile] = partial(detector.write, 1.0)
+            write: Callable[[], TrainedModelFile] = partial(detector.write, 1.0)
         else:
             fitted = self._fit_model(design, pool, fit, _TRIAL_EFFORT * self._request.effort)
             write = fitted.write
@@ -409,12 +421,12 @@ class _Search:
         if trial.needs is None:
             self._estimate(trial, write())
 
-    def _fit_model(self, design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+    def _fit_model(self, design: Design, pool: WindowPool, rows: Array, effort: float) -> Fitted:
         if design.family == "forest":  # the only family whose size depends on the data
             return classical.fit_forest(design, pool, rows, self._request)
         return _FITS[design.family](design, pool, rows, effort)
 
-    def _estimate(self, trial: _Trial, file: ModelFile) -> None:
+    def _estimate(self, trial: _Trial, file: TrainedModelFile) -> None:
         try:
             needs = estimate_needs(file, trial.design, self._request)
         except TooBigToAddress:
@@ -428,7 +440,7 @@ class _Search:
         is_kept = self._request.design is not None
         trial.fits = is_kept or not list_excesses(trial.needs, self._request)
 
-    def train_fully(self, trial: _Trial) -> tuple[ModelFile, Pool]:
+    def train_fully(self, trial: _Trial) -> tuple[TrainedModelFile, WindowPool]:
         """Train `trial`'s design on all training windows; return the model and those windows."""
         design = trial.design
         self._progress(f"training {design.description}", 0.7)
@@ -448,7 +460,9 @@ class _Search:
         return file, pool
 
 
-def train_model(request: Request, progress: Progress = lambda activity, share: None) -> Result:
+def train_model(
+    request: TrainingRequest, progress: Progress = lambda activity, share: None
+) -> TrainingResult:
     """Search for a window, features and a model within the limits; then train and test it.
 
     Of models that score about equally, the fastest wins. With too few people or recordings for a
@@ -531,7 +545,7 @@ def train_model(request: Request, progress: Progress = lambda activity, share: N
         **figures,
     )
     meaning = Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES
-    return Result(
+    return TrainingResult(
         model=file.data,
         format=file.format,
         features=design.features,
@@ -540,7 +554,9 @@ def train_model(request: Request, progress: Progress = lambda activity, share: N
         threshold=detectors.THRESHOLD if parts.is_detector else None,
         design=design,
         report=report,
-        test=Samples(to_module_input(design.features, samples.x), samples.labels, samples.groups),
+        test=LabelledWindows(
+            to_module_input(design.features, samples.x), samples.labels, samples.groups
+        ),
         notes=(*_list_notes(request, parts, design, report), *file.notes),
         wrong_answers=tuple(
             wrong_answer
@@ -551,7 +567,11 @@ def train_model(request: Request, progress: Progress = lambda activity, share: N
 
 
 def _test_fold(
-    request: Request, fold: Parts, final: _Search, fallback: Design, tell: Callable[[], None]
+    request: TrainingRequest,
+    fold: TrainTestSplit,
+    final: _Search,
+    fallback: Design,
+    tell: Callable[[], None],
 ) -> tuple[Array, Windows]:
     """Run the whole search on one `fold`; return its model's outputs and its test windows.
 
@@ -564,7 +584,7 @@ def _test_fold(
 
 
 def _test_design(
-    request: Request, splits: Sequence[Parts], final: _Search, design: Design
+    request: TrainingRequest, splits: Sequence[TrainTestSplit], final: _Search, design: Design
 ) -> dict[str, Any]:
     """Train `design` on each of the `splits`, and return the figures of all their tests."""
     fixed_request = replace(request, design=design)
@@ -573,7 +593,7 @@ def _test_design(
 
 
 def _test_known_groups(
-    request: Request, parts: Parts, final: _Search, design: Design
+    request: TrainingRequest, parts: TrainTestSplit, final: _Search, design: Design
 ) -> Interval | None:
     """Return a new classifier's accuracy on the latest recordings of the groups that train it."""
     if request.design or request.has_test or design.outputs == 1:
@@ -589,7 +609,7 @@ def _test_known_groups(
 
 
 def _run_test(
-    request: Request, parts: Parts, design: Design, file: ModelFile
+    request: TrainingRequest, parts: TrainTestSplit, design: Design, file: TrainedModelFile
 ) -> tuple[Array, Windows]:
     """Return the outputs of `file` for the test's windows, and those windows."""
     test = cut_test_windows(parts, design.window)
@@ -600,7 +620,7 @@ def _run_test(
 
 
 def _list_notes(
-    request: Request, parts: Parts, design: Design, report: TrainingReport
+    request: TrainingRequest, parts: TrainTestSplit, design: Design, report: TrainingReport
 ) -> list[str]:
     notes = list(parts.notes)
     if parts.hides_lengths:

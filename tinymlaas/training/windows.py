@@ -18,7 +18,7 @@ from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, Windows, class_of
-from tinymlaas.training.data_checks import Parts
+from tinymlaas.training.data_checks import TrainTestSplit
 from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs
 from tinymlaas.training.request import Design
@@ -48,7 +48,7 @@ _SMALL_POOL_WINDOWS = 300
 _T = TypeVar("_T")
 
 
-def choose_padding(parts: Parts, window: int | None) -> Parts:
+def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
     """Return `parts` with the rule for takes of unequal length; `window` is the user's, if any.
 
     Takes stay whole if a class of events is longer than the shortest class, or if a class cannot
@@ -88,7 +88,7 @@ def _list_usual_lengths(data: DataSet) -> list[int]:
     return list(_FAST_READINGS if data.rate else _UNTIMED_READINGS)
 
 
-def propose_lengths(parts: Parts) -> list[int]:
+def propose_lengths(parts: TrainTestSplit) -> list[int]:
     """Return the window lengths to try, in readings, from the rate and the recordings' lengths."""
     if parts.event_length:
         return [parts.event_length]
@@ -189,7 +189,7 @@ def cut_training_windows(
     return _pad_windows(cut, np.min(matched, axis=0), data)
 
 
-def cut_test_windows(parts: Parts, length: int) -> Windows:
+def cut_test_windows(parts: TrainTestSplit, length: int) -> Windows:
     """Cut the test windows, with no more unpadded readings than the training windows have."""
     test = parts.test
     if parts.is_detector:
@@ -203,7 +203,7 @@ def cut_test_windows(parts: Parts, length: int) -> Windows:
     return _pad_windows(cut, np.minimum(sizes, longest), test)
 
 
-def _find_shortest_testable(parts: Parts, length: int) -> int:
+def _find_shortest_testable(parts: TrainTestSplit, length: int) -> int:
     """Return the minimum length, in readings, of an anomalous recording that can be tested.
 
     A shorter one needs more padding than the normal recordings, which would itself seem anomalous.
@@ -211,7 +211,7 @@ def _find_shortest_testable(parts: Parts, length: int) -> int:
     return min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
 
 
-def describe_untested_anomalies(parts: Parts, length: int) -> list[str]:
+def describe_untested_anomalies(parts: TrainTestSplit, length: int) -> list[str]:
     """Return a note if some anomalies are too short to be tested with windows of `length`."""
     sizes = [len(x.readings) for x in parts.test.recordings if parts.is_detector and class_of(x)]
     least = _find_shortest_testable(parts, length)
@@ -278,7 +278,7 @@ def balance_weights(labels: Array) -> Array:
 
 
 @dataclass(frozen=True, eq=False)
-class Pool:
+class WindowPool:
     """The training windows `x` with their `labels` and `groups`, and a cache of their features.
 
     A group is a person, machine or recording. `values` are a regression's targets.
@@ -293,7 +293,7 @@ class Pool:
     by_time: bool = False
     _results: dict[Hashable, Any] = field(default_factory=dict, init=False)
 
-    def subsample(self, count: int) -> Pool:
+    def subsample(self, count: int) -> WindowPool:
         """Return a pool of up to `count` random windows; the commonest classes lose some first."""
         if count >= len(self.x):
             return self

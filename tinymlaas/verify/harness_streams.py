@@ -48,7 +48,7 @@ class Commands:
 
 
 @dataclass(frozen=True)
-class Measurement:
+class MeasuredCall:
     """One measured call: its status, elapsed counter ticks, and stack depth in bytes."""
 
     status: int
@@ -70,9 +70,9 @@ class HarnessOutput:
     guard has changed, or 0. `arenas` are those that it has asked to be shown.
     """
 
-    empty: Measurement
-    init: Measurement
-    samples: tuple[Measurement, ...]
+    empty: MeasuredCall
+    init: MeasuredCall
+    samples: tuple[MeasuredCall, ...]
     outputs: tuple[tuple[Array, ...], ...]
     offsets: tuple[int, ...] = ()
     trespasses: tuple[int, ...] = ()
@@ -143,7 +143,7 @@ def decode(
         raise BrokenStream(f"{len(stream)} bytes")
     *starts, _ = list_boundaries(outputs, tensors, arena_sizes or [0] * samples)
     empty, init, *measured = (
-        Measurement(*_MEASUREMENT.unpack_from(stream, start))
+        MeasuredCall(*_MEASUREMENT.unpack_from(stream, start))
         for start in (0, _MEASUREMENT.size, *starts)
     )
     return HarnessOutput(

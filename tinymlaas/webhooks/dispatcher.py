@@ -22,7 +22,7 @@ from pydantic import ValidationError
 
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.errors import BrokerError
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract import wire
 from tinymlaas.contract.base import Model
@@ -34,7 +34,7 @@ from tinymlaas.contract.webhooks import WebhookDelivery
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.webhooks import queues
 from tinymlaas.webhooks.events import to_webhook_event
-from tinymlaas.webhooks.registry import RegisteredWebhook, Registry
+from tinymlaas.webhooks.registry import RegisteredWebhook, WebhookRegistry
 from tinymlaas.webhooks.sending import Answer, post, signed_headers
 
 # Each tenant has its own threads and a share of the prefetch, so a slow server delays nobody else.
@@ -64,7 +64,7 @@ class Dispatcher:
         self,
         url: str,
         names: Names,
-        registry: Registry,
+        registry: WebhookRegistry,
         count: Callable[[str], None],
         removed: Collection[str] = (),
     ) -> None:
@@ -227,7 +227,7 @@ class Dispatcher:
 
     def _publish(self, to: str, attempt: _Attempt) -> None:
         body = attempt.model_dump_json().encode()
-        message = Message("", to, body, content_type="application/json")
+        message = OutgoingMessage("", to, body, content_type="application/json")
         self._publisher.publish_and_wait(message, _CONFIRM_SECONDS)
 
 

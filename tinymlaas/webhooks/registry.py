@@ -57,7 +57,7 @@ class _Failure(Model):
     disabled: bool
 
 
-class Registry:
+class WebhookRegistry:
     """All tenants' webhooks. Methods raise StoreError if the store fails."""
 
     def __init__(self, store: ObjectStore, allowed: AllowedHosts) -> None:

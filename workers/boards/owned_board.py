@@ -35,7 +35,7 @@ from tinymlaas.workers.boards.images import Images, Runnable
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 
 if TYPE_CHECKING:
-    from tinymlaas.verify.probe.board import Board
+    from tinymlaas.verify.probe.board import ProbedBoard
 
 _CLOCK_PERCENT = 4  # a clock is measured to about 2%, so two readings differ by twice that
 _NO_COUNTER = "the core has no counter for its cycles"
@@ -208,7 +208,7 @@ class OwnedBoard:
                     )
 
     @contextmanager
-    def _connect_and_self_test(self) -> Iterator[Board]:
+    def _connect_and_self_test(self) -> Iterator[ProbedBoard]:
         """Halt the board and run known code on it. Any failure of the board becomes `problem`."""
         if self._closed:
             raise _TaskStopped
@@ -242,7 +242,7 @@ class OwnedBoard:
 
     def _time_all_modules(
         self,
-        board: Board,
+        board: ProbedBoard,
         runnable: Mapping[str, Runnable],
         place: TimingContext,
         results: _Results,
@@ -298,7 +298,9 @@ class OwnedBoard:
                 return alike, stored_times
         return conditions, {}
 
-    def _verify_and_count_cycles(self, board: Board, module: Runnable, place: TimingContext) -> int:
+    def _verify_and_count_cycles(
+        self, board: ProbedBoard, module: Runnable, place: TimingContext
+    ) -> int:
         """Run the golden inputs, check the outputs, and return the cycles of the first input."""
         progress = _Checkpoints(lambda: self._raise_if_cancelled(place))
         board_run = verify_image(

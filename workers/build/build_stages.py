@@ -95,13 +95,13 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
 from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.verification_stages import (
-    Evidence,
+    LinkAndRunOutcome,
     VerificationStages,
     archive_members,
     to_utf8,
 )
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.interface import CalibratingCompiler, Compiler, Output
+from tinymlaas.workers.compilers.interface import CalibratingCompiler, Compiler, CompilerOutput
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
 _MAX_NOTE_CHARS = 4000
@@ -287,7 +287,7 @@ class Stages:
         normal: UserFile,
         compiled: Compiled,
         library: Library,
-        evidence: Evidence,
+        evidence: LinkAndRunOutcome,
     ) -> AnomalyThreshold:
         from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 
@@ -331,9 +331,9 @@ class Stages:
 
     def _pack_module(
         self,
-        output: Output,
+        output: CompilerOutput,
         library: Library,
-        evidence: Evidence,
+        evidence: LinkAndRunOutcome,
         threshold: AnomalyThreshold | None,
     ) -> BuiltModule:
         """Pack the module, with golden vectors if the reference has run."""
@@ -380,7 +380,9 @@ class Stages:
             movable_weights=movable,
         )
 
-    def _make_record(self, evidence: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
+    def _make_record(
+        self, evidence: LinkAndRunOutcome, threshold: AnomalyThreshold | None
+    ) -> ModuleRecord:
         job = self._job
         read_by_us = self._converted or self._description.name in WITH_OUR_ONNX_READER
         is_static = any(use.name in STATIC_ROUNDING for use in job.task.summary.operators)
@@ -409,7 +411,7 @@ class Stages:
             updatable=self._updatable.code if self._updatable else None,
         )
 
-    def _other_abi_library(self, output: Output, library: Library) -> dict[str, bytes]:
+    def _other_abi_library(self, output: CompilerOutput, library: Library) -> dict[str, bytes]:
         """Return the library for firmware with the other float ABI, if the target has two.
 
         A library of hundreds of kernel sources is not compiled twice; its user has the sources.
@@ -439,7 +441,7 @@ class Stages:
         )
         self._progress.stage(name, stage)
 
-    def _compile(self, data: bytes) -> Output:
+    def _compile(self, data: bytes) -> CompilerOutput:
         """Run the compiler on the model file `data`, and check its output.
 
         The model is first converted or unrolled if the compiler needs that. If the compiler takes
@@ -473,10 +475,14 @@ class Stages:
         if self._converted:
             if output.compiled.unlinked:
                 raise UnsupportedModel(f"does not read {self._task.format} models")
-            output = Output(restore_tensor_names(output.compiled, original_summary), output.files)
+            output = CompilerOutput(
+                restore_tensor_names(output.compiled, original_summary), output.files
+            )
         # The visible tensors are those of a rewritten model, or the wrapper will move them.
         if wraps or data is not original_data:
-            output = Output(output.compiled.model_copy(update={"visible": ()}), output.files)
+            output = CompilerOutput(
+                output.compiled.model_copy(update={"visible": ()}), output.files
+            )
         output = place_weights(output, self._task)
         if wraps:
             self.estimate = None  # it was that of the bare network
@@ -489,7 +495,7 @@ class Stages:
         check_resources(output.compiled)
         return output
 
-    def _call_compiler(self, task: CompileTask, data: bytes) -> Output:
+    def _call_compiler(self, task: CompileTask, data: bytes) -> CompilerOutput:
         compiler = self._compiler
         if not self._calibration:
             return compiler.compile(task, data)
@@ -502,7 +508,9 @@ class Stages:
         task, samples = attach_calibration(task, self._calibration)
         return compiler.compile_with_files(task, data, samples)
 
-    def _manifest(self, compiled: Compiled, library: Library, evidence: Evidence) -> ModuleManifest:
+    def _manifest(
+        self, compiled: Compiled, library: Library, evidence: LinkAndRunOutcome
+    ) -> ModuleManifest:
         return ModuleManifest(
             name=self._task.name,
             action_digest=self._job.action_digest,

@@ -16,7 +16,7 @@ from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.build.sample_answers import SampleAnswers
 from tinymlaas.workers.build.side_work import RunIfIdle
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,7 @@ class BuildTools:
         run_if_idle: Lends an idle processor to a build. A farm's worker has none to lend.
     """
 
-    compilers: Registry
+    compilers: CompilerRegistry
     store: ObjectStore
     signer: Signer
     toolchain_cache: Path

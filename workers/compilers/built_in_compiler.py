@@ -22,7 +22,7 @@ from tinymlaas.sandbox.job_files import Files
 from tinymlaas.sandbox.shared_calls import PartialKey, call_shared
 from tinymlaas.targets import esp32_p4, simulator_choice, xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
-from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output
+from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, CompilerOutput
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
@@ -176,7 +176,7 @@ class BuiltInCompiler:
             imports=self._modules_to_preload(tasks[0]),
         )
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
         ahead = self._compiled_ahead
         description = self.describe()

@@ -21,9 +21,14 @@ from tinymlaas.models.tflite.shape_signatures import strip
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers import plugin_progress
-from tinymlaas.workers.compilers.external_job import JobEnd, run_program
+from tinymlaas.workers.compilers.external_job import ProgramEnd, run_program
 from tinymlaas.workers.compilers.folder_digest import folder_digest
-from tinymlaas.workers.compilers.interface import EXIT_UNSUPPORTED, RUN_FILE, Output, task_files
+from tinymlaas.workers.compilers.interface import (
+    EXIT_UNSUPPORTED,
+    RUN_FILE,
+    CompilerOutput,
+    task_files,
+)
 from tinymlaas.workers.compilers.output_check import (
     parse,
     read_compiled,
@@ -151,11 +156,11 @@ class CommandCompiler:
         answer = self._query_program("estimate", self._task_files(task, model))
         return parse(Estimate, answer, f"{self.name}: estimate")
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         """Run the external compiler on `task` in the sandbox, and return its validated output."""
         return self.compile_with_files(task, model, {})
 
-    def compile_with_files(self, task: CompileTask, model: bytes, files: Files) -> Output:
+    def compile_with_files(self, task: CompileTask, model: bytes, files: Files) -> CompilerOutput:
         """Run the external compiler on `task`, with further `files` beside the model."""
         input_files = files | self._task_files(task, model)
         ended = self._run("compile", WorkKind.COMPILE, self._compile_seconds, input_files)
@@ -166,7 +171,7 @@ class CommandCompiler:
         compiled = output.compiled
         # A compiler need not declare what the model shows, unless its init has the reset's name.
         if task.summary.stateful and compiled.init not in (None, f"{task.name}_reset"):
-            return Output(compiled.model_copy(update={"stateful": True}), output.files)
+            return CompilerOutput(compiled.model_copy(update={"stateful": True}), output.files)
         return output
 
     def run(self, task: RunTask, files: Files) -> tuple[Ran, bytes]:
@@ -191,7 +196,7 @@ class CommandCompiler:
         self._check_exit_status(ended, verb)
         return ended.output
 
-    def _check_exit_status(self, ended: JobEnd, verb: str) -> None:
+    def _check_exit_status(self, ended: ProgramEnd, verb: str) -> None:
         if ended.status != 0:
             raise_if_machine_fault(f"{self.name}: {verb}", ended.status)
             raise CompilerCrashed(
@@ -203,7 +208,9 @@ class CommandCompiler:
         local_program = self._folder / program
         return [str(local_program) if local_program.is_file() else program, *rest]
 
-    def _run(self, verb: str, step: WorkKind, seconds: float | None, task: Files | None) -> JobEnd:
+    def _run(
+        self, verb: str, step: WorkKind, seconds: float | None, task: Files | None
+    ) -> ProgramEnd:
         """Run the program once in a sandbox job that can read the compiler's folder."""
         subject = f"{self.name}: {verb}"
         try:

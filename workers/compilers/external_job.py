@@ -27,7 +27,7 @@ _DRAIN_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
-class JobEnd:
+class ProgramEnd:
     """How a program ended: exit status, stdout, last line of stderr, and the files of ``OUT/``."""
 
     status: int
@@ -36,7 +36,7 @@ class JobEnd:
     files: Files
 
 
-def run_program(command: list[str], folder: str, verb: str, task: Files | None) -> JobEnd:
+def run_program(command: list[str], folder: str, verb: str, task: Files | None) -> ProgramEnd:
     """Run an external compiler's `command` with a `verb` such as ``compile``, inside `folder`.
 
     Raises:
@@ -73,7 +73,9 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     complaint = tail.last_line()
     with answer.open("rb") as file:
         output_bytes = read_at_most(file, MAX_JSON_BYTES + 1)
-    return JobEnd(status, output_bytes, complaint, {} if answers_on_stdout else read_output_files())
+    return ProgramEnd(
+        status, output_bytes, complaint, {} if answers_on_stdout else read_output_files()
+    )
 
 
 class _StderrForwarder:

@@ -27,7 +27,7 @@ MAX_JSON_BYTES = 8 << 20
 
 
 @dataclass(frozen=True)
-class Output:
+class CompilerOutput:
     """A compiler's result: its checked ``compiled.json``, and all files of its ``OUT/`` by path."""
 
     compiled: Compiled
@@ -67,7 +67,7 @@ class Compiler(Protocol):
             CompilerCrashed: the compiler gave no valid answer.
         """
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         """Compile the model of `task`, and return the generated files with their description.
 
         Raises:
@@ -87,7 +87,7 @@ class Compiler(Protocol):
 class CalibratingCompiler(Protocol):
     """A compiler that can be given further files, such as the samples that its task names."""
 
-    def compile_with_files(self, task: CompileTask, model: bytes, files: Files) -> Output:
+    def compile_with_files(self, task: CompileTask, model: bytes, files: Files) -> CompilerOutput:
         """Compile as `Compiler.compile` does, with `files` beside the model."""
 
 

@@ -24,7 +24,7 @@ from tinymlaas.workers.compilers.interface import (
     OUTPUTS_FILE,
     RAN_FILE,
     UNSUPPORTED_FILE,
-    Output,
+    CompilerOutput,
 )
 
 _MAX_REASONS = 20
@@ -71,7 +71,7 @@ def trim_reasons(reasons: Sequence[str]) -> tuple[str, ...]:
     return tuple(one_line(reason[:_MAX_REASON_CHARS]) for reason in reasons[:_MAX_REASONS])
 
 
-def read_compiled(files: Files, description: CompilerDescription) -> Output:
+def read_compiled(files: Files, description: CompilerDescription) -> CompilerOutput:
     """Parse a compiler's ``compiled.json``, and check it against the files that it wrote.
 
     Raises:
@@ -93,7 +93,7 @@ def read_compiled(files: Files, description: CompilerDescription) -> Output:
     inner_tensors = (tap.tensor for tap in (*compiled.taps, *compiled.visible))
     for tensor in (*compiled.inputs, *compiled.outputs, *inner_tensors):
         _check_tensor_placement(tensor, compiled, subject)
-    return Output(compiled, files)
+    return CompilerOutput(compiled, files)
 
 
 def _check_names(files: Files, name: str) -> None:

@@ -20,7 +20,7 @@ from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 
 @dataclass(frozen=True)
-class Registry:
+class CompilerRegistry:
     """The compilers found, by name, and those that cannot be used, with the reason."""
 
     compilers: dict[str, Compiler]
@@ -57,7 +57,7 @@ class Registry:
         return self.compilers
 
 
-def discover(folders: Iterable[Path] = ()) -> Registry:
+def discover(folders: Iterable[Path] = ()) -> CompilerRegistry:
     """Return the built-in compilers whose library is installed, and one for each of `folders`.
 
     Raises:
@@ -79,7 +79,7 @@ def discover(folders: Iterable[Path] = ()) -> Registry:
             unavailable[compiler.name] = str(error)
         else:
             compilers[compiler.name] = compiler
-    return Registry(compilers, unavailable)
+    return CompilerRegistry(compilers, unavailable)
 
 
 def _duplicate_name_error(folder: Path, name: str) -> UsageError:
@@ -98,9 +98,9 @@ def source_trees(compiler: Compiler) -> tuple[TreeUse, ...]:
     return compiler.trees() if isinstance(compiler, BuiltInCompiler) else ()
 
 
-def discover_accelerators() -> Registry:
+def discover_accelerators() -> CompilerRegistry:
     """Return the compilers for NPUs, GPUs and FPGAs, which `discover` leaves out."""
-    return Registry(*_load_installed(FOR_ACCELERATORS))
+    return CompilerRegistry(*_load_installed(FOR_ACCELERATORS))
 
 
 def _load_installed(table: dict[str, BuiltInEntry]) -> tuple[dict[str, Compiler], dict[str, str]]:
@@ -170,7 +170,7 @@ def load_single_compiler(name: str, folders: Sequence[Path] = ()) -> Compiler:
         if compiler.name == name:
             return compiler
     if name in BUILT_IN:
-        return Registry(*_load_installed({name: BUILT_IN[name]})).get(name)
+        return CompilerRegistry(*_load_installed({name: BUILT_IN[name]})).get(name)
     if name in FOR_ACCELERATORS:
         return discover_accelerators().get(name)
     available_names = ", ".join(list_compiler_names(folders)) or "none"

@@ -154,15 +154,15 @@ def _compare(work: CompareTask, task: PoolTask, tools: BuildTools) -> TaskPlan[i
 def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> CachedWork[Any]:
     """Return the work of checking that a Keras model and its conversion agree."""
     from tinymlaas.workers.build.inspection.framework_check import (
-        Comparison,
+        StoredComparison,
         compare_with_conversion,
     )
 
-    def compare() -> Comparison:
+    def compare() -> StoredComparison:
         return compare_with_conversion(work, lambda file: _load_file(file, tools), tools)
 
     key = make_result_key(work, service, libraries.require_libraries(FloatFormat.KERAS))
-    return CachedWork(key, Comparison, compare, inputs=[work.model.digest])
+    return CachedWork(key, StoredComparison, compare, inputs=[work.model.digest])
 
 
 @plans(kinds.TRAIN)
@@ -199,9 +199,13 @@ def plan_quantise_task(
 ) -> CachedWork[QuantisationOutcome]:
     """Return the work of quantising a task's model within `seconds`.
 
-    Without samples, only its weights are rounded to int8. See `Request` for `precisions`.
+    Without samples, only its weights are rounded to int8.
+    See `QuantisationRequest` for `precisions`.
     """
-    from tinymlaas.workers.build.models.quantised_model import Request, plan_quantisation
+    from tinymlaas.workers.build.models.quantised_model import (
+        QuantisationRequest,
+        plan_quantisation,
+    )
     from tinymlaas.workers.build.models.rounded_model import plan_rounding
 
     prefetch(tools, (keys.blob(x.digest) for x in (work.model, work.samples, work.data) if x))
@@ -212,7 +216,7 @@ def plan_quantise_task(
         return plan_rounding(_file_bytes(model), name, work, seconds, tools)
     samples = _load_file(calibration_file, tools)
     data = _load_file(work.data, tools) if work.data else None
-    request = Request(
+    request = QuantisationRequest(
         _file_bytes(model),
         model.name or work.model.filename,
         samples,

@@ -18,7 +18,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.samples.readers.training_sets.written_index import write_index
 from tinymlaas.targets import catalog
-from tinymlaas.training.request import Request
+from tinymlaas.training.request import TrainingRequest
 
 READ = "read rightly"
 EXPLAINED = "refused with the cause"
@@ -120,5 +120,7 @@ def claims_to_learn(case: Case, folder: Path) -> bool:
     from tinymlaas.training.search import train_model
 
     board = catalog.get("nucleo-f446re")
-    request = Request(read_case(case, folder), board.capability_class(), board.timing, effort=0.1)
+    request = TrainingRequest(
+        read_case(case, folder), board.capability_class(), board.timing, effort=0.1
+    )
     return train_model(request).report.learnt

@@ -38,7 +38,9 @@ def test_graph_generation_is_deterministic_per_seed():
 
 
 def test_a_planted_fault_is_found_and_shrunk_to_its_operator(monkeypatch):
-    wrong = table.Row("LEAKY_RELU", elementwise.make_operator_reader("LEAKY_RELU", alpha=0.011))
+    wrong = table.ReaderRow(
+        "LEAKY_RELU", elementwise.make_operator_reader("LEAKY_RELU", alpha=0.011)
+    )
     monkeypatch.setitem(table.READERS, "LeakyRelu", wrong)
     n = onnx()
     x = n("Conv", n.input([1, 2, 4, 4]), n.weights(2, 2, 1, 1))

@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.accuracy.judge import Figure, Judge
 from tests.integration.accuracy.tasks import KINDS, Task, task_of
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.model_preparation import compression, quantisation
@@ -47,7 +47,7 @@ class Verdict:
 
 def quantised(task: Task, scratch: Path) -> Delivery:
     data = task.data and Excerpt.whole(task.data)
-    request = quantised_model.Request(
+    request = quantised_model.QuantisationRequest(
         task.model, "task.onnx", task.calibration, "fit.npz", data=data, data_name="check.npz"
     )
     made = quantised_model.quantise(request, scratch)
@@ -60,7 +60,7 @@ def compressed(task: Task, scratch: Path, max_loss: float | None) -> Delivery:
     # About half of what int8 needs, beside the code: so much is taken that some tasks break.
     goal = Goal(flash_bytes=2500 + task.weights // 2, max_loss=max_loss)
     files = (task.model, "task.onnx", task.calibration, "fit.npz")
-    request = Request(*files, BOARD.capability_class(), goal, task.data, "check.npz")
+    request = CompressionRequest(*files, BOARD.capability_class(), goal, task.data, "check.npz")
     request = replace(request, effort=0.02, judge=True)
     result = search_variants(request, scratch)
     report = compression.report(request, result, BOARD, Path("small.tflite"))

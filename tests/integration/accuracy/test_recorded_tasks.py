@@ -19,7 +19,7 @@ from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.model_preparation.quantisation import check_quality_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.workers.build.models.quantised_model import Request
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest
 
 WARNINGS = (Code.DOUBTFUL_LOSS, Code.UNPROVEN_DAMAGE, Code.LIKELY_LOSS, Code.TOO_FEW_SAMPLES)
 
@@ -44,7 +44,7 @@ def judge(seed: int, *, shuffled: bool) -> Verdict:
     form = {"grouped": named and task.kind == "grouped", "shuffled": shuffled}
     data = UserFile.of(task.data.encode(labelled=test, **form), "data.npz")
     calibration = task.calibration.encode(labelled=fit, **form)
-    request = Request(task.model, "m.onnx", calibration, "fit.npz", data=data)
+    request = QuantisationRequest(task.model, "m.onnx", calibration, "fit.npz", data=data)
     made, plain = quantise_and_keep_plain(request)
     found = check_quality_limits(made.report, request.criteria)
 

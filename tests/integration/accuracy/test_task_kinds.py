@@ -21,7 +21,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import repair
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 HEALTHY, DAMAGED = 0.01, 0.05
 """Losses in the task's metric: up to the first int8 must stay, and the second must not pass."""
@@ -60,7 +60,7 @@ def run_quantised(model: bytes, x: np.ndarray) -> np.ndarray:
     return (np.concatenate(rows) - zero) * (scale or 1)
 
 
-def quantise_and_keep_plain(request: Request) -> tuple[Quantised, bytes]:
+def quantise_and_keep_plain(request: QuantisationRequest) -> tuple[Quantised, bytes]:
     """Return the quantiser's result, and the plain int8 model that it has tried first."""
     write, written = repair.write_quantised_tflite, []
 
@@ -84,7 +84,7 @@ def judge(kind: str, seed: int, *, fragile: bool) -> Verdict:
 
     asked = {"classes": recipe.names, "criteria": Criteria(meanings=meanings), "data": data}
     made, plain = quantise_and_keep_plain(
-        Request(task.model, "m.onnx", calibration, "c.npz", **asked)
+        QuantisationRequest(task.model, "m.onnx", calibration, "c.npz", **asked)
     )
     x, truth = task.draw(400)
     before = recipe.score(truth, run_float(task.model, x), x)
@@ -150,7 +150,7 @@ def test_data_with_the_calibrations_columns_in_another_order_needs_their_names(c
     fit = "a,b\n" + "".join(f"{a},{b}\n" for a, b in x)
     data = "B,A,label\n" + "".join(f"{b},{a},{y}\n" for (a, b), y in zip(x, truth, strict=True))
     asked = {"data": UserFile.of(data.encode(), "d.csv"), "sensor": Sensor(columns=columns)}
-    request = Request(task.model, "m.onnx", fit.encode(), "c.csv", **asked)
+    request = QuantisationRequest(task.model, "m.onnx", fit.encode(), "c.csv", **asked)
     if columns is None:
         with pytest.raises(
             UsageError, match=r'columns of c\.csv in another order.*--columns "a,b"'

@@ -10,7 +10,7 @@ import pika
 
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.lock import LockQueues
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.contract.job.delivery import Delivery
 
 SECONDS = 60.0
@@ -69,5 +69,5 @@ def count(url: str, name: str) -> int:
         return int(connection.channel().queue_declare(name, passive=True).method.message_count)
 
 
-def to(name: str, body: bytes) -> Message:
-    return Message("", name, body)
+def to(name: str, body: bytes) -> OutgoingMessage:
+    return OutgoingMessage("", name, body)

@@ -25,7 +25,7 @@ from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import declare, delete_topology
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_actor, make_worker, task_message
 from tinymlaas.broker.errors import BrokerUnavailable
-from tinymlaas.broker.health import Limits
+from tinymlaas.broker.health import ConnectionTimeouts
 from tinymlaas.broker.topology import Names, Queue, Topology
 from tinymlaas.broker.wakes import WakeListener, WakeSender
 from tinymlaas.client.farms.connection import BrokerConnection
@@ -41,7 +41,9 @@ def short_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "SHORT_SECONDS", 0.4)
     monkeypatch.setattr(nodes, "FIRST_PROBE_SECONDS", (0.4, 0.4, 0.4, 10.0))
     for name in ("PATIENT", "PATIENT_CLIENT", "QUICK"):
-        monkeypatch.setattr(nodes, name, Limits(tick=0.05, quiet=0.1, probe=0.5, request=1.0))
+        monkeypatch.setattr(
+            nodes, name, ConnectionTimeouts(tick=0.05, quiet=0.1, probe=0.5, request=1.0)
+        )
     monkeypatch.setattr(dramatiq.worker, "CONSUMER_RESTART_DELAY_SECS", 0.05)
 
 
@@ -234,7 +236,9 @@ def test_idle_connection_stays_with_a_node_that_answers(
     amqp_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(nodes, "SHORT_SECONDS", SECONDS)
-    monkeypatch.setattr(nodes, "PATIENT", Limits(tick=0.01, quiet=0.02, probe=5.0, request=0.1))
+    monkeypatch.setattr(
+        nodes, "PATIENT", ConnectionTimeouts(tick=0.01, quiet=0.02, probe=5.0, request=0.1)
+    )
     with FaultyNode(amqp_url) as node, connect(f"{node.url},{amqp_url}", "test") as connection:
         connection.sleep(0.5)
         assert connection.is_open

@@ -24,7 +24,7 @@ from tinymlaas.broker.errors import BrokerError, BrokerUnavailable, NotRouted
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.listener import Listener
 from tinymlaas.broker.lock import LockAttempt
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.subscriptions import event_subscription, for_kills
 from tinymlaas.broker.topology import REQUEST_DELIVERIES, TASK_DELIVERIES, Names, Queue, topology
@@ -62,13 +62,15 @@ def test_unreachable_broker_is_a_retryable_error() -> None:
 
 def test_confirmed_message_is_in_the_queue(amqp_url: str, names: Names) -> None:
     with opened(amqp_url) as publisher, Received(amqp_url, names.pool_queue("p")) as received:
-        publisher.publish_and_wait(Message("", names.pool_queue("p"), b"x", reply_to="me"), 30)
+        publisher.publish_and_wait(
+            OutgoingMessage("", names.pool_queue("p"), b"x", reply_to="me"), 30
+        )
         delivery = received.get()
         assert (delivery.body, delivery.reply_to, delivery.earlier) == (b"x", "me", 0)
         with pytest.raises(NotRouted):
             publisher.publish_and_wait(to("no-such-queue", b"x"), 30)
         with pytest.raises(NotRouted):
-            publisher.publish_and_wait(Message(names.requests, "unknown", b"x"), 30)
+            publisher.publish_and_wait(OutgoingMessage(names.requests, "unknown", b"x"), 30)
         publisher.publish_and_wait(to(names.pool_queue("p"), b"y"), 30)
         assert received.get().body == b"y"
 
@@ -238,7 +240,7 @@ def test_bad_requests_are_dead_lettered_with_their_reason(amqp_url: str, names: 
     with opened(amqp_url) as publisher:
         source = SchedulerSource(amqp_url, publisher, names)
         source.start(lambda delivery: source.dead_letter(delivery.token, "no JSON"))
-        publisher.publish_and_wait(Message(names.requests, "compile.a", b"\xff"), 30)
+        publisher.publish_and_wait(OutgoingMessage(names.requests, "compile.a", b"\xff"), 30)
         until(lambda: count(amqp_url, names.dead_letters) == 1)
         until(lambda: count(amqp_url, names.compile_queue) == 0)
         source.close()
@@ -358,7 +360,7 @@ def test_connection_survives_arbitrary_client_headers(
     with opened(amqp_url) as publisher, Received(amqp_url, queue, ack=False) as received:
         until(lambda: received.consumer.is_ready)
         epoch = received.consumer.epoch
-        publisher.publish_and_wait(Message("", queue, b"x", headers=headers), 30)
+        publisher.publish_and_wait(OutgoingMessage("", queue, b"x", headers=headers), 30)
         publisher.publish_and_wait(to(queue, b"y"), 30)
         assert [received.get().body, received.get().body] == [b"x", b"y"]
         assert received.consumer.epoch == epoch

@@ -21,7 +21,7 @@ from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, NODES, Fault, Kind, role_of
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Binding, Queue, Topology
 from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested, JobName
 from tinymlaas.contract.job.delivery import Delivery
@@ -87,7 +87,7 @@ class DurableClient:
             if error is not None and self._publisher.is_ready:  # a queue without a leader refuses
                 self._send(key, body)
 
-        message = Message(self._names.requests, key, body, is_for_quorum=True)
+        message = OutgoingMessage(self._names.requests, key, body, is_for_quorum=True)
         self._publisher.publish(message, confirmed)
 
     def close(self) -> None:

@@ -16,7 +16,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.targets import catalog, speed
 from tinymlaas.training.networks import fit_network
 from tinymlaas.training.request import Design
-from tinymlaas.training.windows import Pool
+from tinymlaas.training.windows import WindowPool
 
 
 @pytest.mark.wide("wake_word-flash-nucleo-l4r5zi")
@@ -87,7 +87,9 @@ def test_estimated_cycles_of_int8_networks_are_within_a_third_on_an_avr(family, 
     """The factor was measured on other sizes."""
     monkeypatch.syspath_prepend(ROOT / "benchmarks")
     rows = np.arange(8)
-    pool = Pool(np.random.default_rng(0).normal(size=(8, 48, 6)).astype("f4"), rows % 4, rows, 0)
+    pool = WindowPool(
+        np.random.default_rng(0).normal(size=(8, 48, 6)).astype("f4"), rows % 4, rows, 0
+    )
     design = Design(window=48, axes=6, outputs=4, family=family, size=8, int8=True)
     model = fit_network(design, pool, rows, 0.01).write().data
     target = catalog.get("arduino-mega2560").capability_class()

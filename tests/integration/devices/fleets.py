@@ -16,7 +16,7 @@ from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus
 from tinymlaas.devices.management.fleet import Fleet
-from tinymlaas.devices.simulation import Devices
+from tinymlaas.devices.simulation import SimulatedFleet
 from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
@@ -74,7 +74,7 @@ class Site:
         """Run devices, once they are online. They keep their flash for the next time."""
         (self.folder / "flash").mkdir(exist_ok=True)
         wanted, began = (
-            Devices(("127.0.0.1", port or self.port), count, first, loss, lifetime, **how),
+            SimulatedFleet(("127.0.0.1", port or self.port), count, first, loss, lifetime, **how),
             time.time(),
         )
         command = wanted.simulator_command(

@@ -18,7 +18,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutChanged
 from tinymlaas.devices import images
-from tinymlaas.devices.simulation import Devices
+from tinymlaas.devices.simulation import SimulatedFleet
 from tinymlaas.module import image
 from tinymlaas.running import modules
 
@@ -43,7 +43,7 @@ def test_a_model_reaches_the_chosen_devices(
         }
         for name, value in (running.environment | keys).items():
             monkeypatch.setenv(name, value)
-        wanted = Devices(("127.0.0.1", port), 3)
+        wanted = SimulatedFleet(("127.0.0.1", port), 3)
         running.await_ready()
         devices = subprocess.Popen(
             wanted.simulator_command(simulator, tmp_path, images.own_public_key()[0])

@@ -22,7 +22,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.toolchain.board_fit import link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 _SHARE = 0.05
 
@@ -93,7 +93,9 @@ def test_qdq_onnx_and_tflite_models_cost_the_same(seed, tmp_path, cache):
     real = network(seed)
     inputs = samples(real, 8)
     plain = Criteria(accept_loss=True)  # or some layers might stay in float, unlike onnxruntime's
-    request = Request(real, "real.onnx", npz(x=np.stack(inputs)), "x.npz", criteria=plain)
+    request = QuantisationRequest(
+        real, "real.onnx", npz(x=np.stack(inputs)), "x.npz", criteria=plain
+    )
     tflite = quantise(request, tmp_path).model
     qdq = with_integer_io(quantised(real, calibration=inputs), "qdq.onnx", {}).model
     wanted = costs(tflite, tmp_path / "tflite", cache)

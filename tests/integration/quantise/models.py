@@ -12,7 +12,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.results.quantisation import Activations, QuantisationOutcome
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.models.quantised_model import Request, quantise_with_cache
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise_with_cache
 
 _KERAS = """
 import keras
@@ -76,7 +76,9 @@ def quantised(
     from tinymlaas.storage import keys
 
     kept = store or MemoryStore()
-    outcome = quantise_with_cache(Request(model, "m", calibration, "c.npz", activations), kept)
+    outcome = quantise_with_cache(
+        QuantisationRequest(model, "m", calibration, "c.npz", activations), kept
+    )
     return kept.get(keys.blob(outcome.model_digest)), outcome
 
 

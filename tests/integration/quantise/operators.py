@@ -16,7 +16,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.frameworks import libraries
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Cases = dict[str, tuple[Callable[..., Any], list[tuple[int, ...]]]]
 IMAGE = (1, 7, 6, 4)
@@ -187,7 +187,9 @@ def qualities() -> dict[str, dict[str, float | str]]:
         given = npz(**{x.name: 2 * generator.normal(size=(8, *x.shape)) for x in inputs})
         for kind in Activations:
             try:
-                errors = quantise(Request(data, "m", given, "c.npz", kind), Path()).report.errors
+                errors = quantise(
+                    QuantisationRequest(data, "m", given, "c.npz", kind), Path()
+                ).report.errors
                 found[kind][name] = min(error.sqnr_db or 100 for error in errors)
             except UnsupportedModel as error:
                 found[kind][name] = str(error)

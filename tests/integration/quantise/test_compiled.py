@@ -15,7 +15,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 ROW, DENSE = (1, 7), step("MatMul", normal(7, 5))
 CASES = {
@@ -47,7 +47,7 @@ def test_quantised_module_matches_the_reference(name, activations, tmp_path):
         nodes, [("x", shape)], [(nodes[-1].output[0], [None] * len(shape))], **weights
     )
     samples = np.random.default_rng(0).uniform(1, 2, (30, *shape[1:])).astype(np.float32)
-    request = Request(data, "m.onnx", npz(x=samples), "x.npz", activations)
+    request = QuantisationRequest(data, "m.onnx", npz(x=samples), "x.npz", activations)
     model = quantise(request, tmp_path).model
     summary = summarise(model, ModelFormat.TFLITE)
     module = compiled(model, tmp_path / "c", flags=UNOPTIMISED)
@@ -65,7 +65,7 @@ def test_a_product_between_layers_is_rounded_once(tmp_path):
     data = onnx_model(nodes, [("x", shape)], [(nodes[-1].output[0], [1, 2])], **weights)
     samples = np.random.default_rng(0).normal(size=(64, 5, 7)).astype(np.float32)
     # Products have long tails, which would otherwise be repaired with mixed precision.
-    request = Request(
+    request = QuantisationRequest(
         data,
         "m.onnx",
         npz(x=samples),

@@ -18,7 +18,7 @@ from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 needs("tflite_micro", "tflm")
 
@@ -123,7 +123,9 @@ def test_few_samples_do_not_hide_quantisation_damage(count, on_data):
     samples = np.random.default_rng(0).random((200, 2)).astype("f")
     data = UserFile.of(encode_npz(np.zeros((count, 2), "f")), "d.npz")  # on which nothing is lost
     asked = Criteria(accept_loss=True)
-    request = Request(model, "m", encode_npz(samples), "c.npz", criteria=asked, data=data)
+    request = QuantisationRequest(
+        model, "m", encode_npz(samples), "c.npz", criteria=asked, data=data
+    )
     report = quantise(request, Path()).report
     assert report.evaluated_on_data == on_data
     assert bool(check_default_limits(report.evaluation).broken) != on_data
@@ -137,7 +139,9 @@ def test_overlapping_windows_count_as_fewer_samples_while_no_error_is_seen():
     logits = Criteria(meanings={"*": "logits"})
 
     def width(samples, stream):
-        request = Request(model, "m", encode_npz(samples), "c.npz", stream=stream, criteria=logits)
+        request = QuantisationRequest(
+            model, "m", encode_npz(samples), "c.npz", stream=stream, criteria=logits
+        )
         (changed, *_) = quantise(request, Path()).report.evaluation.metrics
         assert (changed.samples, changed.loss.value) == (400, 0)
         return changed.loss.high

@@ -18,7 +18,7 @@ from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
 FUNCTIONS = [
@@ -47,7 +47,9 @@ def test_elementwise_function_is_imported_quantised_and_streamed(function, tmp_p
 
     # The output looks like a segmentation with near ties, which would get mixed precision.
     plain = Criteria(accept_loss=True)
-    done = quantise(Request(onnx.model, "m.onnx", npz(x=samples), "x.npz", criteria=plain), Path())
+    done = quantise(
+        QuantisationRequest(onnx.model, "m.onnx", npz(x=samples), "x.npz", criteria=plain), Path()
+    )
     assert done.report.errors[0].sqnr_db > 25
     steps = build(done.model, "m_run", HOST, parse({})).program.steps
     assert not any(isinstance(step.layer, FloatLayer) for step in steps)

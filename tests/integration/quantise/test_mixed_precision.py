@@ -22,7 +22,7 @@ from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import summarise
 from tinymlaas.quantise import mixed_precision, repair
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 MODELS = ("detector", "weather", "weather_window", "three_units", "spectrum", "recurrent")
 M4, M0, NPU = "nucleo-l4r5zi", "arduino-zero", "corstone-300-u55-128"
@@ -30,7 +30,9 @@ M4, M0, NPU = "nucleo-l4r5zi", "arduino-zero", "corstone-300-u55-128"
 
 def quantised(case, activations=Activations.INT8, **criteria):
     samples, asked = npz(x=case.samples(200)), Criteria(**criteria)
-    return quantise(Request(case.model, "m", samples, "c", activations, criteria=asked), Path())
+    return quantise(
+        QuantisationRequest(case.model, "m", samples, "c", activations, criteria=asked), Path()
+    )
 
 
 def in_floats(case, samples):
@@ -137,7 +139,7 @@ def test_mixed_precision_search_takes_few_runs_and_survives_its_run_limit(
 def test_state_input_and_output_get_the_same_type_in_mixed_precision():
     noise = np.random.default_rng(0).standard_normal((200, 11))
     samples = npz(x=noise[:, :8], h_in=noise[:, 8:])
-    made = quantise(Request(fragile.with_state(), "m", samples, "c"), Path())
+    made = quantise(QuantisationRequest(fragile.with_state(), "m", samples, "c"), Path())
     assert made.report.mixed
     assert made.report.inputs[0].dtype is DType.INT8
     summary = summarise(made.model, ModelFormat.TFLITE)
@@ -157,7 +159,7 @@ def test_a_mixed_model_that_is_mostly_float_counts_as_quantised():
 def test_outlier_calibration_sample_does_not_change_the_model():
     case = fragile.chained((1, 8), (1, 1), fragile.dense(8, 16), step("Relu"), fragile.dense(16, 1))
     samples = np.concatenate([case.samples(200), np.full((1, 1, 8), 9999, np.float32)])
-    made = quantise(Request(case.model, "m", npz(x=samples), "c"), Path())
+    made = quantise(QuantisationRequest(case.model, "m", npz(x=samples), "c"), Path())
     assert made.model == quantised(case).model
     assert "sample 200 has values far beyond" in made.report.warnings[0]
 

@@ -11,7 +11,7 @@ from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 IMAGE, SEQUENCE = (1, 4, 8, 6), (1, 4, 12)
 _generator = np.random.default_rng(3)
@@ -110,7 +110,7 @@ def test_the_integer_model_is_near_onnxruntimes_floats(case, activations):
     if case == "blocks":
         model = with_opset(model, 18)
     samples = npz(x=np.random.default_rng(0).normal(size=(8, *shape)))
-    done = quantise(Request(model, "m", samples, "c.npz", activations), Path())
+    done = quantise(QuantisationRequest(model, "m", samples, "c.npz", activations), Path())
     assert done.report.inputs[0].shape == shape
     assert done.report.errors[0].sqnr_db > (28 if activations is Activations.INT8 else 40)
     assert not [warning for warning in done.report.warnings if "may not compile" in warning]
@@ -134,7 +134,7 @@ def test_a_regressor_far_from_the_float_one_is_warned_of(pressure, far):
     )
     model = onnx_model(nodes, [("x", shape)], [("y1", (1, 1))], **weights)
     samples = npz(x=mean + 20 * np.random.default_rng(0).normal(size=(50, 3)))
-    request = Request(model, "m", samples, "c.npz", criteria=Criteria(accept_loss=True))
+    request = QuantisationRequest(model, "m", samples, "c.npz", criteria=Criteria(accept_loss=True))
     said = " ".join(quantise(request, Path()).report.warnings)
     parts = ("quantising to int8 damages the model", "standardise", "int16x8")
     assert [part in said for part in parts] == [far] * 3

@@ -142,10 +142,11 @@ import sys
 from pathlib import Path
 
 sys.modules["tensorflow"] = sys.modules["keras"] = sys.modules["tvm"] = None
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 model, samples = (Path(name).read_bytes() for name in sys.argv[1:])
-print(quantise(Request(model, "m", samples, "c"), Path()).report.quantised_accuracy)
+request = QuantisationRequest(model, "m", samples, "c")
+print(quantise(request, Path()).report.quantised_accuracy)
 """
 
 

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.workers.compilers.tvm.node_cases import collect
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 # The result's type and the nodes, from x of 2×3×4, a float s, and k of 2×1×1 with numbers -2 to 1.
 CASES = {
@@ -54,7 +54,7 @@ def report_of(result, nodes, activations=Activations.INT8):
     random = np.random.default_rng(0)
     x, s = random.normal(size=(8, 2, 3, 4)), random.normal(size=8)
     samples = npz(x=x, s=s, k=random.integers(-2, 2, (8, 2, 1, 1)))
-    request = Request(model.SerializeToString(), "m", samples, "c.npz", activations)
+    request = QuantisationRequest(model.SerializeToString(), "m", samples, "c.npz", activations)
     return quantise(request, Path()).report
 
 
@@ -80,5 +80,7 @@ def test_onnx_grid_sample_and_deform_conv_cases_quantise_with_constants():
         for value, given in zip(others, case.inputs[1:], strict=True):
             model.graph.initializer.append(onnx.numpy_helper.from_array(given, value.name))
         samples = npz(**{x.name: case.inputs[0][None]})
-        report = quantise(Request(model.SerializeToString(), "m", samples, "c.npz"), Path()).report
+        report = quantise(
+            QuantisationRequest(model.SerializeToString(), "m", samples, "c.npz"), Path()
+        ).report
         assert (report.errors[0].sqnr_db or 100) > 30, case.name

@@ -33,7 +33,7 @@ from tinymlaas.models.reference import (
     open_reference,
 )
 from tinymlaas.models.summary import summarise
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 DEPTH, UNITS = 6, 32
 CASES = {
@@ -60,7 +60,9 @@ def recurrent(kind, wanted, attributes, steps):
 
 def quantised(case, steps=20, activations=Activations.INT8):
     samples = npz(x=np.random.default_rng(1).normal(size=(16, steps, 1, DEPTH)))
-    return quantise(Request(recurrent(*case, steps), "m", samples, "c.npz", activations), Path())
+    return quantise(
+        QuantisationRequest(recurrent(*case, steps), "m", samples, "c.npz", activations), Path()
+    )
 
 
 def operators(model):

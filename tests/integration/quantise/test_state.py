@@ -18,7 +18,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import evaluator, playback
 from tinymlaas.samples.readers import Samples
 from tinymlaas.samples.user_files.excerpts import Excerpt
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 UNITS = 16
 LONG_MEMORY = 6.0  # the bias of the forget gate: about 400 calls
@@ -68,7 +68,9 @@ def to_npz(**arrays: np.ndarray) -> bytes:
 
 
 def quantise_plainly(model: bytes, calibration: bytes, **more):
-    request = Request(model, "m", calibration, "c.npz", stream=AUTO, precisions=(), **more)
+    request = QuantisationRequest(
+        model, "m", calibration, "c.npz", stream=AUTO, precisions=(), **more
+    )
     return quantise(request, Path())
 
 

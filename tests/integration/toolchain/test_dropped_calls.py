@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain.cflags import machine_flags
@@ -42,7 +42,9 @@ def test_a_library_keeps_the_call() -> None:
 @pytest.mark.parametrize("level", ["-O1", "-O2", "-Os"])
 def test_an_export_keeps_the_call_even_of_a_stored_module(level: str, tmp_path: Path) -> None:
     system = next(each for each in SYSTEMS if each.name == "cmake")
-    for path, content in make_files(read_archive(_STORED.read_bytes()), system, Metadata()).items():
+    for path, content in make_files(
+        read_archive(_STORED.read_bytes()), system, PackageMetadata()
+    ).items():
         (tmp_path / Path(path).name).write_bytes(content)
     source = next(tmp_path.glob("*_model.c")).read_text()
     assert "add_strided" in compile_caller(source, *machine_flags(M4), level, f"-I{tmp_path}")

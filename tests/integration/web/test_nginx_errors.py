@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.certificates import Authority
 from tests.support.nginx import run_nginx
-from tinymlaas.client.http.requests import Body, Requests
+from tinymlaas.client.http.requests import RequestBody, Requests
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import Failure, StoreError
 from tinymlaas.storage.s3_client import S3ClientFactory, translate_errors
@@ -47,7 +47,7 @@ def url(ca: Authority, request: pytest.FixtureRequest) -> Iterator[str]:
 def test_client_names_the_ingress_and_its_setting(url: str) -> None:
     farm = Requests(url, "token", patience=0)
     with pytest.raises(Failure, match=r"an ingress \(nginx.* 413 .*client_max_body_size"):
-        farm.call("POST", "/v1/jobs", Body("text/plain", (LARGE,)))
+        farm.call("POST", "/v1/jobs", RequestBody("text/plain", (LARGE,)))
     with pytest.raises(FarmUnavailable, match=r"an ingress \(nginx.* 502 .*server behind it"):
         farm.call("GET", "/v1/jobs")
     with pytest.raises(FarmUnavailable, match=r"an ingress \(nginx.* 504 .*proxy_read_timeout"):

@@ -18,7 +18,7 @@ from tinymlaas import Client, HttpClient
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata
+from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.outputs.exporting import export
 from tinymlaas.storage import keys
@@ -61,7 +61,9 @@ def test_http_export_matches_the_command_line_export(
 ) -> None:
     job = http("POST", "/v1/jobs?wait=100", 200, **form(board="host")).json()["job_id"]
     archive = read_archive(Path(client.fetch(job, tmp_path).module).read_bytes())
-    folder = Path(export(archive, *find_build_systems(["cmake"]), tmp_path, Metadata("2.0.1")).path)
+    folder = Path(
+        export(archive, *find_build_systems(["cmake"]), tmp_path, PackageMetadata("2.0.1")).path
+    )
     answer = http("GET", f"/v1/jobs/{job}/exports/CMake?version=2.0.1", 200)
     assert f'"{folder.name}.zip"' in answer.headers["Content-Disposition"]
     with zipfile.ZipFile(io.BytesIO(answer.content)) as packed:

@@ -14,7 +14,7 @@ from pika.spec import PERSISTENT_DELIVERY_MODE, Basic
 
 from tests.unit.broker.fake_node import URL, FakeNode
 from tinymlaas.broker.errors import NotRouted, QueueRefused
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 
 
 class Sender:
@@ -27,7 +27,9 @@ class Sender:
         publisher.open()
         self.connection = node.accept()
         for key in "abc":
-            publisher.publish(Message("", key, b"body"), partial(self.outcomes.__setitem__, key))
+            publisher.publish(
+                OutgoingMessage("", key, b"body"), partial(self.outcomes.__setitem__, key)
+            )
         self.published = self.connection.flush().basic_publish.call_args_list
 
 
@@ -76,7 +78,7 @@ def test_unconfirmed_messages_are_repeated_in_order_on_the_next_connection(sende
 
 def test_only_a_quorum_queues_confirm_shows_that_the_connection_is_well(sender: Sender) -> None:
     watchdog = sender.connection.watchdog
-    sender.publisher.publish(Message("", "heartbeat", b"body", is_for_quorum=True))
+    sender.publisher.publish(OutgoingMessage("", "heartbeat", b"body", is_for_quorum=True))
     sender.connection.confirm(Basic.Ack(1))
     assert (watchdog.awaits_confirm(), watchdog.health.on_work_done.called) == (True, False)
     sender.connection.confirm(Basic.Ack(4, multiple=True))

@@ -12,7 +12,7 @@ from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.errors import BrokerUnavailable, NotRouted
 from tinymlaas.broker.farm_publisher import FarmPublisher
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.job.delivery import AckToken, Delivery
@@ -31,7 +31,7 @@ def test_full_publish_buffer_reports_the_error_without_raising(
     assert [number for number, _ in told] == [2, 3]
     assert all(isinstance(error, BrokerUnavailable) for _, error in told)
     with pytest.raises(BrokerUnavailable, match="already waiting for RabbitMQ"):
-        away.publish_and_wait(Message("", "q", b"x"), 1)
+        away.publish_and_wait(OutgoingMessage("", "q", b"x"), 1)
     away.close()
     assert [number for number, _ in told] == [2, 3, 0, 1]
     assert away._bytes == 0
@@ -66,7 +66,7 @@ def test_malformed_address_suspends_only_its_tenant_and_only_for_a_while(
 
     def send(tenant: str, now: float = 0.0) -> str:
         clock.monotonic.return_value = now
-        message = Message("", "address", b"x")
+        message = OutgoingMessage("", "address", b"x")
         direct.send(tenant, message, lambda error: told.append((tenant, type(error))))
         return message.id
 

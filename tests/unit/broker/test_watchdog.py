@@ -7,10 +7,16 @@ from unittest.mock import Mock
 import pytest
 from pika.exceptions import ChannelClosedByBroker, ChannelClosedByClient
 
-from tinymlaas.broker.health import PATIENT, ConnectionHealth, Limits, Traffic, Verdict
+from tinymlaas.broker.health import (
+    PATIENT,
+    ConnectionHealth,
+    ConnectionTimeouts,
+    TickAction,
+    Traffic,
+)
 from tinymlaas.broker.watchdog import Watchdog
 
-_LIMITS = Limits(tick=1.0, quiet=2.0, probe=3.0, request=6.0)
+_LIMITS = ConnectionTimeouts(tick=1.0, quiet=2.0, probe=3.0, request=6.0)
 
 
 @pytest.fixture
@@ -115,9 +121,9 @@ def find_reconnection(traffic: Traffic, probe_seconds: int) -> int | None:
     answer_at = None
     for now in range(1, 600):
         verdict = health.tick(traffic)
-        if verdict is Verdict.RECONNECT:
+        if verdict is TickAction.RECONNECT:
             return now
-        if verdict is Verdict.PROBE:
+        if verdict is TickAction.PROBE:
             answer_at = now + probe_seconds
         if now == answer_at:
             health.on_probe_answered()

@@ -14,7 +14,7 @@ from tests.integration.workers.compilers.tvm.onnx_models import build
 from tests.unit.compiler.operators import test_state
 from tests.unit.compiler.operators.running import HOST
 from tinymlaas.compiler.build import assemble
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.memory import arena
 from tinymlaas.compiler.memory.layout_check import check_layout
@@ -29,7 +29,7 @@ BUG = "this is a bug in tinymlaas, not in the model: "
 
 
 @cache
-def network() -> Module:
+def network() -> ModuleSource:
     """Return branches, a broadcast, views, an operator of TVM and a layer with scratch."""
     constants = {"w": np.ones((8, 8), np.float32), "g": np.ones((1, 24, 8), np.float32)}
     constants["shape"] = np.int64([2, 1, 8])

@@ -13,7 +13,7 @@ from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 
 def sliced_convolutions() -> bytes:
@@ -32,7 +32,9 @@ def test_only_used_pixels_are_computed(int8: bool, tmp_path: Path) -> None:
     inputs = np.stack(list(samples(file, 8)))
     if int8:
         np.save(tmp_path / "x.npy", inputs)
-        request = Request(file, "m", (tmp_path / "x.npy").read_bytes(), "x.npy", precisions=())
+        request = QuantisationRequest(
+            file, "m", (tmp_path / "x.npy").read_bytes(), "x.npy", precisions=()
+        )
         file = quantise(request, tmp_path).model
         inputs = np.random.default_rng(0).integers(-128, 128, inputs.shape, np.int8)
     found = inspect(file, "m")

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.unit.compression.networks import npz
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.compression import Goal
@@ -42,7 +42,9 @@ def _export(model, x):
 
 def _compress(model, x, tmp_path, **more):
     goal = Goal(flash_bytes=FLASH, max_loss=0.03)
-    request = Request(_export(model, x), "m.onnx", npz(x=x[:600]), "c.npz", TARGET, goal, **more)
+    request = CompressionRequest(
+        _export(model, x), "m.onnx", npz(x=x[:600]), "c.npz", TARGET, goal, **more
+    )
     result = search_variants(request, tmp_path)
     best = result.forms[0]
     summary, runner = (

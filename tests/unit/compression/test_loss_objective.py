@@ -6,7 +6,7 @@ import pytest
 from tests.unit.compression.networks import by_litert, dense, npz
 from tinymlaas.compression import divergence, rare_classes, running
 from tinymlaas.compression.network import OutputKind, from_graph
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.compression.task import load_task
 from tinymlaas.contract.models.evaluation import Criteria, Meaning
@@ -23,7 +23,9 @@ def network_of(weights, bias, **heads):
 
 
 def request(model, x, goal=None, **more):
-    return Request(model, "m", npz(x=x), "fit.npz", TARGET, goal or Goal(), judge=True, **more)
+    return CompressionRequest(
+        model, "m", npz(x=x), "fit.npz", TARGET, goal or Goal(), judge=True, **more
+    )
 
 
 def test_each_output_error_is_scaled_by_its_own_variation():

@@ -9,7 +9,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compression.networks import SAME, VALID, Builder, by_litert, npz
 from tinymlaas.compression import channels, distillation, divergence, running
 from tinymlaas.compression.network import from_graph
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.compression.variation import Augmentation
 from tinymlaas.contract.errors import UnsupportedModel
@@ -40,7 +40,7 @@ def between_layers(middle):
 def assert_results_and_gradients_are_litert_s(network):
     (ours,) = running.run_in_batches(network, [X], network.outputs)
     np.testing.assert_allclose(ours[:, 0], by_litert(network, X), rtol=1e-4, atol=5e-5)
-    part, want = divergence.Term(network.heads[0]), np.ones((4, 1, 3), np.float32)
+    part, want = divergence.DivergenceTerm(network.heads[0]), np.ones((4, 1, 3), np.float32)
     found = distillation.gradients(network, [part], [X, want])
     assert len(found) == len(network.trainable)
     for node, (weights, bias) in found.items():
@@ -159,7 +159,9 @@ def shared(n):
 
 def compressed(model, x, tmp_path, **goal):
     files = model, "net.onnx", npz(x=x), "fit.npz"
-    return search_variants(Request(*files, TARGET, Goal(**goal), effort=0, judge=True), tmp_path)
+    return search_variants(
+        CompressionRequest(*files, TARGET, Goal(**goal), effort=0, judge=True), tmp_path
+    )
 
 
 @pytest.mark.wide("shared")

@@ -31,7 +31,7 @@ def both(tmp_path, monkeypatch):
     """Quantises a model as users get it, and with nothing but rounding."""
 
     def quantised(model, x=X):
-        request = quantised_model.Request(model, "m.tflite", npz(x=x), "fit.npz")
+        request = quantised_model.QuantisationRequest(model, "m.tflite", npz(x=x), "fit.npz")
         ours = quantised_model.quantise(request, tmp_path).model
         with monkeypatch.context() as patch:
             patch.setattr(quantised_model, "improve_for_int8", lambda *_: None)

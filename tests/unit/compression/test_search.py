@@ -13,7 +13,7 @@ from tests.unit.compression.networks import (
     wave_classifier,
     waves,
 )
-from tinymlaas.compression.request import Request, Watcher
+from tinymlaas.compression.request import CompressionRequest, Watcher
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat
@@ -29,7 +29,9 @@ X, LABELS = waves(300, 2)
 def request(model=None, **goal):
     files = model or wave_classifier(), "waves.onnx", npz(x=waves(300, 1)[0]), "fit.npz"
     data = npz(x=X, labels=LABELS)
-    return Request(*files, TARGET, Goal(**goal), data, "check.npz", effort=0.02, judge=True)
+    return CompressionRequest(
+        *files, TARGET, Goal(**goal), data, "check.npz", effort=0.02, judge=True
+    )
 
 
 def accuracy(model):
@@ -147,7 +149,7 @@ def test_only_the_labelled_output_of_a_two_output_model_is_evaluated(tmp_path):
     samples = npz(a=x[:, :6], b=x[:, 6:], labels=(x @ weights.T + bias).argmax(axis=1))
     model = to_tflite.write(g, ["a", "b", "kind", "speed"])
     result = search_variants(
-        Request(model, "m", samples, "fit.npz", TARGET, Goal(), judge=True), tmp_path
+        CompressionRequest(model, "m", samples, "fit.npz", TARGET, Goal(), judge=True), tmp_path
     )
     assert result.forms[0].form.loss.accuracy > 0.9
     assert "the loss is that of the labelled output 'kind', and of no other" in result.notes

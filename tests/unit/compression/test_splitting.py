@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from sklearn.datasets import load_digits
 
-from tinymlaas.compression.splitting import SampleFile, split_samples
+from tinymlaas.compression.splitting import LabelledFile, split_samples
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.runs import UNKNOWN
 
@@ -18,7 +18,7 @@ def rng():
 
 def file(x, classes=None, overlap=1):
     classes = np.zeros(len(x), int) if classes is None else classes
-    return SampleFile([x], "a.npz", classes, overlap)
+    return LabelledFile([x], "a.npz", classes, overlap)
 
 
 def places(parts):
@@ -106,7 +106,7 @@ def people(rng, count, classes=None):
     groups = rng.permutation(np.arange(count).repeat(rng.integers(20, 200, count)))
     classes = rng.integers(3, size=len(groups)) if classes is None else classes[groups]
     names = [f"person {at}" for at in range(count)]
-    return SampleFile([rng.normal(size=(len(groups), 4))], "a.npz", classes, 1, groups, names)
+    return LabelledFile([rng.normal(size=(len(groups), 4))], "a.npz", classes, 1, groups, names)
 
 
 @pytest.mark.parametrize("count", [6, 9, 40])

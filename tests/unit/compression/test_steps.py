@@ -37,7 +37,7 @@ def test_training_forward_pass_matches_litert():
 @pytest.mark.parametrize("kind", OutputKind)
 def test_gradients_match_finite_differences_of_litert(kind):
     random, x = np.random.default_rng(1), X[:4]
-    part = divergence.Term(replace(NETWORK.heads[0], kind=kind))
+    part = divergence.DivergenceTerm(replace(NETWORK.heads[0], kind=kind))
     want = part.transform(random.normal(size=(4, 1, 4)).astype(np.float32) * 3)
     found = distillation.gradients(NETWORK, [part], [x, want])
     assert len(found) == len(NETWORK.trainable)

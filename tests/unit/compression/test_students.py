@@ -14,14 +14,14 @@ from tests.unit.project.project import ROOT
 from tinymlaas.compression import distillation, divergence, running, search, source
 from tinymlaas.compression.architectures import DESIGNS, Generator
 from tinymlaas.compression.compressor import Compressor
-from tinymlaas.compression.costs import Estimator, Sizes
+from tinymlaas.compression.costs import ModuleCosts, VariantEstimator
 from tinymlaas.compression.distillation import Teacher
 from tinymlaas.compression.initialisation import standardise
 from tinymlaas.compression.labelled_pool import KnownSamples, label_pool
 from tinymlaas.compression.network import from_graph
 from tinymlaas.compression.request import Watcher
 from tinymlaas.compression.search import search_variants
-from tinymlaas.compression.splitting import SampleFile, split_samples
+from tinymlaas.compression.splitting import LabelledFile, split_samples
 from tinymlaas.compression.students import StudentSearch
 from tinymlaas.compression.task import load_task
 from tinymlaas.compression.time_axis import TimeLayout, find_time_layout
@@ -325,8 +325,10 @@ def test_estimate_names_the_features_part_of_a_modules_time():
     module = Inspection.model_construct(summary=summarise(model, ModelFormat.TFLITE))
     keys = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000, "window": 64, "hop": 64}
     network, bare = from_graph(from_tflite.read(model)), replace(request(), module=module)
-    behind = Estimator(replace(bare, features=Features(**keys, bands=8)))
-    whole, alone = (each.sizes(network, model, {}).cycles for each in (behind, Estimator(bare)))
+    behind = VariantEstimator(replace(bare, features=Features(**keys, bands=8)))
+    whole, alone = (
+        each.sizes(network, model, {}).cycles for each in (behind, VariantEstimator(bare))
+    )
     assert behind.feature_cycles == pytest.approx(whole - alone, rel=0.1)
 
 
@@ -368,8 +370,8 @@ def test_student_competes_under_a_time_limit_and_few_samples_are_named_first(tmp
 def test_guides_number_of_samples_leaves_a_student_enough_to_learn_from():
     guide = (ROOT / "docs/faster-network.md").read_text()
     count = int(re.search(r"# ([\d,]+) or more", guide)[1].replace(",", ""))
-    file = SampleFile([waves(count, 1)[0]], "fit.npz", np.zeros(count, int))
-    parts = split_samples(file, SampleFile([X], "check.npz", LABELS))
+    file = LabelledFile([waves(count, 1)[0]], "fit.npz", np.zeros(count, int))
+    parts = split_samples(file, LabelledFile([X], "check.npz", LABELS))
     assert len(parts.fitting) >= MIN_STUDENT_SAMPLES
 
 
@@ -377,7 +379,7 @@ def test_best_generated_student_is_as_wide_as_the_time_allows_and_learns(tmp_pat
     asked = replace(request(max_loss=0.05), effort=0.02, judge=False)
     compressor = Compressor(asked, load_task(asked, tmp_path), Log())
     students, options = StudentSearch.create(compressor, Log(), []), {"objective": "latency"}
-    trial = students.choose_student(Sizes(1 << 20, 1 << 20, 26_000), options)
+    trial = students.choose_student(ModuleCosts(1 << 20, 1 << 20, 26_000), options)
     made = students.finish(trial).baseline_int8_variant(options)
     assert 0.7 * 26_000 < made.form.instructions <= 26_000
     assert accuracy(made.model) > 0.9

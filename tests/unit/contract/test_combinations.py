@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tinymlaas.contract.requests.combinations import IMAGE_FEATURES, RULES, Rule, find_refusal
+from tinymlaas.contract.requests.combinations import (
+    IMAGE_FEATURES,
+    RULES,
+    CombinationRule,
+    find_refusal,
+)
 from tinymlaas.contract.requests.options import OPTIONS
 
 
@@ -14,7 +19,7 @@ def test_rules_name_only_options_that_exist() -> None:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: "+".join(sorted(rule.given)))
-def test_a_farm_enforces_each_rule_whatever_the_client(rule: Rule) -> None:
+def test_a_farm_enforces_each_rule_whatever_the_client(rule: CombinationRule) -> None:
     assert rule.order or rule.scheduler
 
 

@@ -10,16 +10,16 @@ import pytest
 from tinymlaas.contract.fleets.field import LIMITS, Counters, Signal, Watch
 from tinymlaas.contract.fleets.rollout_status import Gates, Step
 from tinymlaas.devices.comparison import Regression
-from tinymlaas.devices.differences import Difference
+from tinymlaas.devices.differences import ModuleDifference
 from tinymlaas.devices.events import EventVerdict
-from tinymlaas.devices.judgement import Evaluator, _choose_finding, _start_counters
+from tinymlaas.devices.judgement import RolloutEvaluator, _choose_finding, _start_counters
 
 ANSWERS = {Signal.CLASSES, Signal.RATES, Signal.VALUES}
 MEANT = ANSWERS | {Signal.CONFIDENCE}
 NO_EVENTS = EventVerdict()
 
 
-def evaluator(failed: int = 0, watch: Watch | None = None, **plan: Any) -> Evaluator:
+def evaluator(failed: int = 0, watch: Watch | None = None, **plan: Any) -> RolloutEvaluator:
     """Return the judge of a rollout in two groups, of which 100 devices have started."""
     flags = dict.fromkeys(("change_interface", "change_answers", "accept_worse", "returns_to"), "")
     usual = {"groups": (10, 100), "worse": {}, "min_failed": 1, "stop_at": 0.02}
@@ -30,7 +30,7 @@ def evaluator(failed: int = 0, watch: Watch | None = None, **plan: Any) -> Evalu
         count_changed_since=lambda names, _: len(names),
         num_started=lambda: 100,
     )
-    return Evaluator(members, SimpleNamespace(field=(), watch=watch, detail=None))
+    return RolloutEvaluator(members, SimpleNamespace(field=(), watch=watch, detail=None))
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_other_counts_of_classes_roll_back_only_with_a_second_sign(events, has_l
 
 
 def test_a_proven_difference_on_the_same_inputs_rolls_back() -> None:
-    moved = Difference(Signal.VALUES, "words", proven=True)
+    moved = ModuleDifference(Signal.VALUES, "words", proven=True)
     assert choose(Signal.TIME, moved) == (True, Signal.CLASSES, True)
     assert choose(answered=moved._replace(defect=True)) == (True, Signal.CLASSES, False)
     assert choose(answered=moved._replace(signal=Signal.ERRORS))[1] is Signal.ERRORS
@@ -153,7 +153,7 @@ def test_a_proven_difference_on_the_same_inputs_rolls_back() -> None:
 
 
 def test_events_that_the_world_may_have_changed_count_only_after_the_last_group() -> None:
-    fewer = Difference(Signal.RATES, "words", proven=True)
+    fewer = ModuleDifference(Signal.RATES, "words", proven=True)
     unsure = EventVerdict(difference=fewer, certain=False)
     assert choose(events=unsure) is None
     assert choose(events=unsure, finished=True) == (False, Signal.CLASSES, True)

@@ -9,7 +9,7 @@ import pytest
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import ImportedKeys
 from tinymlaas.devices.management.fleet import Fleet
-from tinymlaas.devices.management.key_table import Columns, KeyFormat, read
+from tinymlaas.devices.management.key_table import KeyColumns, KeyFormat, read
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 
@@ -38,7 +38,7 @@ def test_common_key_table_formats_are_read(data: bytes) -> None:
 
 def test_key_table_columns_and_format_can_be_specified() -> None:
     data = b"Site Name,unit,code\nOslo,p-1,sixteen-letters!\n"
-    found, _ = read(data, Columns("UNIT", "3", ["site name"]), KeyFormat.TEXT)
+    found, _ = read(data, KeyColumns("UNIT", "3", ["site name"]), KeyFormat.TEXT)
     assert (bytes.fromhex(found["p-1"].key), found["p-1"].labels) == (
         b"sixteen-letters!",
         {"site-name": "Oslo"},

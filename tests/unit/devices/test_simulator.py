@@ -12,7 +12,7 @@ import pytest
 
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER
-from tinymlaas.devices.simulation import Devices, compile_simulator
+from tinymlaas.devices.simulation import SimulatedFleet, compile_simulator
 from tinymlaas.module.image import Image
 
 pytestmark = pytest.mark.slow
@@ -31,7 +31,7 @@ def running(
         (folder / f"sim-{number}").write_bytes(images.signed(module, SIGNER, number))
     with socket.socket(type=socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
-        wanted = Devices(server.getsockname(), len(modules), **switches)
+        wanted = SimulatedFleet(server.getsockname(), len(modules), **switches)
         command, pipe = (
             wanted.simulator_command(simulator, folder, SIGNER.public_key),
             subprocess.PIPE,

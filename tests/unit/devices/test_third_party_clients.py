@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import refusals, senml, udp
 from tinymlaas.devices.management import key_table
 from tinymlaas.devices.management.fleet import Fleet
-from tinymlaas.devices.resources import Malformed
+from tinymlaas.devices.resources import MalformedPayload
 from tinymlaas.devices.transport import Peer, Port
 from tinymlaas.farm import device_server
 from tinymlaas.storage.directory import DirectoryStore
@@ -69,9 +69,9 @@ def test_damaged_payload_raises_only_a_malformed_error(kind: int) -> None:
         data = bytearray(good)
         for _ in range(chance.randrange(1, 4)):
             data[chance.randrange(len(data))] = chance.randrange(256)
-        with contextlib.suppress(Malformed):
+        with contextlib.suppress(MalformedPayload):
             senml.decode_resource_values(bytes(data), kind)
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedPayload):
         senml.decode_resource_values((b"[" if kind == senml.JSON else b"\x81") * 30_000, kind)
 
 

@@ -9,14 +9,16 @@ import pytest
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical import from_xgboost
-from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
+from tinymlaas.frameworks.classical.comparison import Prediction, PredictionComparison
 
 ROWS = np.linspace(0, 1, 101, dtype=np.float32)[:, None]
 
 
 def count_agreeing(library, converted, *, strict: bool = True, exact: bool = False) -> int:
     reference = SimpleNamespace(run=lambda sample: [converted(sample[0].astype(float))])
-    comparison = Comparison(reference, [Prediction("y", "predict", library, exact)], strict)
+    comparison = PredictionComparison(
+        reference, [Prediction("y", "predict", library, exact)], strict
+    )
     return comparison.count_agreeing(ROWS, "rows")
 
 

@@ -31,7 +31,7 @@ from tinymlaas.models.quantising import to_real_values
 from tinymlaas.models.reference import open_reference
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 
 def run_onnx(model: bytes, samples) -> np.ndarray:
@@ -136,7 +136,9 @@ def test_our_quantiser_rescales_a_layer_whose_tflite_file_gets_the_warning(tmp_p
     n = Net(1, size)  # the warning's advice
     model = n.model(n("MatMul", "x", np.ones((size, 1))))
     x = np.linspace(0, np.ones(size), 6, dtype="f4")
-    made = quantise(Request(model, "model", encode_npz(x), "x", precisions=()), tmp_path)
+    made = quantise(
+        QuantisationRequest(model, "model", encode_npz(x), "x", precisions=()), tmp_path
+    )
     assert not inspect_with_sums(made.model, "model", {}, None).notes
     (steps,) = Module(made.model, tmp_path).run([to_steps(x[-1:], made.report.inputs[0])])
     assert to_real_values(steps, made.report.outputs[0]) == pytest.approx(size, rel=0.01)

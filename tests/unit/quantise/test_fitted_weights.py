@@ -24,7 +24,7 @@ from tinymlaas.quantise.fitted_weights import FittedWeights
 from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 from tinymlaas.workers.compilers.native.compile_model import build, encode_model
 
 LOUDNESS = np.geomspace(30, 0.03, 48)
@@ -173,7 +173,13 @@ def test_test_data_does_not_shape_the_model_but_shows_that_calibration_would_hel
     model = LAYERS["dense"]()
     samples = encode_npz(EVEN.reshape(-1, 4)[:200].astype("f4") @ draw_spectra(4, 48))
     request = partial(
-        Request, model, "model", samples, "x", options={"int8_weights": True}, input_factors=True
+        QuantisationRequest,
+        model,
+        "model",
+        samples,
+        "x",
+        options={"int8_weights": True},
+        input_factors=True,
     )
     judged = quantise(request(calibration_is_test_data=True), tmp_path)
     assert judged.model == round_weights(*read_float_model(model, "model", {})).model

@@ -26,7 +26,7 @@ from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.models.quantised_model import Request, quantise
+from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
 
@@ -94,7 +94,8 @@ def test_the_stated_loss_includes_the_rounding_of_inputs_in_unlike_units(form, t
     rows = np.random.default_rng(0).normal(size=(100, 20)).astype(np.float32)
     rows[:, 0] += 101_325  # a pressure
     made = quantise(
-        Request(model, "model", encode_npz(rows), "x", options={"int8_weights": True}), tmp_path
+        QuantisationRequest(model, "model", encode_npz(rows), "x", options={"int8_weights": True}),
+        tmp_path,
     )
     module = Module(made.model, tmp_path)
     errors = [module.run([x[None]])[0] - weights @ x for x in rows]
@@ -146,7 +147,10 @@ def test_a_fused_lstm_is_judged_with_the_state_in_its_variables(tmp_path):
     np.savez(tmp_path / "x.npz", x=recording)
     samples = (tmp_path / "x.npz").read_bytes()
     made = quantise(
-        Request(m.to_bytes(), "model", samples, "x.npz", options={"int8_weights": True}), tmp_path
+        QuantisationRequest(
+            m.to_bytes(), "model", samples, "x.npz", options={"int8_weights": True}
+        ),
+        tmp_path,
     )
     original = Oracle(m.to_bytes())
     rounded = Oracle(made.model)

@@ -6,7 +6,7 @@ import pytest
 from rich import box
 
 from tinymlaas.cli.output import Output
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 
 JOB = "0123456789abcdef" * 2
 
@@ -16,7 +16,7 @@ def test_ids_and_numbers_stay_whole(
     columns: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("COLUMNS", str(columns))
-    table = Table("job", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable("job", box=box.SIMPLE_HEAD, pad_edge=False)
     table.add_column("bytes of flash", justify="right", overflow="fold")
     table.add_column("reason", overflow="fold")
     table.add_row(JOB, "4,194,304", "x" * 50 + " xx" * 10)

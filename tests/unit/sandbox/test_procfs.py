@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.sandbox.procfs import Monitor, Usage
+from tinymlaas.sandbox.procfs import ProcessUsage, ResourceMonitor
 
 STATUS = "Name:\tRssAnon: 9\nThreads:\t{}\nNSpid:\t{}\n"
 SIZES = "RssAnon:\t{} kB\nVmPTE:\t4 kB\nVmSwap:\t0 kB\n"
 
 
 @pytest.fixture
-def shown(tmp_path: Path) -> Iterator[tuple[Path, Monitor]]:
+def shown(tmp_path: Path) -> Iterator[tuple[Path, ResourceMonitor]]:
     """A folder that stands for a /proc of the job's own."""
     descriptor = os.open(tmp_path, os.O_RDONLY | os.O_DIRECTORY)
-    yield tmp_path, Monitor(descriptor, own=True)
+    yield tmp_path, ResourceMonitor(descriptor, own=True)
     os.close(descriptor)
 
 
@@ -28,30 +28,30 @@ def write(folder: Path, pid: int, text: str, thread: int | None = None) -> None:
     (place / "status").write_text(text)
 
 
-def test_memory_is_summed_and_pid_1_is_excluded(shown: tuple[Path, Monitor]) -> None:
+def test_memory_is_summed_and_pid_1_is_excluded(shown: tuple[Path, ResourceMonitor]) -> None:
     folder, processes = shown
     write(folder, 1, STATUS.format(1, 1) + SIZES.format(1 << 20))
     write(folder, 2, STATUS.format(3, 2) + SIZES.format(100))
-    assert list(processes.usages()) == [Usage(3, 104 << 10)]
+    assert list(processes.usages()) == [ProcessUsage(3, 104 << 10)]
 
 
 def test_memory_is_read_from_another_thread_after_the_main_one_exits(
-    shown: tuple[Path, Monitor],
+    shown: tuple[Path, ResourceMonitor],
 ) -> None:
     folder, processes = shown
     write(folder, 2, STATUS.format(2, 2))
     write(folder, 2, STATUS.format(2, 2), 2)
     write(folder, 2, STATUS.format(2, 7) + SIZES.format(50), 7)
-    assert list(processes.usages()) == [Usage(2, 54 << 10)]
+    assert list(processes.usages()) == [ProcessUsage(2, 54 << 10)]
 
 
-def test_exited_process_is_omitted(shown: tuple[Path, Monitor]) -> None:
+def test_exited_process_is_omitted(shown: tuple[Path, ResourceMonitor]) -> None:
     folder, processes = shown
     (folder / "5").mkdir()
     assert list(processes.usages()) == []
 
 
-def test_unreadable_process_status_is_an_error(shown: tuple[Path, Monitor]) -> None:
+def test_unreadable_process_status_is_an_error(shown: tuple[Path, ResourceMonitor]) -> None:
     folder, processes = shown
     (folder / "5" / "status").mkdir(parents=True)
     with pytest.raises(OSError, match="directory"):

@@ -41,7 +41,7 @@ def test_history_pages_list_each_matching_job_once_in_order(
         )
         for number in range(90)
     ]
-    appender = job_history.Appender(store)
+    appender = job_history.HistoryAppender(store)
     for start in range(10, 90, 10):  # batches overlap and repeat jobs; the first ten are recent
         appender.write("acme", lines[start : start + 14])
     appender.write("acme-2", [line(999, 0)])
@@ -79,7 +79,7 @@ def test_history_page_cost_does_not_grow_with_the_history() -> None:
         lines = [
             line(n, n / 10, labels={"run": "x"} if n == count - 1 else {}) for n in range(count)
         ]
-        job_history.Appender(store).write("acme", lines)
+        job_history.HistoryAppender(store).write("acme", lines)
         job_history.read_history_page(
             store, "acme", parse_job_filter(NOW), job_history.Position.from_summary(lines[-290]), 50
         )
@@ -93,7 +93,7 @@ def test_history_page_cost_does_not_grow_with_the_history() -> None:
 
 def test_jobs_that_end_one_by_one_are_read_many_at_a_time() -> None:
     store = Mock(wraps=MemoryStore())
-    appender, lines = job_history.Appender(store), [line(n, 3600 * n) for n in range(80)]
+    appender, lines = job_history.HistoryAppender(store), [line(n, 3600 * n) for n in range(80)]
     for each in reversed(lines):
         appender.write("acme", [each])
     second = [*store.list("tenants/acme/history/all/")][1]

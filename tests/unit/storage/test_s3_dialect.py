@@ -16,7 +16,7 @@ from tinymlaas.storage import keys, s3, s3_dialect
 from tinymlaas.storage.port import ReplaceRefused, StoreFull
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.storage.s3_client import S3ClientFactory
-from tinymlaas.storage.s3_dialect import Dialect
+from tinymlaas.storage.s3_dialect import S3Dialect
 
 BUCKET = "tinymlaas"
 RECORD = keys.job_result("acme", "job")
@@ -105,19 +105,19 @@ def open_with_old_record() -> S3Store:
     return store
 
 
-QUIRKS: dict[str, tuple[Quirk, Dialect]] = {
-    "weak tags": (change_tags("W/{}".format), Dialect.QUOTED_TAGS),
-    "tags sent without quotes": (change_tags(lambda tag: tag.strip('"')), Dialect.QUOTED_TAGS),
-    "409 in place of 412": (change_412(409, "FileAlreadyExists"), Dialect.QUOTED_TAGS),
-    "quoted tags ignored": (honour_only_bare_tags, Dialect.UNQUOTED_TAGS),
-    "no tags": (change_tags(lambda _: None), Dialect.NO_TAGS),
-    "ignored": (ignore_if_match, Dialect.IGNORED),
-    "tags changed by a proxy": (change_tags(lambda tag: f'{tag[:-1]}-gzip"'), Dialect.REFUSED),
-    "always 400": (refuse_if_match(400, "InvalidArgument"), Dialect.REFUSED),
-    "always 404": (refuse_if_match(404, "NoSuchKey"), Dialect.REFUSED),
-    "always 409": (refuse_if_match(409, "ConditionalRequestConflict"), Dialect.REFUSED),
-    "always 412": (refuse_if_match(412, "PreconditionFailed"), Dialect.REFUSED),
-    "always 501": (refuse_if_match(501, "NotImplemented"), Dialect.REFUSED),
+QUIRKS: dict[str, tuple[Quirk, S3Dialect]] = {
+    "weak tags": (change_tags("W/{}".format), S3Dialect.QUOTED_TAGS),
+    "tags sent without quotes": (change_tags(lambda tag: tag.strip('"')), S3Dialect.QUOTED_TAGS),
+    "409 in place of 412": (change_412(409, "FileAlreadyExists"), S3Dialect.QUOTED_TAGS),
+    "quoted tags ignored": (honour_only_bare_tags, S3Dialect.UNQUOTED_TAGS),
+    "no tags": (change_tags(lambda _: None), S3Dialect.NO_TAGS),
+    "ignored": (ignore_if_match, S3Dialect.IGNORED),
+    "tags changed by a proxy": (change_tags(lambda tag: f'{tag[:-1]}-gzip"'), S3Dialect.REFUSED),
+    "always 400": (refuse_if_match(400, "InvalidArgument"), S3Dialect.REFUSED),
+    "always 404": (refuse_if_match(404, "NoSuchKey"), S3Dialect.REFUSED),
+    "always 409": (refuse_if_match(409, "ConditionalRequestConflict"), S3Dialect.REFUSED),
+    "always 412": (refuse_if_match(412, "PreconditionFailed"), S3Dialect.REFUSED),
+    "always 501": (refuse_if_match(501, "NotImplemented"), S3Dialect.REFUSED),
 }
 
 
@@ -149,7 +149,7 @@ def test_replace_follows_a_server_that_changes_its_dialect(name: str, client: Qu
 
 def test_lost_answers_and_conflicts_do_not_mislead_the_probe(client: QuirkyClient) -> None:
     for client.quirk in (lose_first_answer, refuse_if_match(409, "Conflict", times=2)):
-        assert open_with_old_record().dialect is Dialect.QUOTED_TAGS
+        assert open_with_old_record().dialect is S3Dialect.QUOTED_TAGS
 
 
 def test_late_copy_of_the_probes_first_write_does_not_mislead_it(client: QuirkyClient) -> None:
@@ -160,7 +160,7 @@ def test_late_copy_of_the_probes_first_write_does_not_mislead_it(client: QuirkyC
         return response
 
     client.quirk = repeat_first_write
-    assert open_with_old_record().dialect is Dialect.QUOTED_TAGS
+    assert open_with_old_record().dialect is S3Dialect.QUOTED_TAGS
 
 
 def test_conflicts_that_pass_are_waited_out(client: QuirkyClient) -> None:

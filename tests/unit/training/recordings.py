@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import number_classes_and_groups
 from tinymlaas.targets import catalog
-from tinymlaas.training.request import Request
+from tinymlaas.training.request import TrainingRequest
 
 
 def make_tone(kind, steps, random, axes=1):
@@ -40,4 +40,4 @@ def make_windows(count=48, steps=32, classes=2, axes=1, seed=0, **fields):
 def make_request(recordings, rate=50.0, board="nucleo-l4r5zi", *, is_audio=False, **fields):
     data = replace(number_classes_and_groups(recordings), rate=rate, is_audio=is_audio)
     profile = catalog.get(board)
-    return Request(data, profile.capability_class(), profile.timing, **fields)
+    return TrainingRequest(data, profile.capability_class(), profile.timing, **fields)

@@ -18,7 +18,7 @@ from tinymlaas.training.packing import pack_data_set
 from tinymlaas.training.request import Design
 from tinymlaas.training.sandboxed import train_in_process
 from tinymlaas.training.search import train_model
-from tinymlaas.training.windows import Pool
+from tinymlaas.training.windows import WindowPool
 
 TRAINING, TEST = np.arange(300), np.arange(300, 400)
 
@@ -29,7 +29,7 @@ def fit_noisy_forest(request, classes):
     x = random.random((400, 1, 3), np.float32)
     values = np.where(random.random(400) < 0.25, random.random(400), x[:, 0, 0])
     labels = (values * classes).astype(int)
-    pool = Pool(x, labels, np.arange(400), 0, values if classes == 1 else None)
+    pool = WindowPool(x, labels, np.arange(400), 0, values if classes == 1 else None)
     design = Design(window=1, axes=3, outputs=classes, family="forest", size=8)
     return fit_forest(design, pool, TRAINING, request), x[TEST]
 

@@ -11,7 +11,12 @@ from tests.unit.training.recordings import make_recording, make_request, make_wi
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
-from tinymlaas.training.windows import Pool, cut_test_windows, cut_training_windows, propose_lengths
+from tinymlaas.training.windows import (
+    WindowPool,
+    cut_test_windows,
+    cut_training_windows,
+    propose_lengths,
+)
 
 LEVEL = "level-tells-class"  # as it does with `count_readings`
 
@@ -31,7 +36,7 @@ def assert_no_reading_is_shared(request, length):
     test = cut_test_windows(parts, length)
     assert not np.isin(training.x, test.x).any()
     assert set(training.labels) == set(test.labels) == {0, 1}
-    for fit, held in Pool(training.x, training.labels, training.groups, 0).folds:
+    for fit, held in WindowPool(training.x, training.labels, training.groups, 0).folds:
         assert not np.isin(training.x[fit], training.x[held]).any()
 
 

@@ -17,7 +17,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.previews import make_preview
 from tinymlaas.training.request import Design
 from tinymlaas.training.search import train_model
-from tinymlaas.training.streams.judging import Playback, score_stream
+from tinymlaas.training.streams.judging import DetectorPlayback, score_stream
 from tinymlaas.training.streams.mistakes import find_mistakes
 from tinymlaas.training.streams.splicing import make_streams
 
@@ -83,7 +83,7 @@ def test_a_detectors_miss_confusion_and_false_alarm_name_their_takes():
     design = Design(window=20, axes=1, outputs=3, family="stream", hop=2)
     scores = np.eye(3, dtype="f4")
     scored = [score_stream(lambda x: scores[x[:, 10, 0].astype(int)], x, design) for x in streams]
-    tally = Playback(scored, design, 20).count(HeaderDetector(threshold=0.5, pause=8))
+    tally = DetectorPlayback(scored, design, 20).count(HeaderDetector(threshold=0.5, pause=8))
     found = find_mistakes(streams, scored, tally, design, names)
     assert {(x.file, x.label, x.answer, x.readings.max()) for x in found} == {
         ("30", "background", "tap", 1),
@@ -105,7 +105,7 @@ def test_a_false_alarm_in_simulated_rest_blames_no_file():
         score_stream(lambda x: scores[2 * (abs(x[:, 20, 0] - 0.5) < 0.1)], each, design)
         for each in streams
     ]
-    tally = Playback(scored, design, 40).count(HeaderDetector(threshold=0.5, pause=8))
+    tally = DetectorPlayback(scored, design, 40).count(HeaderDetector(threshold=0.5, pause=8))
     found = find_mistakes(streams, scored, tally, design, names)
     assert [each.file for each in found if each.answer == "wave"] == ["simulated rest"]
 

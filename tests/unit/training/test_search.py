@@ -16,7 +16,7 @@ from tinymlaas.graph import from_tflite
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.training import search
 from tinymlaas.training.detectors import choose_limit
-from tinymlaas.training.model_files import INPUT, ModelFile
+from tinymlaas.training.model_files import INPUT, TrainedModelFile
 from tinymlaas.training.request import Design
 from tinymlaas.training.search import train_model
 
@@ -130,11 +130,11 @@ def test_no_fold_chooses_or_fits_its_model_on_the_people_that_test_it(monkeypatc
     delivered = set()
     folds = []
     fit_linear = search._FITS["linear"]
-    run_model = ModelFile.run
+    run_model = TrainedModelFile.run
     design = Design(window=12, axes=1, outputs=2, family="linear")
     monkeypatch.setattr(search, "list_designs", lambda *_: [design])
     monkeypatch.setitem(search._FITS, "linear", record_people_and_fit)
-    monkeypatch.setattr(ModelFile, "run", record_fold_and_run)
+    monkeypatch.setattr(TrainedModelFile, "run", record_fold_and_run)
     windows = make_windows(steps=12)
     for each in windows:  # the first reading tells whose window it is
         each.readings[0] = int(each.group.removeprefix("person"))
@@ -163,8 +163,8 @@ def test_of_designs_that_make_no_mistake_a_cheap_one_is_chosen():
     ("board", "arithmetic"), [("nucleo-l4r5zi", "float"), ("arduino-mega2560", "fixed")]
 )
 def test_the_figures_come_from_the_features_that_the_board_computes(board, arithmetic, monkeypatch):
-    seen, run = [], ModelFile.run
-    monkeypatch.setattr(ModelFile, "run", lambda file, x: (seen.append(x), run(file, x))[1])
+    seen, run = [], TrainedModelFile.run
+    monkeypatch.setattr(TrainedModelFile, "run", lambda file, x: (seen.append(x), run(file, x))[1])
     design = Design(window=32, axes=2, outputs=2, family="linear", features=SPECTRUM)
     windows = make_windows(axes=2) + make_windows(8, axes=2, seed=1, group="new", split="test")
     windows = in_odd_units(windows)

@@ -13,10 +13,10 @@ from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.examples import label_windows
-from tinymlaas.training.streams.judging import Playback, score_stream
+from tinymlaas.training.streams.judging import DetectorPlayback, score_stream
 from tinymlaas.training.streams.recordings import cut_recording, draw_excerpts, split_for_stream
 from tinymlaas.training.streams.search import train_detector
-from tinymlaas.training.streams.splicing import Event, Stream, make_streams
+from tinymlaas.training.streams.splicing import LabelledSignal, SplicedEvent, make_streams
 
 DESIGN = Design(window=20, axes=1, outputs=3, family="stream", hop=1)
 
@@ -133,7 +133,9 @@ def test_excerpts_of_a_long_log_keep_the_limit_whole_events_and_a_rare_class(see
 
 
 def test_only_windows_with_the_whole_event_get_its_class():
-    stream = Stream(np.zeros((120, 1)), [Event(2, 40, 70, 50, 60)], 80, 20, True, 0, ["ann"])
+    stream = LabelledSignal(
+        np.zeros((120, 1)), [SplicedEvent(2, 40, 70, 50, 60)], 80, 20, True, 0, ["ann"]
+    )
     labels = label_windows(stream, DESIGN)
     assert np.flatnonzero(labels == 2).tolist() == list(range(40, 51))
     assert labels[[35, 36, 54, 55]].tolist() == [0, 4, 4, 0]
@@ -144,10 +146,10 @@ def test_a_second_hit_is_a_false_alarm_unless_the_event_outlasts_the_window():
     answers[[55, 65, 350]] = 1
     answers[[210, 240]] = 2
     spans = ((1, 50, 60), (1, 120, 130), (2, 200, 280))
-    events = [Event(label, start, end, start, end) for label, start, end in spans]
-    stream = Stream(answers, events, 400, 20, False, 100, ["ann"] * 3)
+    events = [SplicedEvent(label, start, end, start, end) for label, start, end in spans]
+    stream = LabelledSignal(answers, events, 400, 20, False, 100, ["ann"] * 3)
     scored = score_stream(lambda x: np.eye(3, dtype="f4")[x[:, -1, 0]], stream, DESIGN)
-    played = Playback([scored], DESIGN, 10)
+    played = DetectorPlayback([scored], DESIGN, 10)
     report = played.report(HeaderDetector(threshold=0.5), ("background", "tap", "walk"))
     assert [(x.events, x.found, x.false_alarms) for x in report.classes] == [(2, 1, 2), (1, 1, 0)]
     assert report.repeats == 1
@@ -157,14 +159,14 @@ def test_a_second_hit_is_a_false_alarm_unless_the_event_outlasts_the_window():
 
 @pytest.mark.parametrize(("faint_takes", "threshold_is_lowered"), [(1, False), (8, True)])
 def test_only_several_faint_takes_lower_the_threshold(faint_takes, threshold_is_lowered):
-    events = [Event(1, at, at + 10, at, at + 10) for at in range(40, 840, 40)]
+    events = [SplicedEvent(1, at, at + 10, at, at + 10) for at in range(40, 840, 40)]
     scores = np.zeros((900, 3), "f4")
     for number, event in enumerate(events):
         scores[event.start : event.end, 1] = 0.65 if number < faint_takes else 1
     scores[:, 0] = 1 - scores[:, 1]
-    stream = Stream(scores, events, 860, 20, False, 0, ["ann"] * len(events))
+    stream = LabelledSignal(scores, events, 860, 20, False, 0, ["ann"] * len(events))
     scored = score_stream(lambda x: x[:, -1], stream, DESIGN)
-    played = Playback([scored] * 5, DESIGN, 10)
+    played = DetectorPlayback([scored] * 5, DESIGN, 10)
     assert played.count_with_best_settings().cost == 0
     detector = played.choose_detector(plays=5)
     assert detector.threshold < 0.65 if threshold_is_lowered else detector.threshold == 0.8
@@ -199,9 +201,9 @@ def test_validation_and_test_play_a_limited_number_of_hops(monkeypatch):
 
     def count_hops_and_play(streams, design, rate):
         hops.append(sum(each.length - each.simulated for each in streams))
-        return Playback(streams, design, rate)
+        return DetectorPlayback(streams, design, rate)
 
-    monkeypatch.setattr("tinymlaas.training.streams.search.Playback", count_hops_and_play)
+    monkeypatch.setattr("tinymlaas.training.streams.search.DetectorPlayback", count_hops_and_play)
     monkeypatch.setattr("tinymlaas.training.streams.search._MAX_PLAYED_HOPS", 400)
     log = replace(make_log(), split="train")
     logs = [replace(log, readings=log.readings * (1 + at / 9), file=f"{at}") for at in range(4)]

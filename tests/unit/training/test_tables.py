@@ -14,7 +14,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
-from tinymlaas.training.request import Design, Request
+from tinymlaas.training.request import Design, TrainingRequest
 from tinymlaas.training.search import train_model
 
 X = np.random.default_rng(0).normal(size=(120, 2)).round(2).astype("f4")
@@ -27,7 +27,7 @@ def read(source, **options):
 
 def train(data, **fields):
     target = catalog.get("nucleo-l4r5zi").capability_class()
-    return train_model(Request(unpack_data_set(pack_data_set(data)), target, **fields))
+    return train_model(TrainingRequest(unpack_data_set(pack_data_set(data)), target, **fields))
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def test_a_measured_column_named_id_is_an_input(tmp_path):
 def test_rows_that_repeat_often_are_all_kept_and_stay_on_one_side_of_the_split():
     random = np.random.default_rng(0)
     data = read((random.integers(6, size=(900, 3)), np.arange(900) // 450), table=True)
-    parts = split_recordings(Request(data, catalog.get("host").capability_class()))
+    parts = split_recordings(TrainingRequest(data, catalog.get("host").capability_class()))
     training = [each.readings.tobytes() for each in parts.training.recordings]
     test = [each.readings.tobytes() for each in parts.test.recordings]
     assert len(training) + len(test) == 900

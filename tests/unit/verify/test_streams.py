@@ -41,7 +41,7 @@ def test_harness_answer_holds_measurements_and_outputs():
     answer = harness_streams.decode(stream, 1, OUTPUTS)
     assert answer.empty.fine == 5
     assert answer.init.stack == 8
-    assert answer.samples == (harness_streams.Measurement(0, 500, 1, 16),)
+    assert answer.samples == (harness_streams.MeasuredCall(0, 500, 1, 16),)
     assert np.array_equal(answer.outputs[0][0], y)
     assert answer.outputs[0][1].shape == ()
     assert answer.outputs[0][1] == total

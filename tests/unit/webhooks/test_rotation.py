@@ -31,7 +31,7 @@ from tinymlaas.web.api.access_file import with_new_token
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.status.application import Pages
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, from_environment
-from tinymlaas.webhooks.registry import MAX_RETIRING, Registry, TooManySecrets
+from tinymlaas.webhooks.registry import MAX_RETIRING, TooManySecrets, WebhookRegistry
 from tinymlaas.webhooks.sending import signed_headers
 
 OWN = from_environment({HOSTS_VARIABLE: "localhost"})
@@ -39,7 +39,7 @@ ORDER, HOUR = WebhookOrder(url="https://localhost/"), timedelta(hours=1)
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
 
-def verifying(registry: Registry, secrets: list[str], hours: float = 0) -> list[bool]:
+def verifying(registry: WebhookRegistry, secrets: list[str], hours: float = 0) -> list[bool]:
     """Return which of `secrets` verify a request that is sent `hours` from now."""
     (webhook,) = registry.list_for_tenant("acme")
     headers = signed_headers(webhook.secrets_at(datetime.now(UTC) + hours * HOUR), "msg_1", b"{}")
@@ -66,7 +66,7 @@ def test_earlier_secrets_sign_until_their_overlap_ends() -> None:
     stored = {"url": ORDER.url, "id": name, "created": NOON.isoformat(), "secret": secrets[0]}
     # As versions without rotation have written it.
     store.put_if_absent(Key(f"webhooks/acme/{name}/webhook.json"), json.dumps(stored).encode())
-    registry = Registry(store, OWN)
+    registry = WebhookRegistry(store, OWN)
     secrets += [registry.rotate("acme", name, hours * HOUR).secret for hours in (1, 5)]
     assert verifying(registry, secrets) == [True, True, True]
     assert verifying(registry, secrets, 2) == [False, True, True]
@@ -77,7 +77,7 @@ def test_earlier_secrets_sign_until_their_overlap_ends() -> None:
 
 def test_concurrent_rotations_lose_no_secret_and_are_limited(tmp_path: Path) -> None:
     store = DirectoryStore(tmp_path)
-    registry = Registry(store, OWN)
+    registry = WebhookRegistry(store, OWN)
     made = registry.add("acme", ORDER)
     with ThreadPoolExecutor(2) as pool:
         rotated = pool.map(lambda _: registry.rotate("acme", made.id, HOUR), range(MAX_RETIRING))
@@ -95,7 +95,7 @@ def test_recent_deliveries_are_kept_until_expiry_or_webhook_removal(
     tmp_path: Path,
 ) -> None:
     store = DirectoryStore(tmp_path)
-    registry = Registry(store, OWN)
+    registry = WebhookRegistry(store, OWN)
     name = registry.add("acme", ORDER).id
     secret = registry.rotate("acme", name, HOUR).secret
     for number in range(1, 122):
@@ -111,7 +111,7 @@ def test_recent_deliveries_are_kept_until_expiry_or_webhook_removal(
 
 
 def test_the_commands_manage_a_tenants_own_webhooks(tmp_path: Path) -> None:
-    registry, file = Registry(MemoryStore(), OWN), tmp_path / "access.toml"
+    registry, file = WebhookRegistry(MemoryStore(), OWN), tmp_path / "access.toml"
     narrow, text = with_new_token(file, "acme", "hooks", ["webhooks:read"], None)
     file.write_text(text)
     given = {tokens.TOKENS_VARIABLE: f"acme={ACME} lab={LAB}", tokens.ACCESS_VARIABLE: str(file)}

@@ -25,14 +25,14 @@ from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.retention import sweep
 from tinymlaas.webhooks import queues
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, from_environment
-from tinymlaas.webhooks.registry import MAX_PER_TENANT, Registry, TooManyWebhooks
+from tinymlaas.webhooks.registry import MAX_PER_TENANT, TooManyWebhooks, WebhookRegistry
 from tinymlaas.webhooks.sending import post, signed_headers
 
 OWN = from_environment({HOSTS_VARIABLE: "http://127.0.0.1:* 127.0.0.1:* localhost:*"})
 
 
 def test_standard_webhooks_library_verifies_deliveries(tmp_path: Path) -> None:
-    registry = Registry(DirectoryStore(tmp_path), OWN)
+    registry = WebhookRegistry(DirectoryStore(tmp_path), OWN)
     with receiving() as server:
         ours, other = (registry.add("acme", WebhookOrder(url=server.url)) for _ in range(2))
         body = '{"name": "größe"}'.encode()
@@ -45,7 +45,7 @@ def test_standard_webhooks_library_verifies_deliveries(tmp_path: Path) -> None:
 
 def test_webhooks_are_per_tenant_limited_and_never_swept(tmp_path: Path) -> None:
     store = DirectoryStore(tmp_path)
-    registry, order = Registry(store, OWN), WebhookOrder(url="https://localhost/")
+    registry, order = WebhookRegistry(store, OWN), WebhookOrder(url="https://localhost/")
     made = [registry.add("acme", order) for _ in range(MAX_PER_TENANT)]
     with pytest.raises(TooManyWebhooks):
         registry.add("acme", order)

@@ -264,7 +264,7 @@ class _ConformanceSuite:
             calibration=samples,
         )
         self._store.delete(keys.action_outcome(compiler, job.action_digest))
-        compilers = registry.Registry({compiler: self._compiler}, {})
+        compilers = registry.CompilerRegistry({compiler: self._compiler}, {})
         bench = BuildTools(compilers, self._store, LocalSigner.generate(), self._cache, Silent())
         outcome = build(job, bench)
         report = outcome.report

@@ -66,7 +66,7 @@ _OTHER_CODE = (
 
 
 @dataclass(frozen=True)
-class Request:
+class DetectorRequest:
     """The recordings, limits and settings with which `evaluate_detector` evaluates a detector.
 
     Attributes:
@@ -148,7 +148,7 @@ def evaluate_detector(
         UsageError: the module has no detector, or the recordings or labels do not go with it.
         VerificationError: the module does not verify.
     """
-    request = Request(
+    request = DetectorRequest(
         _to_paths_and_files(recordings),
         None if events is None else Path(events),
         parse(parse_event_limits, limits, "--limit"),
@@ -224,7 +224,9 @@ def _header_detector_settings(detector: Detector, checked: modules.CheckedModule
     return HeaderDetector(**dict(detector) | {"ignore": ignore})
 
 
-def measure_detector(archive: Archive, request: Request, progress: Progress) -> DetectionReport:
+def measure_detector(
+    archive: Archive, request: DetectorRequest, progress: Progress
+) -> DetectionReport:
     """Play the recordings through the verified module `archive`, and count its misses and hits.
 
     See `evaluate_detector` for the request and the errors.
@@ -234,7 +236,7 @@ def measure_detector(archive: Archive, request: Request, progress: Progress) -> 
 
 
 def _measure(
-    archive: Archive, request: Request, progress: Progress, cleanup: ExitStack
+    archive: Archive, request: DetectorRequest, progress: Progress, cleanup: ExitStack
 ) -> DetectionReport:
     """Do the work of `measure_detector`; unpacked recordings last until `cleanup` is closed."""
     configure_sandbox()
@@ -335,7 +337,7 @@ def _measure(
     return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
 
 
-def _find_scores(archive: Archive, request: Request) -> tuple[ModelTensors, int]:
+def _find_scores(archive: Archive, request: DetectorRequest) -> tuple[ModelTensors, int]:
     """Return the module's inputs and outputs, and the number of the output with class scores."""
     tensors = (
         archive_run.get_io_tensors(archive)
@@ -374,7 +376,11 @@ def _collect_scores(runs: Iterable[RunResult], output: int) -> tuple[Array, str]
 
 
 def _ignored_classes(
-    request: Request, header: Detector | None, count: int, names: Sequence[str], remarks: list[str]
+    request: DetectorRequest,
+    header: Detector | None,
+    count: int,
+    names: Sequence[str],
+    remarks: list[str],
 ) -> tuple[str, ...]:
     """Return the classes that the detector ignores.
 
@@ -399,7 +405,7 @@ def _ignored_classes(
 
 
 def _resolve_detector_settings(
-    request: Request, header: Detector | None, ignore: tuple[str, ...], pause: int
+    request: DetectorRequest, header: Detector | None, ignore: tuple[str, ...], pause: int
 ) -> Detector:
     """Return the detector's settings, each from the request, or else the `header`, or its default.
 
@@ -424,7 +430,7 @@ def _resolve_detector_settings(
         ) from None
 
 
-def _settings_origin(request: Request, header: Detector | None) -> Origin:
+def _settings_origin(request: DetectorRequest, header: Detector | None) -> Origin:
     if request.should_tune_settings:
         return Origin.CHOSEN
     if (request.threshold, request.smooth, request.pause, request.ignore) != (None,) * 4:
@@ -433,7 +439,11 @@ def _settings_origin(request: Request, header: Detector | None) -> Origin:
 
 
 def _tune_settings(
-    matcher: HitMatcher, request: Request, ignored: list[int], window: float, progress: Progress
+    matcher: HitMatcher,
+    request: DetectorRequest,
+    ignored: list[int],
+    window: float,
+    progress: Progress,
 ) -> tuning.DetectorTuning:
     if not len(matcher) or matcher.background_hours is None:
         missing_part = "background" if len(matcher) else "events"

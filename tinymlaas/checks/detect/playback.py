@@ -10,7 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.checks.detect.sources import Source
+from tinymlaas.checks.detect.sources import RecordingSource
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
@@ -48,7 +48,7 @@ class Player:
     """
 
     def __init__(
-        self, manifest: ModuleManifest, tensors: ModelTensors, sources: Sequence[Source]
+        self, manifest: ModuleManifest, tensors: ModelTensors, sources: Sequence[RecordingSource]
     ) -> None:
         """Read the headers of the WAV files.
 
@@ -209,7 +209,7 @@ class Player:
                 # The module is reset before the first hop of each file.
                 yield hop, not number
 
-    def _read_audio_hops(self, source: Source, *, padded: bool) -> Iterator[Hop]:
+    def _read_audio_hops(self, source: RecordingSource, *, padded: bool) -> Iterator[Hop]:
         """Yield the hops of a WAV file as `run` cuts them; see `CutSettings` for `padded`."""
         cut = replace(
             cut_settings(self._manifest),
@@ -220,7 +220,7 @@ class Player:
         for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
             yield from part.samples
 
-    def _load_sensor_log(self, source: Source) -> Samples:
+    def _load_sensor_log(self, source: RecordingSource) -> Samples:
         tensors = replace(self._tensors, any_labels=True)
         loaded = load_samples(self._manifest, _open_recording(source), tensors)
         if loaded.words == ("",):  # an empty column of labels leaves that to the folder
@@ -244,7 +244,7 @@ class Player:
         ]
 
     def _sensor_log_events(
-        self, source: Source, loaded: Samples, label_classes: Mapping[str, int | None]
+        self, source: RecordingSource, loaded: Samples, label_classes: Mapping[str, int | None]
     ) -> LabelledClip:
         """Return the events of a sensor log, taken from its label file, its rows or its folder
         name.
@@ -272,11 +272,11 @@ class Player:
         return LabelledClip(source.name, seconds, events)
 
 
-def _open_recording(source: Source) -> UserFile:
+def _open_recording(source: RecordingSource) -> UserFile:
     return source.data or open_samples(source.path, "recording")
 
 
-def _find_origin(source: Source, clock: LogClock, seconds: float) -> float:
+def _find_origin(source: RecordingSource, clock: LogClock, seconds: float) -> float:
     """Return the time that a log's label file gives to its first reading.
 
     That is 0, unless the events only fit into the log as its own time stamps, or as times of day.
@@ -289,7 +289,7 @@ def _find_origin(source: Source, clock: LogClock, seconds: float) -> float:
 
 
 def _label_events(
-    source: Source,
+    source: RecordingSource,
     seconds: float,
     rate: float,
     label_classes: Mapping[str, int | None],

@@ -39,7 +39,7 @@ _LABEL_FILES = (".labels.txt", ".labels.csv", ".txt", ".csv", ".tsv")
 
 
 @dataclass(frozen=True)
-class Source:
+class RecordingSource:
     """A recording, and where its events come from.
 
     `marks` are the events that the label file `marked_in` lists for it. A clip without a label file
@@ -68,7 +68,7 @@ def find_recordings(
     remarks: list[str],
     classes: Sequence[str] = (),
     cleanup: ExitStack | None = None,
-) -> list[Source]:
+) -> list[RecordingSource]:
     """Return each recording in the files and folders `paths` once, with its events.
 
     The events come from the table `events` if it is given, and otherwise from a label file beside
@@ -78,10 +78,10 @@ def find_recordings(
     Raises:
         UsageError: there is none, a label file is malformed, or `events` does not go with them.
     """
-    sources_by_path: dict[Path, Source] = {}
+    sources_by_path: dict[Path, RecordingSource] = {}
     for path in paths:
         if isinstance(path, UserFile):
-            sources_by_path[Path(path.name)] = Source(Path(path.name), data=path)
+            sources_by_path[Path(path.name)] = RecordingSource(Path(path.name), data=path)
             continue
         if not path.exists():
             raise UsageError(f"there is no recording or folder {path}")
@@ -89,7 +89,7 @@ def find_recordings(
             raise UsageError(f"{path} is not a WAV file: {_ffmpeg_conversion_hint(path)}")
         root = path if cleanup is None else cleanup.enter_context(unpack_if_zipped(path))
         inside = _find_recordings(root, events, classes, remarks)
-        for source in inside if root.is_dir() else [Source(path)]:
+        for source in inside if root.is_dir() else [RecordingSource(path)]:
             in_zip = None if root == path else path / source.path.relative_to(root)
             sources_by_path.setdefault(
                 Path(os.path.abspath(source.path)), replace(source, in_zip=in_zip)
@@ -122,7 +122,7 @@ def find_recordings(
 
 def _find_recordings(
     folder: Path, events: Path | None, classes: Sequence[str], remarks: list[str]
-) -> Iterator[Source]:
+) -> Iterator[RecordingSource]:
     """Yield the WAV files at any depth of `folder`, or its sensor logs if it has no WAV file.
 
     Each is labelled as in any data set. One that gets no class has the name of its `folder`.
@@ -162,9 +162,9 @@ def _find_recordings(
         for file in split_files:
             label = find_subfolder(part, file) or loose_labels.get(file)
             if len(periods[file]) > 1:
-                yield Source(file, marked_in=label_list, periods=periods[file])
+                yield RecordingSource(file, marked_in=label_list, periods=periods[file])
             else:
-                yield Source(file, folder=label or Path(os.path.abspath(part)).name)
+                yield RecordingSource(file, folder=label or Path(os.path.abspath(part)).name)
 
 
 def _ffmpeg_conversion_hint(path: Path) -> str:
@@ -177,7 +177,9 @@ def _read_event_file(path: Path, notes: FileNotes) -> list[MarkedEvent]:
     return read_events(read_input(path, "file of events", MAX_FILE_BYTES), str(path), notes)
 
 
-def _with_label_file_events(source: Source, transcripts: list[Path], notes: FileNotes) -> Source:
+def _with_label_file_events(
+    source: RecordingSource, transcripts: list[Path], notes: FileNotes
+) -> RecordingSource:
     """Return `source` with the events of the label file of the same name, if there is one.
 
     Files of that name that contain no times are not label files, and are appended to `transcripts`.
@@ -190,7 +192,7 @@ def _with_label_file_events(source: Source, transcripts: list[Path], notes: File
             label_file = path.with_name(path.stem + spelt)
             if label_file != path and label_file.is_file():
                 try:
-                    return Source(
+                    return RecordingSource(
                         path, _read_event_file(label_file, notes), label_file, in_zip=source.in_zip
                     )
                 except NotEventFile:
@@ -198,7 +200,9 @@ def _with_label_file_events(source: Source, transcripts: list[Path], notes: File
     return source
 
 
-def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[str]) -> list[Source]:
+def _with_table_events(
+    sources: Sequence[RecordingSource], events: Path, remarks: list[str]
+) -> list[RecordingSource]:
     """Return the `sources`, each with the events that the table `events` lists for it.
 
     Events of recordings that are not among the `sources` are reported in `remarks`.
@@ -241,7 +245,7 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
             raise UsageError(f"{events}: all its {message}")
         remarks.append(f"{events}: {message}")
     return [
-        Source(
+        RecordingSource(
             source.path, marks_by_source[position], events, data=source.data, in_zip=source.in_zip
         )
         for position, source in enumerate(sources)
@@ -249,7 +253,7 @@ def _with_table_events(sources: Sequence[Source], events: Path, remarks: list[st
 
 
 def _split_events_by_folder(
-    marks: Sequence[MarkedEvent], source: Source, events: Path
+    marks: Sequence[MarkedEvent], source: RecordingSource, events: Path
 ) -> tuple[list[MarkedEvent], list[MarkedEvent]]:
     """Split `marks` into those for `source` and those for files of the same name in other folders.
 
@@ -289,7 +293,9 @@ def _normalise_path(name: str) -> PurePosixPath:
     return PurePosixPath(name.replace("\\", "/").casefold())
 
 
-def _find_by_name(name: str, sources: Sequence[Source], by_stem: dict[str, list[int]]) -> list[int]:
+def _find_by_name(
+    name: str, sources: Sequence[RecordingSource], by_stem: dict[str, list[int]]
+) -> list[int]:
     """Return the positions in `sources` of the recordings that a table's file `name` could mean.
 
     `by_stem` maps each case-folded file name without its suffix to positions. If several recordings

@@ -307,7 +307,7 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
         lack = "pika is not installed"
         remedy = extras.install_command("client")
         return False, [Finding(area="farm", name="farm", ok=False, detail=lack, remedy=remedy)]
-    from tinymlaas.checks.doctor.trial_jobs import Verdict, connect_by_broker, open_http
+    from tinymlaas.checks.doctor.trial_jobs import PoolVerdict, connect_by_broker, open_http
 
     with ExitStack() as opened:
         try:
@@ -321,14 +321,14 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
             return True, findings
         tests = farm.test(test.pools, test.seconds, test.board)
     for pool_test in tests:
-        passed = pool_test.verdict is Verdict.PASSED
+        passed = pool_test.verdict is PoolVerdict.PASSED
         findings.append(
             Finding(area="farm", name=f"pool {pool_test.pool}", ok=passed, detail=pool_test.detail)
         )
     # Like a compiler that this machine lacks, one that declines the job leaves the others usable.
     verdicts = {trial.verdict for trial in tests}
-    allowed = {Verdict.PASSED} if test.pools else {Verdict.PASSED, Verdict.UNTRIED}
-    return Verdict.PASSED in verdicts and verdicts <= allowed, findings
+    allowed = {PoolVerdict.PASSED} if test.pools else {PoolVerdict.PASSED, PoolVerdict.UNTRIED}
+    return PoolVerdict.PASSED in verdicts and verdicts <= allowed, findings
 
 
 def _check_store(tenant: str | None) -> Finding:

@@ -7,12 +7,12 @@ from tinymlaas.contract.job.faults import Cause, StoreFault
 from tinymlaas.settings import farm_from_environment
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.storage.s3 import reopen_s3
-from tinymlaas.storage.s3_dialect import PROBE_FOLDER, Dialect, learn_dialect
+from tinymlaas.storage.s3_dialect import PROBE_FOLDER, S3Dialect, learn_dialect
 
 _ANSWER_SECONDS = 15.0
 
 
-def try_store_dialect(tenant: str | None) -> Dialect:
+def try_store_dialect(tenant: str | None) -> S3Dialect:
     """Return the dialect of the configured store. `tenant` overrides the environment's.
 
     Raises:
@@ -21,7 +21,7 @@ def try_store_dialect(tenant: str | None) -> Dialect:
     farm = farm_from_environment()
     store = reopen_s3(farm.bucket, endpoint=farm.endpoint)
 
-    def learn() -> Dialect:
+    def learn() -> S3Dialect:
         try:
             return learn_dialect(store.client, store.bucket, store.prefix + PROBE_FOLDER)
         except StoreFault as error:

@@ -45,7 +45,7 @@ _CANCEL_SECONDS = 3.0
 _POLL_SECONDS = 0.5
 
 
-class Verdict(Enum):
+class PoolVerdict(Enum):
     """The outcome of testing a worker pool. `UNTRIED` means that its compiler declined the job."""
 
     PASSED = "passed"
@@ -58,12 +58,12 @@ class PoolResult:
     """The result of testing one worker pool; `detail` says what was verified, or what failed."""
 
     pool: str
-    verdict: Verdict
+    verdict: PoolVerdict
     detail: str
 
 
 @dataclass(frozen=True)
-class Farm:
+class FarmUnderTest:
     """A reachable farm under test. `answer` describes its reply; `pools` are its compiler pools.
 
     `load` downloads a job's module and verifies it.
@@ -86,7 +86,9 @@ class Farm:
             pool_list = ", ".join((*self.pools, PREPARE_POOL))
             raise UsageError(f"the farm has no pool {unknown[0][:80]}; its pools are {pool_list}")
         if not self.pools:
-            return [PoolResult(PREPARE_POOL, Verdict.FAILED, "the farm lists no compiler's pool")]
+            return [
+                PoolResult(PREPARE_POOL, PoolVerdict.FAILED, "the farm lists no compiler's pool")
+            ]
         trial_pools = [pool for pool in self.pools if pool in pools or not pools]
         # Only a job for a compiler reaches `prepare`.
         trial_pools = trial_pools or [NATIVE if NATIVE in self.pools else self.pools[0]]
@@ -94,7 +96,7 @@ class Farm:
 
 
 @contextlib.contextmanager
-def open_http(url: str) -> Iterator[Farm]:
+def open_http(url: str) -> Iterator[FarmUnderTest]:
     """Yield the farm whose HTTP API is at `url`. Raises TinymlaasError if it cannot be used."""
     with HttpClient(url, patience=_ANSWER_SECONDS) as client:
         client.jobs(1)
@@ -102,11 +104,13 @@ def open_http(url: str) -> Iterator[Farm]:
         with contextlib.suppress(Rejection):  # an earlier farm lacks this route
             pools = tuple(compiler.pool for compiler in client.compilers().compilers)
         answer = f"answers at {API_URL_VARIABLE}, and accepts your token"
-        yield Farm(client, lambda job: client.module(job, client.trust(), None), pools, answer)
+        yield FarmUnderTest(
+            client, lambda job: client.module(job, client.trust(), None), pools, answer
+        )
 
 
 @contextlib.contextmanager
-def connect_by_broker(tenant: str | None) -> Iterator[Farm]:
+def connect_by_broker(tenant: str | None) -> Iterator[FarmUnderTest]:
     """Yield the farm of the configured RabbitMQ broker; raise TinymlaasError if it is unusable."""
     from tinymlaas.client.farms.remote import RemoteFarm
 
@@ -124,13 +128,15 @@ def connect_by_broker(tenant: str | None) -> Iterator[Farm]:
         names = [pool_load.pool for pool_load in report.pools]
         pools = tuple(name for name in names if name != PREPARE_POOL)
         answer = f"answers; pools: {', '.join(names) or 'none'}"
-        yield Farm(client, lambda job: load(remote.read, job, remote.trust()), pools, answer)
+        yield FarmUnderTest(
+            client, lambda job: load(remote.read, job, remote.trust()), pools, answer
+        )
 
 
 class _PoolTester:
     """Tests worker pools with a model that the farm has never seen, so no result is cached."""
 
-    def __init__(self, farm: Farm, seconds: float, board: str | None) -> None:
+    def __init__(self, farm: FarmUnderTest, seconds: float, board: str | None) -> None:
         self._client = farm.client
         self._load = farm.load
         self._seconds = seconds
@@ -147,9 +153,9 @@ class _PoolTester:
         finally:
             self._until = 0.0  # after Ctrl-C the threads cancel their jobs
             threads.shutdown(wait=False)
-        if any(pool_test.verdict is Verdict.PASSED for pool_test in tests):
+        if any(pool_test.verdict is PoolVerdict.PASSED for pool_test in tests):
             tests.append(
-                PoolResult(PREPARE_POOL, Verdict.PASSED, "inspected and quantised the model")
+                PoolResult(PREPARE_POOL, PoolVerdict.PASSED, "inspected and quantised the model")
             )
         return tests
 
@@ -163,11 +169,13 @@ class _PoolTester:
                     detail = (
                         f"{self._verify(pool, status)}, in {time.monotonic() - start_time:.0f} s"
                     )
-                    return PoolResult(pool, Verdict.PASSED, detail)
+                    return PoolResult(pool, PoolVerdict.PASSED, detail)
                 declined += status.reasons
         except TinymlaasError as error:
-            return PoolResult(pool, Verdict.FAILED, str(error))
-        return PoolResult(pool, Verdict.UNTRIED, f"not tried: {'; '.join(dict.fromkeys(declined))}")
+            return PoolResult(pool, PoolVerdict.FAILED, str(error))
+        return PoolResult(
+            pool, PoolVerdict.UNTRIED, f"not tried: {'; '.join(dict.fromkeys(declined))}"
+        )
 
     def _run_trial_job(self, pool: str, board: catalog.Board) -> JobStatus:
         """Run a trial job on `pool` and return its final status; retry while it is busy."""

@@ -53,13 +53,13 @@ class DetectorEvaluator:
         """
         if (detect_settings := self._asked.get(key)) is None:
             return None
-        from tinymlaas.checks.detect.evaluation import Request, measure_detector
+        from tinymlaas.checks.detect.evaluation import DetectorRequest, measure_detector
 
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())
         if (*key, archive.digest) not in self._known:
             header = read_record(archive).detector
-            request = Request(
+            request = DetectorRequest(
                 [self._folder / name for name in detect_settings.recordings],
                 None if detect_settings.events is None else self._folder / detect_settings.events,
                 detect_settings.limits,

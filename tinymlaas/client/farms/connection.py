@@ -18,7 +18,7 @@ from tinymlaas.broker.errors import (
 from tinymlaas.broker.inspection import open_inspector
 from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.listener import Listener
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names, sender_routing_key
 from tinymlaas.broker.wakes import WakeSender
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
@@ -96,7 +96,9 @@ class BrokerConnection(EventDispatcher):
         self._wait_until_ready(self._publisher)
         body = event.model_dump_json(exclude_none=True).encode()
         key = verb if tenant is None else sender_routing_key(tenant, verb)
-        message = Message(self.names.requests, key, body, reply_to=reply, is_for_quorum=True)
+        message = OutgoingMessage(
+            self.names.requests, key, body, reply_to=reply, is_for_quorum=True
+        )
         deadline = time.monotonic() + self._patience
         while True:
             self._publisher.check_alarm(self._patience)

@@ -19,7 +19,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.model_files import ModelFile
+from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.scheduler.runtime.service import QueueRole
 from tinymlaas.settings import LOCAL_TENANT, Settings
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 
 class LocalConnection(EventDispatcher):
-    """A client's `Connection` to the scheduler that runs inside this process."""
+    """A client's `SchedulerChannel` to the scheduler that runs inside this process."""
 
     reply = REPLY
     epoch = 1
@@ -54,7 +54,7 @@ class LocalConnection(EventDispatcher):
         self.engine = InProcessFarm(settings, self, remark, progress, board)
 
     def send(self, event: Event, tenant: str | None) -> None:
-        """Hand a request to the in-process scheduler; see `Connection.send`."""
+        """Hand a request to the in-process scheduler; see `SchedulerChannel.send`."""
         requests = isinstance(event, CompileRequested)
         self.engine.submit_event(event, QueueRole.REQUESTS if requests else QueueRole.CONTROL)
 
@@ -138,7 +138,7 @@ class LocalFarm:
         self._engine.register_workers(order.compiler)
         self._engine.signer.public_key  # noqa: B018 - fails now if the key cannot be used
         self._engine.files.update({file.digest: file for file in files})
-        if isinstance(files[0], ModelFile) and files[0].origin is not None:
+        if isinstance(files[0], UserModelFile) and files[0].origin is not None:
             self._origins[order.model.digest, order.model.filename] = files[0].origin
         if order.data is not None and order.race.limits.loss is None:  # else its job does so first
             sample_notes = self._engine.check_labelled_samples(order)

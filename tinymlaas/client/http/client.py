@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Unpack
 from urllib.parse import urlencode
 
 from tinymlaas.client.http.events import WatchTarget, follow
-from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
+from tinymlaas.client.http.requests import Errors, RequestBody, Requests, multipart
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.jobs.access import checked_job_id
@@ -373,7 +373,9 @@ def _route(job_id: str, part: str = "") -> str:
     return f"/v1/jobs/{checked_job_id(job_id)}{part}"
 
 
-def _encode(order: CompileOrder, contents: list[bytes], job_id: str, seconds: float | None) -> Body:
+def _encode(
+    order: CompileOrder, contents: list[bytes], job_id: str, seconds: float | None
+) -> RequestBody:
     """Encode a compile order as the multipart form of the HTTP API.
 
     `contents` are the bytes of its files. `seconds` is the time until its deadline, if that was

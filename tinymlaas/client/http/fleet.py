@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from tinymlaas.client.http.events import WatchTarget, follow
-from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
+from tinymlaas.client.http.requests import Errors, RequestBody, Requests, multipart
 from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.fleets.device_keys import FleetKeys
@@ -323,12 +323,12 @@ class HttpFleet:
         answer = self._requests.call("DELETE", _route(rollout_id, "/order"), errors=_ROLLOUT_ERRORS)
         return self._requests.parse(answer, RolloutOrder)
 
-    def _post_rollout(self, body: Body) -> RolloutOrder:
+    def _post_rollout(self, body: RequestBody) -> RolloutOrder:
         path = "/v1/rollouts"
         answer = self._requests.call("POST", path, body, repeatable=False, limit=_MAX_ANSWER_BYTES)
         return self.order(self._requests.parse(answer, RolloutStatus).rollout_id)
 
-    def _status(self, method: str, path: str, body: Body | None = None) -> RolloutStatus:
+    def _status(self, method: str, path: str, body: RequestBody | None = None) -> RolloutStatus:
         answer = self._requests.call(
             method, path, body, errors=_ROLLOUT_ERRORS, limit=_MAX_ANSWER_BYTES
         )
@@ -357,5 +357,5 @@ def _route(rollout_id: str, part: str = "") -> str:
     return f"/v1/rollouts/{quote(rollout_id, safe='', errors='replace')}{part}"
 
 
-def _json(**fields: object) -> Body:
-    return Body("application/json", (json.dumps(fields).encode(),))
+def _json(**fields: object) -> RequestBody:
+    return RequestBody("application/json", (json.dumps(fields).encode(),))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from tinymlaas.client.http.requests import Body, Errors, Requests
+from tinymlaas.client.http.requests import Errors, RequestBody, Requests
 from tinymlaas.client.pins import check_request
 from tinymlaas.contract.client_errors import NoModule, UnknownJob
 from tinymlaas.contract.job.pins import Pin, PinList
@@ -23,7 +23,9 @@ class HttpPins:
 
     def add(self, target: str, note: str = "") -> Pin:
         """Pin a job's module, or the module with a SHA-256; see `Pins.add`."""
-        body = Body("application/json", (check_request(target, note).model_dump_json().encode(),))
+        body = RequestBody(
+            "application/json", (check_request(target, note).model_dump_json().encode(),)
+        )
         return self._requests.parse(self._requests.call("POST", _PATH, body, errors=_ERRORS), Pin)
 
     def list(self) -> PinList:

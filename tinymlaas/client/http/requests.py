@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from pydantic import ValidationError
 
 from tinymlaas.client.http.tokens import Token, token_source
-from tinymlaas.client.opener import Response, Unreachable, open_url
+from tinymlaas.client.opener import IncompleteAnswer, Response, open_url
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.client_errors import FarmBusy, FarmUnavailable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
@@ -47,14 +47,14 @@ class ErrorBody(CodedModel):
 
 
 @dataclass(frozen=True)
-class Body:
+class RequestBody:
     """The body of an HTTP request: its media type, and its bytes in pieces."""
 
     media_type: str
     pieces: tuple[bytes, ...]
 
 
-def multipart(fields: Mapping[str, str], files: Iterable[tuple[str, str, bytes]]) -> Body:
+def multipart(fields: Mapping[str, str], files: Iterable[tuple[str, str, bytes]]) -> RequestBody:
     """Encode a multipart form (RFC 7578). Each file is a field name, a file name and bytes."""
     boundary = secrets.token_hex(16)
     parts = []
@@ -67,7 +67,7 @@ def multipart(fields: Mapping[str, str], files: Iterable[tuple[str, str, bytes]]
         head = f"--{boundary}\r\nContent-Disposition: form-data; {names}\r\n\r\n"
         pieces += [head.encode(), content, b"\r\n"]
     pieces.append(f"--{boundary}--\r\n".encode())
-    return Body(f"multipart/form-data; boundary={boundary}", tuple(pieces))
+    return RequestBody(f"multipart/form-data; boundary={boundary}", tuple(pieces))
 
 
 class _RateLimited(FarmBusy, FarmUnavailable):
@@ -117,7 +117,7 @@ class Requests:
         self,
         method: str,
         path: str,
-        body: Body | None = None,
+        body: RequestBody | None = None,
         *,
         errors: Errors | None = None,
         headers: Mapping[str, str] | None = None,
@@ -175,7 +175,7 @@ class Requests:
         self,
         method: str,
         path: str,
-        body: Body | None,
+        body: RequestBody | None,
         errors: Errors,
         extra_headers: Mapping[str, str],
     ) -> Iterator[Response]:
@@ -212,7 +212,7 @@ class Requests:
     def _translate_network_errors(self) -> Iterator[None]:
         try:
             yield
-        except Unreachable as error:
+        except IncompleteAnswer as error:
             kind = Failure if error.is_tls_refusal else FarmUnavailable
             raise kind(f"the farm at {self.url} cannot be reached: {error}") from None
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from tinymlaas.client.opener import Unreachable, open_url
+from tinymlaas.client.opener import IncompleteAnswer, open_url
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.text import decode
@@ -172,7 +172,7 @@ def _request_github_token(audience: str) -> str:
             status, body = answer.status, answer.read(MAX_TOKEN_BYTES)
         if status < HTTPStatus.MULTIPLE_CHOICES:
             return str(json.loads(body)["value"])
-    except Unreachable as error:
+    except IncompleteAnswer as error:
         raise FarmUnavailable(f"{failed}: {error}") from None
     except (ValueError, KeyError, TypeError):
         raise UsageError(f"{failed}: check {_GITHUB_URL}") from None

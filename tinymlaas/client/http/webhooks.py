@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from datetime import timedelta
 from urllib.parse import urlencode
 
-from tinymlaas.client.http.requests import Body, Requests
+from tinymlaas.client.http.requests import RequestBody, Requests
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse_age
 from tinymlaas.contract.webhooks import (
@@ -39,7 +39,7 @@ class HttpWebhooks:
         """
         event_names = [events] if isinstance(events, str) else [*events]
         order = {"url": url, "events": event_names} if event_names else {"url": url}
-        body = Body("application/json", (json.dumps(order).encode(),))
+        body = RequestBody("application/json", (json.dumps(order).encode(),))
         answer = self._requests.call("POST", _PATH, body, repeatable=False)
         return self._requests.parse(answer, NewWebhook)
 

@@ -58,7 +58,7 @@ _RETRY_PAUSES = (0.05, 0.2, 0.5)
 _BACKLOG_PAUSES = (1.0,) * 9
 
 
-class Connection(Protocol):
+class SchedulerChannel(Protocol):
     """A client's channel to the scheduler. Its methods raise BrokerError if that fails."""
 
     @property
@@ -107,7 +107,7 @@ class Farm(Protocol):
     """Lines that the user should read."""
 
     @property
-    def connection(self) -> Connection:
+    def connection(self) -> SchedulerChannel:
         """The client's channel to the farm's scheduler."""
 
     @property
@@ -352,7 +352,7 @@ class JobAccess:
         """Ask the scheduler for a job's status; the answer arrives in the job's inboxes.
 
         Raises:
-            BrokerError: see `Connection.send`.
+            BrokerError: see `SchedulerChannel.send`.
         """
         name = JobName(tenant=key[0], job_id=key[1], reply=self.connection.reply, details=details)
         question = StatusAsked(id=uuid.uuid4().hex, source=SOURCE, data=name)

@@ -47,7 +47,7 @@ class JobWatcher:
         self._deadline = None if timeout is None else time.monotonic() + timeout
         self._last: JobStatus | None = None
         self._unknown_answers = 0
-        self._epoch = -1  # `Connection.epoch` at the last poll
+        self._epoch = -1  # `SchedulerChannel.epoch` at the last poll
         self._next_poll_at = 0.0
         self._poll_seconds = LOOK_SECONDS
         self._asked_at: float | None = None  # when the oldest unanswered question was sent

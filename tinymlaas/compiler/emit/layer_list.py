@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.emit.slow_layers import explain_slow_layers
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import live_bytes
@@ -13,7 +13,7 @@ from tinymlaas.contract.module.compiler import MAX_LAYER_NAME_CHARS, CompiledLay
 
 
 def layer_list(
-    module: Module, switches: Switches, target: CapabilityClass | None = None
+    module: ModuleSource, switches: Switches, target: CapabilityClass | None = None
 ) -> tuple[CompiledLayer, ...]:
     """Return the layers that have code, in the order in which they run.
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from math import prod
 from typing import NamedTuple
 
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, find_kernel
 from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel, small_layer_factor
@@ -57,7 +57,7 @@ class _Kernel(NamedTuple):
 
 
 def explain_slow_layers(
-    module: Module, target: CapabilityClass, switches: Switches
+    module: ModuleSource, target: CapabilityClass, switches: Switches
 ) -> dict[str, str]:
     """Map the C function of each layer that got no fast kernel to the reason, in words.
 
@@ -89,7 +89,7 @@ def explain_slow_layers(
     return reasons
 
 
-def _list_kernels(module: Module) -> Iterator[_Kernel]:
+def _list_kernels(module: ModuleSource) -> Iterator[_Kernel]:
     for _, step, code in module.live_steps():
         chain = step.layer
         if not isinstance(chain, StripsLayer):
@@ -104,7 +104,7 @@ def _list_kernels(module: Module) -> Iterator[_Kernel]:
             yield _Kernel(function, inner, part, tier, function in chain.vectorised)
 
 
-def _computes_much(module: Module, step: Step) -> bool:
+def _computes_much(module: ModuleSource, step: Step) -> bool:
     """Return whether a step does arithmetic of its own on many elements or weights."""
     if isinstance(step.layer, _WITHOUT_ARITHMETIC):
         return False

@@ -52,7 +52,7 @@ static _Alignas(16) uint8_t {entry}_fast[{size}];
 
 
 @dataclass(frozen=True, eq=False)
-class Module:
+class ModuleSource:
     """Everything that goes into a model's generated C file: program, kernels and memory layout.
 
     Attributes:
@@ -186,7 +186,7 @@ class Module:
         )
 
 
-def emit(module: Module) -> str:
+def emit(module: ModuleSource) -> str:
     """Return C11 source that defines ``int32_t entry(uint8_t *arena)``."""
     used = [code for _, _, code in module.live_steps()]
     files = [name for code in used for name in code.library]
@@ -231,14 +231,14 @@ def emit(module: Module) -> str:
     return "".join(parts + functions)
 
 
-def _has_only_own_kernels(module: Module) -> bool:
+def _has_only_own_kernels(module: ModuleSource) -> bool:
     return not any(
         code.external or isinstance(step.layer, ExternalCallLayer)
         for _, step, code in module.live_steps()
     )
 
 
-def emit_weights(module: Module) -> str:
+def emit_weights(module: ModuleSource) -> str:
     """Return the header that defines all constants."""
     stored = module.unique_constants()
     if module.block:
@@ -249,7 +249,7 @@ def emit_weights(module: Module) -> str:
     return head + _define(stored, module.constants_with_code())
 
 
-def _locate_constants(module: Module, block: Block) -> str:
+def _locate_constants(module: ModuleSource, block: Block) -> str:
     """Return the C that names each array in the block, and defines those that never change."""
     stored = module.unique_constants()
     macros = [
@@ -282,7 +282,7 @@ def _define(stored: Mapping[str, Constant], with_code: Collection[Constant] = ()
     return "\n".join(parts)
 
 
-def _emit_layer(module: Module, step: Step, code: KernelCode) -> str:
+def _emit_layer(module: ModuleSource, step: Step, code: KernelCode) -> str:
     """Return a layer's C, introduced by its operator and its tensors."""
     lines = [f"/* {module.label(step)}"]
     for side, numbers in (("in ", step.inputs), ("out", step.outputs)):
@@ -298,7 +298,7 @@ def _safe_comment(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9 _./:;,+-]", "_", text[:_MAX_NAME_CHARS])
 
 
-def _c_function(module: Module, name: str, lines: Iterable[str]) -> str:
+def _c_function(module: ModuleSource, name: str, lines: Iterable[str]) -> str:
     body = "".join(f"  {line}\n" for line in lines)
     if module.updatable:
         return _with_constants(module, name, f"{body}  (void)arena;\n  return 0;\n")
@@ -308,7 +308,7 @@ def _c_function(module: Module, name: str, lines: Iterable[str]) -> str:
     )
 
 
-def _with_constants(module: Module, name: str, body: str, *, step: bool = False) -> str:
+def _with_constants(module: ModuleSource, name: str, body: str, *, step: bool = False) -> str:
     """Return the C functions ``<name>_with``, which is given the constants, and `name`."""
     parameters = "uint8_t *arena" + (", uint32_t step" if step else "")
     head = f"int32_t {name}_with({parameters}, const uint8_t *constants)"
@@ -320,7 +320,7 @@ def _with_constants(module: Module, name: str, body: str, *, step: bool = False)
     )
 
 
-def _emit_input_check(module: Module) -> Iterator[str]:
+def _emit_input_check(module: ModuleSource) -> Iterator[str]:
     """Yield the statements that end an inference, or a step, before a bad input changes state."""
     if not (inputs := find_checked_inputs(module.program)):
         return
@@ -335,7 +335,7 @@ def _emit_input_check(module: Module) -> Iterator[str]:
     yield "}"
 
 
-def _emit_state_check(module: Module) -> Iterator[str]:
+def _emit_state_check(module: ModuleSource) -> Iterator[str]:
     """Yield the statements that reset the module if its state has overflowed."""
     if not (states := find_checked_states(module.program)):
         return
@@ -350,7 +350,7 @@ def _emit_state_check(module: Module) -> Iterator[str]:
     yield "}"
 
 
-def _non_finite_condition(module: Module, numbers: Iterable[int]) -> str:
+def _non_finite_condition(module: ModuleSource, numbers: Iterable[int]) -> str:
     values = module.program.values
     saturating = find_saturating_states(module.program)
     tests = {n: "nn_none_huge" if n in saturating else "nn_all_finite" for n in numbers}
@@ -360,7 +360,7 @@ def _non_finite_condition(module: Module, numbers: Iterable[int]) -> str:
     )
 
 
-def _emit_no_answer(module: Module) -> Iterator[str]:
+def _emit_no_answer(module: ModuleSource) -> Iterator[str]:
     for number in module.program.outputs:
         value = module.program.values[number]
         if (byte := _NO_ANSWER_BYTES.get(value.dtype)) is not None:
@@ -368,7 +368,7 @@ def _emit_no_answer(module: Module) -> Iterator[str]:
     yield "  return TINYMLAAS_NOT_FINITE;"
 
 
-def _emit_stepwise(module: Module, before: Sequence[str], after: Sequence[str]) -> str:
+def _emit_stepwise(module: ModuleSource, before: Sequence[str], after: Sequence[str]) -> str:
     """Return the C function that runs one step, and the entry function that loops over all.
 
     The entry runs the same code as the steps, so verifying an inference verifies the steps too.
@@ -413,7 +413,7 @@ def _emit_stepwise(module: Module, before: Sequence[str], after: Sequence[str]) 
     return f"\n{head};\n\nNN_LAYER {head} {{\n{body}}}\n{entry}"
 
 
-def _init_state(module: Module, skipped: Collection[int] = ()) -> Iterator[str]:
+def _init_state(module: ModuleSource, skipped: Collection[int] = ()) -> Iterator[str]:
     """Yield the statements that give persistent values their initial content."""
     for number, offset in module.layout.persistent.items():
         if number in skipped:
@@ -430,7 +430,7 @@ def _init_state(module: Module, skipped: Collection[int] = ()) -> Iterator[str]:
             yield f"memcpy({place}, {module.tensor_name(number, 'initial')}, {len(content)}u);"
 
 
-def _emit_history_priming(module: Module) -> Iterator[str]:
+def _emit_history_priming(module: ModuleSource) -> Iterator[str]:
     """Yield the statements that fill a stream's histories as if its input had always been idle."""
     program = module.program
     layout = module.layout
@@ -451,7 +451,7 @@ def _emit_history_priming(module: Module) -> Iterator[str]:
             yield "}"
 
 
-def emit_calls(module: Module, only: int | None = None) -> Iterator[str]:
+def emit_calls(module: ModuleSource, only: int | None = None) -> Iterator[str]:
     """Yield the statements that run the module on ``arena``, or `only` one of its steps."""
     yield "NN_BARRIER(); /* tensors of different types take turns in the arena */"
     for index, (step, code) in enumerate(zip(module.program.steps, module.codes, strict=True)):
@@ -467,7 +467,7 @@ def emit_calls(module: Module, only: int | None = None) -> Iterator[str]:
                 yield f"memcpy(arena + {debug_copy.offset}u, {address}, {nbytes}u);"
 
 
-def _emit_kernel_call(module: Module, index: int, tick: str = "tick") -> str:
+def _emit_kernel_call(module: ModuleSource, index: int, tick: str = "tick") -> str:
     """Return the C statement that calls the kernel of step `index`.
 
     A kernel that runs one tick in each call also gets the C expression `tick`.
@@ -484,7 +484,7 @@ def _emit_kernel_call(module: Module, index: int, tick: str = "tick") -> str:
     return f"{code.function}({', '.join(arguments)});"
 
 
-def _typed_address(module: Module, number: int, qualifier: str) -> str:
+def _typed_address(module: ModuleSource, number: int, qualifier: str) -> str:
     """Return the C expression for a pointer to the elements of the value `number`."""
     value = module.program.values[number]
     cast = f"({qualifier}{name_element_type(value)} *)"
@@ -493,7 +493,7 @@ def _typed_address(module: Module, number: int, qualifier: str) -> str:
     return f"{cast}({_value_address(module, number)})"
 
 
-def _offset_address_expression(module: Module, offset: int) -> str:
+def _offset_address_expression(module: ModuleSource, offset: int) -> str:
     """Return the C expression for an offset of the layout, in the fast RAM or in the arena."""
     fast = module.layout.fast
     if offset in fast:
@@ -501,7 +501,7 @@ def _offset_address_expression(module: Module, offset: int) -> str:
     return f"arena + {offset}u"
 
 
-def _value_address(module: Module, number: int) -> str:
+def _value_address(module: ModuleSource, number: int) -> str:
     """Return the C expression for the address of the value `number`."""
     layout = module.layout
     if number in layout.values:

@@ -31,7 +31,7 @@ _FUSED_NAMES = {code: name for name, code in ACTIVATION.items()} | {
 }
 
 
-class Options:
+class OperatorOptions:
     """Exposes an operator's options as attributes; a missing option has the schema's default."""
 
     def __init__(self, operator: Operator) -> None:
@@ -83,9 +83,9 @@ class Context:
         return self.operator.origin.label or self.operator.name
 
     @property
-    def options(self) -> Options:
+    def options(self) -> OperatorOptions:
         """The options of the operator being lowered, as attributes."""
-        return Options(self.operator)
+        return OperatorOptions(self.operator)
 
     def check_arity(self, inputs: int | tuple[int, int], outputs: int = 1) -> None:
         """Check the number of inputs (an exact number or a range) and of outputs."""

@@ -6,7 +6,7 @@ from math import prod
 from operator import mul
 
 from tinymlaas.compiler.layers import MoveLayer, Region, ReshapeLayer
-from tinymlaas.compiler.lower.context import Context, Options
+from tinymlaas.compiler.lower.context import Context, OperatorOptions
 from tinymlaas.compiler.lower.tensor_checks import (
     CannotLower,
     normalise_axis,
@@ -93,7 +93,9 @@ def strided_slice(context: Context) -> None:
     add_copy(context, *slice_layout(shape, ranges))
 
 
-def _slice_range(options: Options, axis: int, size: int, begin: int, end: int, step: int) -> range:
+def _slice_range(
+    options: OperatorOptions, axis: int, size: int, begin: int, end: int, step: int
+) -> range:
     """Return the indices that STRIDED_SLICE selects along one axis, with Python's slice rules."""
     bit = 1 << axis
     if step == 0:

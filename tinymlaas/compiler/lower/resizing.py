@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from tinymlaas.compiler.layers import BilinearLayer, ResizeNearestLayer, Shape4
 from tinymlaas.compiler.layers.arithmetic import round_half_away
-from tinymlaas.compiler.lower.context import Context, Options
+from tinymlaas.compiler.lower.context import Context, OperatorOptions
 from tinymlaas.compiler.lower.tensor_checks import (
     CannotLower,
     as_nhwc,
@@ -44,7 +44,7 @@ def nearest(context: Context) -> None:
     context.add(ResizeNearestLayer(in_bytes, *(indices.astype(np.uint16) for indices in places)))
 
 
-def nearest_indices(size: int, output: int, options: Options) -> NDArray[np.int32]:
+def nearest_indices(size: int, output: int, options: OperatorOptions) -> NDArray[np.int32]:
     """Return the input position of each output position, in float32 as TFLite computes it."""
     aligned = options.align_corners and output > 1
     span, steps = (size - 1, output - 1) if aligned else (size, output)
@@ -67,7 +67,7 @@ def bilinear(context: Context) -> None:
     context.add(BilinearLayer(source, rows, columns))
 
 
-def _bilinear_indices(size: int, output: int, options: Options) -> NDArray[np.int16]:
+def _bilinear_indices(size: int, output: int, options: OperatorOptions) -> NDArray[np.int16]:
     """Return (lower, upper, weight of upper in 1/1024) for each output position."""
     aligned = options.align_corners and output > 1
     span, steps = (size - 1, output - 1) if aligned else (size, output)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.packers.registry import DoesNotFit
+from tinymlaas.compiler.packers.registry import CannotPack
 from tinymlaas.models.arrays import Array
 
 
@@ -19,7 +19,7 @@ def fill_capacity(words: Array, capacity: int | None, subject: str, smaller: str
     if capacity is None:
         return words
     if words.nbytes > capacity:
-        raise DoesNotFit(
+        raise CannotPack(
             f"the {subject} take {words.nbytes:,} B, and the capacity is {capacity:,} B",
             f"{smaller}, or compile it with a larger --capacity",
         )

@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.compiler.layers import LutLayer
 from tinymlaas.compiler.layers.steps import Value
 from tinymlaas.compiler.layers.trained import field_at
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.models.arrays import Array
 
 
@@ -31,7 +31,7 @@ def pack_fill_byte(value: Value) -> dict[str, Array]:
     """Pack the byte that fills a state tensor initially; raise DoesNotFit if its bytes differ."""
     content = np.frombuffer(np.asarray(value.initial).tobytes(), np.uint8)
     if (content != content[0]).any():
-        raise DoesNotFit("the module can only fill it with one byte at the start")
+        raise CannotPack("the module can only fill it with one byte at the start")
     return {"values": content[:1]}
 
 

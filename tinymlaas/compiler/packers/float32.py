@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.compiler.layers.float32 import ConvolutionF32, RecurrentF32Layer
 from tinymlaas.compiler.packers.compact import factor_int8
 from tinymlaas.compiler.packers.layouts import pack_blocks
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.models.arrays import Array
 
 
@@ -26,7 +26,7 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
     scales = layer.scales
     if int8:
         if (factors := factor_int8(rows)) is None:
-            raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
+            raise CannotPack("its weights are not multiples of a scale, as the module's int8 are")
         rows, scales = factors
     weights = np.concatenate([pack_blocks(group, block) for group in np.split(rows, groups)])
     return {"weights": weights, "bias": _join_scaling(layer.bias, scales, layer.zero_points)}

@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.compiler.layers.float32 import ConvolutionF32, RecurrentF32Layer
 from tinymlaas.compiler.packers.float32 import gate_matrices
 from tinymlaas.compiler.packers.layouts import pack_blocks
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.int8_weights import split_rounded_rows
 
@@ -83,7 +83,7 @@ def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
     The scales make up for the bits that the kernel drops from long sums.
     """
     if (steps_and_scales := split_rounded_rows(rows)) is None:
-        raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
+        raise CannotPack("its weights are not multiples of a scale, as the module's int8 are")
     steps, scales = steps_and_scales
     steps = np.pad(steps, ((0, -len(rows) % tile.rows), (0, -rows.shape[1] % tile.taps)))
     tiles = steps.reshape(len(steps) // tile.rows, tile.rows, -1, tile.taps)

@@ -15,7 +15,7 @@ _Function = TypeVar("_Function", bound=Packer)
 _PACKERS: dict[str, Packer] = {}
 
 
-class DoesNotFit(ValueError):
+class CannotPack(ValueError):
     """A packer cannot represent a layer's values. The message says why, for the user."""
 
     def __init__(self, reason: str, remedy: str = "compile it as a new module") -> None:

@@ -15,7 +15,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.float32 import ConvolutionF32, RecurrentF32Layer
 from tinymlaas.compiler.packers.float32 import gate_matrices
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.models.arrays import Array
 
 MAX_TAPS = 128
@@ -51,7 +51,7 @@ def pack_recurrent(layer: RecurrentF32Layer) -> dict[str, Array]:
 
 def _require_finite(*arrays: Array) -> None:
     if not all(np.isfinite(array).all() for array in arrays):
-        raise DoesNotFit("it has NaN or infinity among its weights, as after a training diverged")
+        raise CannotPack("it has NaN or infinity among its weights, as after a training diverged")
 
 
 def encode(rows: Array) -> tuple[Array, Array]:

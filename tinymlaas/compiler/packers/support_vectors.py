@@ -8,7 +8,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
 from tinymlaas.compiler.packers.capacity import fill_capacity
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.models.arrays import Array
 
 _MIN_FIELD = 32  # with a smaller exponent, zeros and subnormals would not become 0 in fixed point
@@ -41,7 +41,7 @@ def pack_fixed_point(layer: DistanceLayer | SvmLayer) -> dict[str, Array]:
         (layer.vectors, layer.gamma) if isinstance(layer, SvmLayer) else (layer.points, 0)
     )
     if not isfinite(gamma):
-        raise DoesNotFit("its gamma is not finite")
+        raise CannotPack("its gamma is not finite")
     # The largest exponent field, which is bits 23 to 30 of a float32.
     top = (points.view(np.uint32) >> 23 & 255).max(initial=_MIN_FIELD)
     fraction, exponent = frexp(np.float32(gamma))

@@ -20,7 +20,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Ensemble, Leaf
+from tinymlaas.models.trees import Ensemble, VotingLeaf
 
 MAX_ROW = 16  # the most scores in a row, since the C keeps each sum in a variable
 _VOTE_COST = 4  # adding a vote of a list takes as long as adding this many weights of a row
@@ -52,7 +52,7 @@ class LeafCoding:
     """
 
     kind: Literal["weight", "row", "list"]
-    entries: Mapping[Leaf, Sequence[Sequence[float]]]
+    entries: Mapping[VotingLeaf, Sequence[Sequence[float]]]
     dtype: str
     rounding: Rounding | None = None
     rounding_error: float = 0.0
@@ -99,7 +99,7 @@ def code_as_lists(ensemble: Ensemble) -> LeafCoding:
     return LeafCoding("list", lists, "i4")
 
 
-def _find_total(ensemble: Ensemble, leaves: Sequence[Leaf]) -> float | None:
+def _find_total(ensemble: Ensemble, leaves: Sequence[VotingLeaf]) -> float | None:
     """Return what the votes of every leaf add up to, if they are probabilities of classes."""
     plain = not (ensemble.counts_absence or any(ensemble.base)) and ensemble.never_negative
     if not plain:
@@ -114,7 +114,7 @@ def _find_total(ensemble: Ensemble, leaves: Sequence[Leaf]) -> float | None:
 
 
 def _round_votes(
-    ensemble: Ensemble, leaves: Sequence[Leaf], leaf_total: float, *, dense: bool
+    ensemble: Ensemble, leaves: Sequence[VotingLeaf], leaf_total: float, *, dense: bool
 ) -> LeafCoding:
     """Round the votes so that those of each leaf have the same sum, of at most 16 bits."""
     trees = len(ensemble.trees)
@@ -122,7 +122,7 @@ def _round_votes(
     factors = np.floor(2.0**31 / trees / _TOTALS + 0.5)
     best = np.abs(factors * _TOTALS * trees - 2.0**31).argmin()
     rounding = Rounding(int(_TOTALS[best]), int(factors[best]))
-    entries: dict[Leaf, Sequence[Sequence[float]]] = {}
+    entries: dict[VotingLeaf, Sequence[Sequence[float]]] = {}
     error = 0.0
     for leaf in leaves:
         exact = np.array([weight for _, weight in leaf.votes]) * (rounding.total / leaf_total)
@@ -145,7 +145,7 @@ def _round_votes(
     return LeafCoding(kind, entries, "u4", rounding, error)
 
 
-def _to_rows(leaves: Sequence[Leaf], columns: int) -> Array:
+def _to_rows(leaves: Sequence[VotingLeaf], columns: int) -> Array:
     rows = np.zeros((len(leaves), columns), np.float32)
     for row, leaf in enumerate(leaves):
         for column, weight in leaf.votes:

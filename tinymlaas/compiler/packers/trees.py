@@ -23,7 +23,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers.capacity import fill_capacity
-from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.compiler.packers.registry import CannotPack, packer
 from tinymlaas.compiler.packers.tree_leaves import (
     LeafCoding,
     choose_leaf_coding,
@@ -32,7 +32,7 @@ from tinymlaas.compiler.packers.tree_leaves import (
     to_bits,
 )
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
+from tinymlaas.models.trees import Branch, Ensemble, Tree, VotingLeaf
 
 FACTS = (
     *("trees", "leaves", "leaf_words", "wide", "keys", "nan_offset"),
@@ -79,8 +79,8 @@ class _Test:
     feature: int
     key: int
     missing_left: bool
-    left: _Test | Leaf
-    right: _Test | Leaf
+    left: _Test | VotingLeaf
+    right: _Test | VotingLeaf
     size: int = 1  # of the branch that it stands for
 
 
@@ -127,7 +127,7 @@ def pack_trees(
     """
     ensemble = layer.ensemble
     if describe_scores(ensemble) != scores:
-        raise DoesNotFit(f"it takes {describe_scores(ensemble)}, and the module {scores}")
+        raise CannotPack(f"it takes {describe_scores(ensemble)}, and the module {scores}")
     trees = [_list_tests(tree, ensemble) for tree in ensemble.trees]
     coding = choose_leaf_coding(layer, soft_float=soft_float, rounds=rounds)
     wide = _count_child_bits(trees, coding) > link_fields(layer.features)[1]
@@ -135,7 +135,7 @@ def pack_trees(
         coding = code_as_lists(ensemble)
         wide = _count_child_bits(trees, coding) > link_fields(layer.features)[1]
     if _count_child_bits(trees, coding) > WIDE_CHILD_BITS:
-        raise DoesNotFit(
+        raise CannotPack(
             f"a tree has over {(1 << WIDE_CHILD_BITS - 1) - 1:,} branches or votes",
             "train it with a smaller max_depth, or compile it without --updatable",
         )
@@ -181,19 +181,19 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
     """
     # If all branches send NaN to the same side, the branches added here do so too.
     nan_goes_left = ensemble.branches[0].missing_left if ensemble.branches else False
-    test_of: dict[Tree, _Test | Leaf] = {}
+    test_of: dict[Tree, _Test | VotingLeaf] = {}
 
-    def convert(node: Tree) -> _Test | Leaf:
+    def convert(node: Tree) -> _Test | VotingLeaf:
         if isinstance(node, Branch) and node not in test_of:
             test_of[node] = _convert_branch(node, convert(node.left), convert(node.right))
-        return node if isinstance(node, Leaf) else test_of[node]
+        return node if isinstance(node, VotingLeaf) else test_of[node]
 
     root = convert(tree)
-    if isinstance(root, Leaf):
+    if isinstance(root, VotingLeaf):
         return [_Test(0, 0, nan_goes_left, root, root)]
     # The dict serves as a set that keeps its order.
     tests = dict[_Test, None]()
-    pending = list[_Test | Leaf]([root])
+    pending = list[_Test | VotingLeaf]([root])
     while pending:
         if isinstance(node := pending.pop(), _Test) and node not in tests:
             tests[node] = None
@@ -201,7 +201,9 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
     return list(tests)
 
 
-def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> _Test | Leaf:
+def _convert_branch(
+    branch: Branch, left: _Test | VotingLeaf, right: _Test | VotingLeaf
+) -> _Test | VotingLeaf:
     if branch.members is None:
         (key,) = order_keys([branch.threshold + 0.0])  # the greater of the two zeros
         return _Test(branch.feature, key, branch.missing_left, left, right, branch.size)
@@ -217,7 +219,7 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
     # The index of the range that NaN is sent to.
     of_nan = sides.index(left) if branch.missing_left else len(edges)
 
-    def search(low: int, high: int) -> _Test | Leaf:
+    def search(low: int, high: int) -> _Test | VotingLeaf:
         if low == high:
             return sides[low % 2]
         middle = (low + high) // 2
@@ -236,9 +238,9 @@ def order_keys(values: Iterable[float]) -> list[int]:
     return keys
 
 
-def _list_leaves(tree: Sequence[_Test]) -> list[Leaf]:
+def _list_leaves(tree: Sequence[_Test]) -> list[VotingLeaf]:
     children = (child for test in tree for child in (test.left, test.right))
-    return list(dict.fromkeys(child for child in children if isinstance(child, Leaf)))
+    return list(dict.fromkeys(child for child in children if isinstance(child, VotingLeaf)))
 
 
 def _count_child_bits(trees: Sequence[Sequence[_Test]], coding: LeafCoding) -> int:
@@ -271,7 +273,7 @@ class _TreeWriter:
         words = list[int]()
         origins = list[int]()
         for tree, column in zip(trees, columns, strict=True):
-            places = dict[_Test | Leaf, int](
+            places = dict[_Test | VotingLeaf, int](
                 {test: position for position, test in enumerate(tree, 1)}
             )
             entries = list[Sequence[float]]()

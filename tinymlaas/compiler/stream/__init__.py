@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.compiler.layers import ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.stream.feedback import append_state_feedback, prepend_variable_resets
-from tinymlaas.compiler.stream.sliding import Plan
+from tinymlaas.compiler.stream.sliding import StreamPlan
 from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.tensors import DType
 
@@ -26,7 +26,7 @@ def make_streaming(
     if placed:
         program = _add_input_copies(program, stream)
     if stream.window is not None:
-        program = Plan(program, stream.window, stream.inputs, whole=placed).build_program()
+        program = StreamPlan(program, stream.window, stream.inputs, whole=placed).build_program()
     if stream.overlaps:
         program = prepend_variable_resets(program, variables)
     program = append_state_feedback(program, stream, updatable=updatable)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.stream.sliding import Plan
+from tinymlaas.compiler.stream.sliding import StreamPlan
 from tinymlaas.compiler.stream.timeline import Obstacle
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
@@ -75,7 +75,7 @@ def analyse_streaming(
 
     def slid_along(time_axis: int) -> bool:
         # Whether some layer's own window, such as a convolution's, moves along this axis.
-        plan = Plan(program, window(time_axis, 1), inputs)
+        plan = StreamPlan(program, window(time_axis, 1), inputs)
         return plan.windowed or any(b.obstacle.is_window_mismatch for b in plan.blocked.values())
 
     axis_hint = ""
@@ -93,7 +93,7 @@ def analyse_streaming(
             f"features{axis_hint}"
         )
     chosen_window = window(axis, hop)
-    plan = Plan(program, chosen_window, inputs)
+    plan = StreamPlan(program, chosen_window, inputs)
     window_macs = [macs_of(step.layer) for step in program.steps]
     hop_macs = [
         macs_of(plan.cuts[n][0]) if n in plan.cuts else macs for n, macs in enumerate(window_macs)
@@ -107,7 +107,10 @@ def analyse_streaming(
         chosen_axis = axis
         in_steps = chosen_window.model_copy(update={"length": steps, "hop": hop})
         notes += _streaming_obstacle_notes(
-            program, plan, in_steps, lambda step: Plan(program, window(chosen_axis, step), inputs)
+            program,
+            plan,
+            in_steps,
+            lambda step: StreamPlan(program, window(chosen_axis, step), inputs),
         )
     return Analysis(chosen_window, share, tuple(notes))
 
@@ -174,7 +177,7 @@ def _guess_time_axis(program: Program, shape: Sequence[int], axes: Sequence[int]
     return axes[0] if channels_last else max(axes, key=lambda axis: shape[axis])
 
 
-def _suggest_hop_sizes(window: Window, planned: Callable[[int], Plan]) -> list[int]:
+def _suggest_hop_sizes(window: Window, planned: Callable[[int], StreamPlan]) -> list[int]:
     """Suggest the nearest smaller and larger hop sizes that every layer's stride divides."""
     least = 1
     while least < window.length:
@@ -189,7 +192,7 @@ def _suggest_hop_sizes(window: Window, planned: Callable[[int], Plan]) -> list[i
 
 
 def _streaming_obstacle_notes(
-    program: Program, plan: Plan, window: Window, planned: Callable[[int], Plan]
+    program: Program, plan: StreamPlan, window: Window, planned: Callable[[int], StreamPlan]
 ) -> list[str]:
     """Return a note that names the first layer that cannot stream, and says why.
 

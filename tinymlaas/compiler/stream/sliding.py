@@ -29,7 +29,7 @@ from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 
 
-class Plan:
+class StreamPlan:
     """Decides which steps of a program can stream, that is, compute only their newest results.
 
     By step index, `cuts` has the shortened layer that runs in each hop, and `blocked` says why a

@@ -7,7 +7,7 @@ from itertools import zip_longest
 import numpy as np
 
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.compiler.packers.registry import DoesNotFit, all_packers
+from tinymlaas.compiler.packers.registry import CannotPack, all_packers
 from tinymlaas.compiler.updatable.architecture import (
     describe_interface,
     describe_layer,
@@ -51,7 +51,7 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
         name = names.get(packed.place, "a constant")
         try:
             arrays = packers[packed.packer](places[packed.place], **packed.parameters)
-        except DoesNotFit as error:
+        except CannotPack as error:
             raise OtherArchitecture(f"{name}: {error}", error.remedy) from error
         for key, stored in packed.arrays.items():
             array = np.asarray(arrays[key])

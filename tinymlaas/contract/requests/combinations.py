@@ -25,7 +25,7 @@ _NOT_UPDATABLE = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": 
 
 
 @dataclass(frozen=True)
-class Rule:
+class CombinationRule:
     """Refuses a job that has all the options `given`, and none of those `without`.
 
     An option counts if it differs from its default. A compiler's option is ``NAME=VALUE``.
@@ -50,32 +50,32 @@ def describe_not_updatable(obstacle: str) -> str:
 
 # A job that breaks several rules is told of the first.
 RULES = (
-    Rule(
+    CombinationRule(
         {"min_accuracy"},
         without={"data"},
         order="a minimum accuracy needs labelled samples: add data",
     ),
-    Rule(
+    CombinationRule(
         {"limits"},
         without={"data", "calibration"},
         client="--limit needs samples to measure it on: give --data",
         order="a limit on a metric needs samples to measure it on: add data",
     ),
-    Rule(
+    CombinationRule(
         {"anomaly_score"},
         without={"calibration"},
         order="an anomaly score needs normal samples: add calibration",
     ),
-    Rule(
+    CombinationRule(
         {"time_axis"},
         without={"stream"},
         order="an axis of time needs a hop: add stream, the time steps per call",
     ),
-    Rule({IMAGE_FEATURES, "stream"}, order=IMAGE_IS_NO_STREAM),
-    Rule({IMAGE_FEATURES, "state"}, order=IMAGE_IS_NO_STREAM),
-    Rule({"fastest"}, without={"max_loss"}, order=_NEEDS_MAX_LOSS),
-    Rule({"student"}, without={"max_loss"}, order=_NEEDS_MAX_LOSS),
-    Rule(
+    CombinationRule({IMAGE_FEATURES, "stream"}, order=IMAGE_IS_NO_STREAM),
+    CombinationRule({IMAGE_FEATURES, "state"}, order=IMAGE_IS_NO_STREAM),
+    CombinationRule({"fastest"}, without={"max_loss"}, order=_NEEDS_MAX_LOSS),
+    CombinationRule({"student"}, without={"max_loss"}, order=_NEEDS_MAX_LOSS),
+    CombinationRule(
         {"max_loss", "updatable"},
         client="--updatable cannot be combined with --max-loss, because each training would be "
         "compressed to another architecture: train a smaller model",
@@ -83,23 +83,23 @@ RULES = (
             "--max-loss, which may give each retrained model a different architecture"
         ),
     ),
-    Rule(
+    CombinationRule(
         {"max_loss", "fastest", "objective"},
         client=FASTEST_NEEDS_LATENCY,
         order="fastest cannot be combined with another objective than latency",
     ),
-    Rule(
+    CombinationRule(
         {"max_loss"},
         without={"calibration"},
         order="a limit on the loss needs samples to compress with: add calibration",
     ),
-    Rule(
+    CombinationRule(
         {"max_loss", "activations"},
         client="--max-loss cannot be combined with --activations int16x8, because compressed "
         "models are int8",
         order="compressed models are int8: leave out activations, or max_loss",
     ),
-    Rule(
+    CombinationRule(
         {"max_loss", "sequence"},
         without={"stream", "state"},
         client="--max-loss cannot be combined with --sequence, because a model that keeps its "
@@ -108,16 +108,16 @@ RULES = (
         order="max_loss cannot be combined with sequence, since a model that keeps its state in "
         "variables cannot be compressed: export the state as inputs and outputs, and add state",
     ),
-    Rule(
+    CombinationRule(
         {"int8_weights", "max_loss"},
         order="compressed models are all int8: leave out int8_weights, or max_loss",
     ),
-    Rule(
+    CombinationRule(
         {"int8_weights", "activations"},
         order="int8_weights keeps float activations: leave it out, or activations",
     ),
     *(
-        Rule(
+        CombinationRule(
             {"updatable", f"{name}={value}"},
             scheduler=describe_not_updatable(f"--option {name}={value}"),
         )
@@ -127,7 +127,7 @@ RULES = (
 
 
 def name_compiler_options(options: Mapping[str, str]) -> set[str]:
-    """Return a compiler's options as a `Rule` names them."""
+    """Return a compiler's options as a `CombinationRule` names them."""
     return {f"{name}={value}" for name, value in options.items()}
 
 

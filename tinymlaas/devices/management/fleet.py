@@ -45,7 +45,7 @@ from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.devices.management.fleet_room import warn_of_uncompared_devices
 from tinymlaas.devices.management.rollout_images import (
-    ImageSource,
+    ImageBuilder,
     Modules,
     make_images,
     with_limits,
@@ -78,7 +78,7 @@ class Fleet(Devices):
     """
 
     def __init__(
-        self, store: FleetStore, maker: ImageSource | None = None, remarks: list[str] | None = None
+        self, store: FleetStore, maker: ImageBuilder | None = None, remarks: list[str] | None = None
     ) -> None:
         """Use the fleet's `store`, without reading it yet; `maker` compiles and signs images."""
         super().__init__(store, remarks)

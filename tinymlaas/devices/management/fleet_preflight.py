@@ -78,7 +78,7 @@ class _NotCompared(Exception):
 
 
 @dataclass(frozen=True)
-class Candidate:
+class CandidateImage:
     """A new image that a rollout is to install.
 
     Attributes:
@@ -103,7 +103,7 @@ class _Running:
 
 def check_before_start(
     fleet: RolloutSource,
-    candidates: Sequence[Candidate],
+    candidates: Sequence[CandidateImage],
     devices: Sequence[DeviceFacts],
     plan: RolloutPlan,
     data: GivenSamples,
@@ -156,8 +156,8 @@ def check_before_start(
 
 
 def _find_running_image(
-    fleet: RolloutSource, candidates: Sequence[Candidate], devices: Iterable[DeviceFacts]
-) -> tuple[Candidate, _Running]:
+    fleet: RolloutSource, candidates: Sequence[CandidateImage], devices: Iterable[DeviceFacts]
+) -> tuple[CandidateImage, _Running]:
     """Return the new image for the version that most `devices` run, and that version's image.
 
     Raises `_NotCompared` if no device runs one or it is not stored, and UsageError if the candidate
@@ -232,7 +232,7 @@ def _describe_moved_class(
 
 
 def _is_earlier_model(
-    fleet: RolloutSource, candidates: Sequence[Candidate], devices: Sequence[DeviceFacts]
+    fleet: RolloutSource, candidates: Sequence[CandidateImage], devices: Sequence[DeviceFacts]
 ) -> bool:
     """Return whether the new images hold a model that the devices ran in an earlier rollout.
 
@@ -260,7 +260,7 @@ def _is_earlier_model(
 
 
 def _compare_images(
-    candidate: Candidate,
+    candidate: CandidateImage,
     running: Image,
     data: GivenSamples,
     plan: RolloutPlan,

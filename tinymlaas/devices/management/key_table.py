@@ -40,7 +40,7 @@ class KeyFormat(StrEnum):
 
 
 @dataclass(frozen=True)
-class Columns:
+class KeyColumns:
     """The columns to read from a factory's key table, by title or number; by default detected.
 
     The columns in `labels` become device labels.
@@ -68,14 +68,14 @@ _READERS: dict[KeyFormat, Callable[[str], bytes]] = {
 
 
 def read(
-    data: bytes, columns: Columns | None = None, key_format: KeyFormat | None = None
+    data: bytes, columns: KeyColumns | None = None, key_format: KeyFormat | None = None
 ) -> tuple[dict[str, Enrolled], str]:
     """Parse a CSV or TSV table of device keys; return the devices and a note on the columns used.
 
     Raises:
         UsageError: it is no such table, or it is not clear which columns are meant.
     """
-    columns, rows = columns or Columns(), _parse_rows(data)
+    columns, rows = columns or KeyColumns(), _parse_rows(data)
     first = rows[0][1]
     has_titles = _is_header_row(first, key_format)
     titles = (

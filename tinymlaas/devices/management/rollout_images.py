@@ -32,7 +32,7 @@ Modules = Sequence[str | Path] | str | Path
 """The files of updatable modules, or that of one."""
 
 
-class ImageSource(Protocol):
+class ImageBuilder(Protocol):
     """Compiles, compares and signs a rollout's images; a client provides it."""
 
     def make(
@@ -110,7 +110,7 @@ def with_limits(
 
 
 def make_images(
-    maker: ImageSource,
+    maker: ImageBuilder,
     model: ModelSource,
     devices: Sequence[DeviceFacts],
     modules: Modules,

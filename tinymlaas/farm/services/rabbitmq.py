@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from tinymlaas.broker.rights import Rights, make_definitions, operator_rights
+from tinymlaas.broker.rights import BrokerRights, make_definitions, operator_rights
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
@@ -61,7 +61,7 @@ class RabbitMQ(PrivateServer):
     def __init__(
         self,
         folder: Path,
-        roles: Mapping[str, Rights] | None = None,
+        roles: Mapping[str, BrokerRights] | None = None,
         salts: Mapping[str, str] | None = None,
         former: Collection[str] = (),
     ) -> None:
@@ -94,7 +94,7 @@ class RabbitMQ(PrivateServer):
     def _url(self, user: str, secret: str) -> str:
         return f"amqp://{user}:{secret}@127.0.0.1:{self._started_state.ports[0]}/%2F"
 
-    def grant_roles(self, roles: Mapping[str, Rights]) -> None:
+    def grant_roles(self, roles: Mapping[str, BrokerRights]) -> None:
         """Add roles to a running server, or change the rights of existing ones.
 
         Raises:
@@ -142,7 +142,7 @@ class RabbitMQ(PrivateServer):
         # RabbitMQ keeps a user that the definitions leave out. Deleting it once the server runs
         # would leave a moment to log in, so it gets a password that nobody knows, and no rights.
         former = sorted({*self._former, *_read_user_names(path)})
-        users = {name: (secrets.token_hex(), Rights()) for name in former}
+        users = {name: (secrets.token_hex(), BrokerRights()) for name in former}
         users |= {name: (self._secret_of(name), rights) for name, rights in self._roles.items()}
         definitions = make_definitions(users | {state.user: (state.secret, operator_rights())})
         files.replace(path, json.dumps(definitions).encode(), self._folder)

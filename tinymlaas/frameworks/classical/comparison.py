@@ -47,7 +47,7 @@ class Prediction:
 
 
 @dataclass(frozen=True)
-class Verdict:
+class PredictionAgreement:
     """On how many generated `inputs` and user's `samples` both agree, and `notes` if it is weak."""
 
     inputs: int
@@ -56,7 +56,7 @@ class Verdict:
 
 
 @dataclass(frozen=True)
-class Comparison:
+class PredictionComparison:
     """Compares the outputs of `reference` with the `predictions`, which are in their order.
 
     Unless the model is `strict`, a row is inconclusive if the library's own prediction changes as
@@ -70,7 +70,9 @@ class Comparison:
     features: Sequence[probes.Feature] = ()
     _answers: set[float] = field(default_factory=set)  # of the first output, where both agree
 
-    def judge(self, files: Iterable[tuple[str, Array]], labels: Mapping[int, str]) -> Verdict:
+    def judge(
+        self, files: Iterable[tuple[str, Array]], labels: Mapping[int, str]
+    ) -> PredictionAgreement:
         """Compare on generated rows and on those of the user's `files`, each with its name.
 
         `labels` are those that the first output can have, with their names.
@@ -90,7 +92,7 @@ class Comparison:
                 "the model refuses all generated inputs, so its conversion cannot be checked"
             )
         samples = sum(self.count_agreeing(rows, f"samples of {name}") for name, rows in files)
-        return Verdict(inputs, samples, self._note_weakness(labels))
+        return PredictionAgreement(inputs, samples, self._note_weakness(labels))
 
     def _note_weakness(self, labels: Mapping[int, str]) -> tuple[str, ...]:
         missing = [name[:80] for label, name in labels.items() if label not in self._answers]

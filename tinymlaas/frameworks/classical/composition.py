@@ -18,8 +18,8 @@ from tinymlaas.frameworks.classical import sklearn_export
 from tinymlaas.frameworks.classical.transformers import add_columns, add_inverse
 from tinymlaas.frameworks.classical.tree_model import class_numbers
 from tinymlaas.frameworks.classical.wrappers import (
+    DecisionThreshold,
     Step,
-    Threshold,
     Unwrapped,
     is_kind,
     list_members,
@@ -37,7 +37,7 @@ _MAX_VOTERS = 2000
 
 
 @dataclass(frozen=True)
-class Source:
+class EstimatorInput:
     """An estimator's input: the ONNX tensor `x` of `width` columns, passed through `steps`."""
 
     x: str
@@ -70,7 +70,7 @@ class Composer:
         self._written: dict[tuple[Any, ...], Sequence[str]] = {}
         self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
 
-    def add_label(self, model: Any, source: Source) -> str:
+    def add_label(self, model: Any, source: EstimatorInput) -> str:
         """Add nodes for `predict`. The label is the class if it is an integer, else its index."""
         unwrapped, inner = _open(model, source)
         last = unwrapped.last
@@ -98,7 +98,7 @@ class Composer:
             return class_index
         return nodes.add("Gather", nodes.constant(numbers, np.int64), class_index)
 
-    def add_probabilities(self, model: Any, source: Source) -> str:
+    def add_probabilities(self, model: Any, source: EstimatorInput) -> str:
         """Add a classifier's `predict_proba`; for hard voting, the shares of the votes."""
         unwrapped, inner = _open(model, source)
         last = unwrapped.last
@@ -120,7 +120,7 @@ class Composer:
         ]
         return self._average(shares, getattr(last, "_weights_not_none", None))
 
-    def add_decisions(self, model: Any, source: Source) -> str:
+    def add_decisions(self, model: Any, source: EstimatorInput) -> str:
         """Add ONNX nodes for a classifier's `decision_function`; two classes share one value."""
         unwrapped, inner = _open(model, source)
         last = unwrapped.last
@@ -139,7 +139,7 @@ class Composer:
         # skl2onnx gives the decision and its negative, in an order that depends on the kind.
         return add_columns(self.nodes, scores, [0 if is_kind(last, "BaseSVC") else -1])
 
-    def add_values(self, model: Any, source: Source) -> str:
+    def add_values(self, model: Any, source: EstimatorInput) -> str:
         """Add ONNX nodes for a regressor's `predict`, undoing any transformation of its target."""
         unwrapped, inner = _open(model, source)
         last = unwrapped.last
@@ -160,7 +160,9 @@ class Composer:
             values = add_inverse(self.nodes, transformer, values)
         return values
 
-    def _add_threshold(self, model: Any, source: Source, threshold: Threshold) -> str:
+    def _add_threshold(
+        self, model: Any, source: EstimatorInput, threshold: DecisionThreshold
+    ) -> str:
         nodes = self.nodes
         if threshold.method == "predict_proba":
             score = self._add_member(model, source, threshold.method, threshold.positive)
@@ -178,7 +180,7 @@ class Composer:
         return self.nodes.add("Reshape", place, self.nodes.constant([1], np.int64))
 
     def _add_member(
-        self, model: Any, source: Source, method: str, column: int | None = None
+        self, model: Any, source: EstimatorInput, method: str, column: int | None = None
     ) -> str:
         """Add nodes for the `method` of `model`, with a row of floats as the result.
 
@@ -195,7 +197,7 @@ class Composer:
         label = nodes.add("Cast", self.add_label(model, source), to=_FLOAT)
         return nodes.add("Reshape", label, nodes.constant([1, 1], np.int64))
 
-    def _add_best_of_rest(self, model: Any, source: Source) -> str:
+    def _add_best_of_rest(self, model: Any, source: EstimatorInput) -> str:
         """Add the class index of a OneVsRestClassifier: that of the member with the top score."""
         nodes = self.nodes
         method = _choose_score(model.estimators_[0])
@@ -209,7 +211,7 @@ class Composer:
         takes_last = "reversed" not in type(model).predict.__code__.co_names
         return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))
 
-    def _add_shares(self, ensemble: Any, member: Any, source: Source) -> str:
+    def _add_shares(self, ensemble: Any, member: Any, source: EstimatorInput) -> str:
         """Add ONNX nodes for a `member`'s probability of each class; return the result's name.
 
         The row covers all classes of the `ensemble`. It is one-hot if the member only votes.
@@ -226,7 +228,7 @@ class Composer:
             return shares
         return nodes.add("MatMul", shares, nodes.constant(member.classes_[:, None] == places))
 
-    def _add_stack(self, model: Any, source: Source) -> Source:
+    def _add_stack(self, model: Any, source: EstimatorInput) -> EstimatorInput:
         """Add nodes that compute the input of a stacking model's final estimator."""
         # Of two classes, scikit-learn stacks only the probability of the second.
         column = 1 if len(getattr(model, "classes_", ())) == 2 else None
@@ -236,9 +238,11 @@ class Composer:
             parts += self._export(source.steps[-1][1], replace(source, steps=source.steps[:-1]))
         elif model.passthrough:
             parts.append(source.x)
-        return Source(self._concat(parts), unwrap(model.final_estimator_).model.n_features_in_)
+        return EstimatorInput(
+            self._concat(parts), unwrap(model.final_estimator_).model.n_features_in_
+        )
 
-    def _calibrate(self, pair: Any, source: Source) -> str:
+    def _calibrate(self, pair: Any, source: EstimatorInput) -> str:
         """Add the probabilities of one `pair` of a classifier and its calibrators."""
         nodes = self.nodes
         method = _choose_score(pair.estimator)
@@ -288,7 +292,7 @@ class Composer:
             "Div", total, nodes.constant(len(parts) if weights is None else sum(weights))
         )
 
-    def _export(self, last: Any, source: Source, form: str = "") -> list[str]:
+    def _export(self, last: Any, source: EstimatorInput, form: str = "") -> list[str]:
         """Export a plain estimator with its preceding steps, and return its output names.
 
         With the `form` "raw", its scores are those of `decision_function`. With "linear", those
@@ -337,7 +341,7 @@ class Composer:
         return [names[output.name] for output in graph.output]
 
 
-def place_threshold(threshold: Threshold) -> float:
+def place_threshold(threshold: DecisionThreshold) -> float:
     """Return a decision threshold, moved slightly so that float32 rounding cannot flip a tie."""
     value = threshold.value
     if threshold.method != "predict_proba":
@@ -348,7 +352,7 @@ def place_threshold(threshold: Threshold) -> float:
     return value + _ROUNDING * min(10 * abs(value), 1) * (1 if is_just_below else -1)
 
 
-def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
+def _open(model: Any, source: EstimatorInput) -> tuple[Unwrapped, EstimatorInput]:
     """Return `model` as a flat pipeline, and the input of that pipeline's final estimator.
 
     That input is `source` with the preprocessing steps appended. Raises UnsupportedModel if it
@@ -360,7 +364,7 @@ def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
     return unwrapped, replace(source, steps=source.steps + unwrapped.steps[:-1])
 
 
-def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
+def _list_sources(ensemble: Any, source: EstimatorInput) -> list[tuple[Any, EstimatorInput]]:
     """Return each estimator of `ensemble`, with `source` narrowed to the columns that it uses."""
     member_sources = []
     for member, places in list_members(ensemble):

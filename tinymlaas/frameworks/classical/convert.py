@@ -24,10 +24,10 @@ from tinymlaas.frameworks.classical import (
     tree_estimators,
 )
 from tinymlaas.frameworks.classical.categories import number_categories
-from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
+from tinymlaas.frameworks.classical.comparison import Prediction, PredictionComparison
 from tinymlaas.frameworks.classical.composition import (
     Composer,
-    Source,
+    EstimatorInput,
     is_composite,
     place_threshold,
 )
@@ -173,7 +173,7 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
     inspected = inspect(data, "converted")  # compilers get this form, so it is the one to compare
     predictions = [prediction for _, prediction in export.outputs]
     # Trees only compare their inputs, so rounding cannot excuse a different prediction.
-    comparison = Comparison(
+    comparison = PredictionComparison(
         OnnxReference(inspected.model), predictions, strict=is_only_trees, features=export.features
     )
     labels = list_labels(model, export.classes) if predictions[0].exact else {}
@@ -257,7 +257,7 @@ def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(count)])
     probes.describe_estimator(estimator, export.features)
     composer = Composer(nodes)
-    source = Source(export.x, count)
+    source = EstimatorInput(export.x, count)
     classes = getattr(estimator, "classes_", None)
     if classes is None:
         _add_output(export, predictor, composer.add_values(model, source), _VALUES, "predict")
@@ -317,7 +317,9 @@ def _add_scores(export: _Export, predictor: Predictor, value: str) -> None:
     for candidate in (value, *columns):
         with suppress(Rejection):
             reference = OnnxReference(_serialise(export, [(candidate, prediction)], "input"))
-            if Comparison(reference, [prediction], strict=False).count_agreeing(rows, "inputs"):
+            if PredictionComparison(reference, [prediction], strict=False).count_agreeing(
+                rows, "inputs"
+            ):
                 export.outputs.append((candidate, prediction))
                 return
 

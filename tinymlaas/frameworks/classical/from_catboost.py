@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.frameworks.classical.tree_model import Leaf, Link, Split, TreeModel
+from tinymlaas.frameworks.classical.tree_model import Leaf, Link, TreeModel, TreeSplit
 
 
 def read_trees(model: Any) -> TreeModel:
@@ -54,13 +54,13 @@ def _choose_link(model: Any) -> Link:
     return Link.EXP if regressor and loss in ("Poisson", "Tweedie") else Link.IDENTITY
 
 
-def _read_split(features: Any, split: Any, left: Any, right: Any) -> Split:
+def _read_split(features: Any, split: Any, left: Any, right: Any) -> TreeSplit:
     feature = features[split["float_feature_index"]]
     missing_left = feature["nan_value_treatment"] != "AsTrue"
-    return Split(feature["flat_feature_index"], missing_left, left, right, split["border"])
+    return TreeSplit(feature["flat_feature_index"], missing_left, left, right, split["border"])
 
 
-def _read_oblivious_node(features: Any, tree: Any, width: int, node: Any) -> Split | Leaf:
+def _read_oblivious_node(features: Any, tree: Any, width: int, node: Any) -> TreeSplit | Leaf:
     """Read a node of a tree with one split for each level; split n gives bit n of the leaf."""
     levels, leaf = node
     if not levels:
@@ -69,7 +69,7 @@ def _read_oblivious_node(features: Any, tree: Any, width: int, node: Any) -> Spl
     return _read_split(features, tree["splits"][bit], (bit, leaf), (bit, leaf | 1 << bit))
 
 
-def _read_node(features: Any, node: Any) -> Split | Leaf:
+def _read_node(features: Any, node: Any) -> TreeSplit | Leaf:
     if "split" in node:
         return _read_split(features, node["split"], node["left"], node["right"])
     return Leaf(0, node["value"] if isinstance(node["value"], list) else [node["value"]])

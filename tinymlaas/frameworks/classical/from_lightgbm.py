@@ -12,8 +12,8 @@ from tinymlaas.frameworks.classical.readings import LARGEST
 from tinymlaas.frameworks.classical.tree_model import (
     Leaf,
     Link,
-    Split,
     TreeModel,
+    TreeSplit,
 )
 
 _LINKS = {
@@ -86,7 +86,7 @@ def _read_categories(booster: Any, dump: Any, tree_model: TreeModel) -> None:
         tree_model.set_categories(feature, values)
 
 
-def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
+def _read_node(model: TreeModel, column: int, node: Any) -> TreeSplit | Leaf:
     if "leaf_value" in node:
         return _read_linear_leaf(model, column, node) if model.linear else _read_leaf(column, node)
     feature = node["split_feature"]
@@ -94,7 +94,7 @@ def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
     right = node["right_child"]
     if node["decision_type"] == "==":
         codes = str(node["threshold"]).split("||")
-        return Split(
+        return TreeSplit(
             feature, False, left, right, members=[model.categories[feature][int(n)] for n in codes]
         )
     threshold = node["threshold"]
@@ -105,20 +105,20 @@ def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:
         model.missing_margin = float(_ZERO)
         model.missing = [np.nan if n in model.categories else 0.0 for n in range(model.features)]
     missing_left = threshold >= 0 if missing == "None" else node["default_left"]  # NaN counts as 0
-    return Split(feature, missing_left, left, right, threshold)
+    return TreeSplit(feature, missing_left, left, right, threshold)
 
 
 def _read_leaf(column: int, node: Any) -> Leaf:
     return Leaf(column, [node["leaf_value"]])
 
 
-def _read_linear_leaf(model: TreeModel, column: int, node: Any) -> Split | Leaf:
+def _read_linear_leaf(model: TreeModel, column: int, node: Any) -> TreeSplit | Leaf:
     """Return a leaf with a linear model, which gives a constant if one of its features is NaN."""
     first = column * (1 + model.features)
     weights = [node["leaf_const"]] + [0.0] * model.features
     for feature, coefficient in zip(node["leaf_features"], node["leaf_coeff"], strict=True):
         weights[1 + feature] += coefficient
-    subtree: Split | Leaf = Leaf(first, weights)
+    subtree: TreeSplit | Leaf = Leaf(first, weights)
     for feature in node["leaf_features"]:
-        subtree = Split(feature, False, subtree, _read_leaf(first, node), LARGEST)
+        subtree = TreeSplit(feature, False, subtree, _read_leaf(first, node), LARGEST)
     return subtree

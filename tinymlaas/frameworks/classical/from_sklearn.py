@@ -13,8 +13,8 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.tree_model import (
     Leaf,
     Link,
-    Split,
     TreeModel,
+    TreeSplit,
 )
 
 _KINDS = ("DecisionTree", "ExtraTree", "RandomForest", "ExtraTrees", "HistGradientBoosting")
@@ -54,8 +54,8 @@ def read_trees(model: Any) -> TreeModel:
     return tree_model
 
 
-def _read_node(splits: list[Any], values: Any, node: int) -> Split | Leaf:
-    split = Split(*splits[node])
+def _read_node(splits: list[Any], values: Any, node: int) -> TreeSplit | Leaf:
+    split = TreeSplit(*splits[node])
     return Leaf(0, values[node].tolist()) if split.left < 0 else split
 
 
@@ -82,7 +82,7 @@ def _read_histogram_boosting(model: Any) -> TreeModel:
 
 def _read_histogram_node(
     model: TreeModel, order: list[int], tree: Any, column: int, number: int
-) -> Split | Leaf:
+) -> TreeSplit | Leaf:
     node = tree.nodes[number]
     if node["is_leaf"]:
         return Leaf(column, [node["value"]])
@@ -90,7 +90,7 @@ def _read_histogram_node(
     missing_left = bool(node["missing_go_to_left"])
     left, right = int(node["left"]), int(node["right"])
     if not node["is_categorical"]:
-        return Split(feature, missing_left, left, right, node["num_threshold"])
+        return TreeSplit(feature, missing_left, left, right, node["num_threshold"])
     # An unknown category counts as missing, so the set has those that go the other way.
     bits = tree.raw_left_cat_bitsets[node["bitset_idx"]].tolist()
     members = [
@@ -100,4 +100,4 @@ def _read_histogram_node(
         if bits[code // 32] >> code % 32 & 1 != missing_left
     ]
     children = (right, left) if missing_left else (left, right)
-    return Split(feature, False, *children, members=members)
+    return TreeSplit(feature, False, *children, members=members)

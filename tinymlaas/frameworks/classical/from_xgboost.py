@@ -13,8 +13,8 @@ from tinymlaas.frameworks.classical.sparse_rows import takes_sparse_input
 from tinymlaas.frameworks.classical.tree_model import (
     Leaf,
     Link,
-    Split,
     TreeModel,
+    TreeSplit,
 )
 
 _LINKS = {
@@ -108,7 +108,7 @@ def _category_sets(tree: Any) -> dict[int, list[int]]:
 
 def _read_node(
     model: TreeModel, tree: Any, sets: dict[int, list[int]], column: int, weight: float, node: int
-) -> Split | Leaf:
+) -> TreeSplit | Leaf:
     left, right = tree["left_children"][node], tree["right_children"][node]
     if left < 0:  # a leaf, which keeps its value in the place of a threshold
         values = [tree["split_conditions"][node]]
@@ -123,7 +123,7 @@ def _read_node(
     missing_left = bool(tree["default_left"][node])
     if node in sets:  # its members go to the right
         members = [model.categories[feature][code] for code in sets[node]]
-        return Split(feature, not missing_left, right, left, members=members)
-    # XGBoost tests x < threshold, and a `Split` tests x <= threshold.
+        return TreeSplit(feature, not missing_left, right, left, members=members)
+    # XGBoost tests x < threshold, and a `TreeSplit` tests x <= threshold.
     below = np.nextafter(np.float32(tree["split_conditions"][node]), np.float32(-np.inf))
-    return Split(feature, missing_left, left, right, float(below))
+    return TreeSplit(feature, missing_left, left, right, float(below))

@@ -24,7 +24,7 @@ _ROUNDING = 2e-6
 
 
 @dataclass(frozen=True)
-class Split:
+class TreeSplit:
     """A branch: `left` if the feature is at most `threshold`, or is among the `members`.
 
     `left` and `right` are nodes in the library's own form, or leaves or splits.
@@ -130,7 +130,7 @@ class TreeModel:
             values = range(len(values))
         self.categories[feature] = [float(category) for category in values]
 
-    def add_tree(self, root: Any, read: Callable[[Any], Split | Leaf]) -> None:
+    def add_tree(self, root: Any, read: Callable[[Any], TreeSplit | Leaf]) -> None:
         """Add the tree at `root`; `read` translates one node of the library's."""
         lists = self._lists
         start = len(lists["nodes_modes"])
@@ -138,7 +138,9 @@ class TreeModel:
         pending: list[tuple[Any, str, Sequence[int]]] = [(root, "nodes_truenodeids", ())]
         while pending:
             library_node, side, parents = pending.pop()
-            node = library_node if isinstance(library_node, Split | Leaf) else read(library_node)
+            node = (
+                library_node if isinstance(library_node, TreeSplit | Leaf) else read(library_node)
+            )
             first = len(lists["nodes_modes"])
             for place in parents:
                 lists[side][place] = first - start

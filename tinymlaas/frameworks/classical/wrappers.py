@@ -22,7 +22,7 @@ _ENSEMBLES = ("_BaseVoting", "_BaseStacking", "OneVsRestClassifier", "_MultiOutp
 
 
 @dataclass(frozen=True)
-class Threshold:
+class DecisionThreshold:
     """A decision rule: choose the class at index `positive` if `method` gives at least `value`."""
 
     method: str
@@ -41,7 +41,7 @@ class Unwrapped:
     """
 
     steps: tuple[Step, ...]
-    threshold: Threshold | None = None
+    threshold: DecisionThreshold | None = None
     targets: tuple[Any, ...] = ()
 
     @property
@@ -135,7 +135,7 @@ def _unwrap_pipeline(model: Any, *, is_last: bool) -> Unwrapped:
     return replace(parts[-1], steps=steps) if parts else Unwrapped(())
 
 
-def _read_threshold(model: Any) -> Threshold:
+def _read_threshold(model: Any) -> DecisionThreshold:
     method = model.response_method
     if method == "auto":
         method = "predict_proba" if hasattr(model, "predict_proba") else "decision_function"
@@ -147,4 +147,4 @@ def _read_threshold(model: Any) -> Threshold:
         label = model.pos_label
     if value == "auto":
         value = 0.5 if method == "predict_proba" else 0.0
-    return Threshold(method, float(value), int(label is None or label != model.classes_[0]))
+    return DecisionThreshold(method, float(value), int(label is None or label != model.classes_[0]))

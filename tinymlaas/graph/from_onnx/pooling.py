@@ -9,8 +9,8 @@ import numpy as np
 from tinymlaas.graph.from_onnx.quantisation import affine_for
 from tinymlaas.graph.from_onnx.reductions import add_reduction
 from tinymlaas.graph.from_onnx.values import INT8, Refusal, Values, channels_last
-from tinymlaas.graph.from_onnx.weighted import Weights, add_conv
-from tinymlaas.graph.from_onnx.windows import NO_PADDING, Windows, read_windows
+from tinymlaas.graph.from_onnx.weighted import ScaledWeights, add_conv
+from tinymlaas.graph.from_onnx.windows import NO_PADDING, WindowGeometry, read_windows
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs
 
 # The largest ratio of input scale to output scale for which an average pool runs on int8. The
@@ -62,7 +62,7 @@ def pool(values: Values, node: Node) -> None:
         weight = _FINE_WEIGHT if values.updatable else 1
         weights = np.full((shape[1], *windows.size, 1), weight, np.int64)
         shares = np.full(shape[1], 1 / (weight * prod(windows.size)))
-        add_conv(values, name, windows, Weights(weights, shares, np.zeros(shape[1]), result))
+        add_conv(values, name, windows, ScaledWeights(weights, shares, np.zeros(shape[1]), result))
     elif average:
         precise_enough = source and target and source.scale <= _MAX_SCALE_RATIO * target.scale
         _add_pool(
@@ -77,7 +77,13 @@ def pool(values: Values, node: Node) -> None:
 
 
 def _add_pool(
-    values: Values, node: Node, operator: str, windows: Windows, *, on_int8: bool, **options: object
+    values: Values,
+    node: Node,
+    operator: str,
+    windows: WindowGeometry,
+    *,
+    on_int8: bool,
+    **options: object,
 ) -> None:
     """Add the pool `operator` for `node`, on int8 if `on_int8` and else on the declared type."""
     name = node.input[0]

@@ -17,7 +17,7 @@ from tinymlaas.graph.from_onnx.decompositions.table import (
     FOR_TFLITE,
     for_missing_kernels,
 )
-from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS, Row
+from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS, ReaderRow
 from tinymlaas.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
 from tinymlaas.graph.loops import LOOP, make_loop
 from tinymlaas.graph.operators import traits
@@ -232,7 +232,7 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
         return  # the node was absorbed into constant weights or into an earlier operator
     row = READERS.get(operator_name(node))
     if node.op_type == "Loop" and ROLLED_BODY in attributes(node):
-        row = Row(LOOP, _read_rolled_loop)
+        row = ReaderRow(LOOP, _read_rolled_loop)
     if reason is None and row is not None:
         try:
             row.read(values, node)

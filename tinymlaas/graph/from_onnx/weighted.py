@@ -13,7 +13,7 @@ from tinymlaas.graph import FLOAT, Affine, Shape, Tensor, constant, indices
 from tinymlaas.graph.accumulators import MAX_BIAS, Sums, span_of
 from tinymlaas.graph.from_onnx.quantisation import affine_for
 from tinymlaas.graph.from_onnx.values import INT8, Refusal, Values, channels_last, move_axis_last
-from tinymlaas.graph.from_onnx.windows import Windows, read_windows
+from tinymlaas.graph.from_onnx.windows import WindowGeometry, read_windows
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs, input_at
 
@@ -27,7 +27,7 @@ _EXTREMES = np.array([-128, 127])
 
 
 @dataclass(frozen=True, eq=False)
-class Weights:
+class ScaledWeights:
     """The weights of a layer, with a per-channel factor and bias; it computes the ONNX value
     `result`.
 
@@ -73,12 +73,12 @@ class Weights:
         factors = self.factors * float(affine.scale) / float(target.scale)
         return Sums(rows, bias, factors, span_of(affine)), target
 
-    def fit_to_int8(self, values: Values, source: str) -> Weights:
+    def fit_to_int8(self, values: Values, source: str) -> ScaledWeights:
         """Return the weights, slightly changed if that makes them an accurate int8 layer."""
         fitted = self._fit_sums(values, source)._clip_to_int8(values, source)
         return fitted if fitted is self or fitted.int8_output_affine(values, source) else self
 
-    def _fit_sums(self, values: Values, source: str) -> Weights:
+    def _fit_sums(self, values: Values, source: str) -> ScaledWeights:
         """Return the weights with the channels rescaled or folded whose sums could overflow."""
         if not values.bound_sums or (sums_and_target := self._read_sums(values, source)) is None:
             return self
@@ -98,7 +98,7 @@ class Weights:
             bias=np.where(fitted.bias == sums.bias, self.bias, bias),
         )
 
-    def _clip_to_int8(self, values: Values, source: str) -> Weights:
+    def _clip_to_int8(self, values: Values, source: str) -> ScaledWeights:
         """Return the filter with 127 for weights of 128, if it is then an accurate int8 layer.
 
         A negative factor turns a weight of −128 into 128, which int8 cannot hold. Where the error
@@ -185,7 +185,9 @@ def _weights(values: Values, name: str, order: Shape) -> tuple[Array, Array]:
     return weights, np.ones(len(weights))
 
 
-def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, axis: int) -> Weights:
+def _fold_weights(
+    values: Values, node: Node, weights: Array, factors: Array, axis: int
+) -> ScaledWeights:
     """Return a layer's weights and bias, with following per-channel scales and offsets folded in.
 
     The layer's result has its channels along `axis`.
@@ -220,7 +222,7 @@ def _fold_weights(values: Values, node: Node, weights: Array, factors: Array, ax
     if integers and (factors <= 0).any():  # scales are positive, so the weights take the signs
         weights = (weights.T * np.sign(factors).astype(np.int64)).T
         factors = np.abs(np.where(factors == 0, unfolded, factors))
-    return Weights(weights, factors, bias, result)
+    return ScaledWeights(weights, factors, bias, result)
 
 
 def _overflows_float32(numbers: Array, *factors: Array) -> bool:
@@ -289,11 +291,13 @@ def conv(values: Values, node: Node, *, dynamic: bool = False) -> None:
     values.put(node.output[0], _add_conv(values, windows, image, None, x, weights, *bias), order)
 
 
-def _is_depthwise(windows: Windows, ohwi: Shape) -> bool:
+def _is_depthwise(windows: WindowGeometry, ohwi: Shape) -> bool:
     return ohwi[3] == 1 < windows.source[3]
 
 
-def add_conv(values: Values, name: str, windows: Windows, layer: Weights, kernel: str = "") -> None:
+def add_conv(
+    values: Values, name: str, windows: WindowGeometry, layer: ScaledWeights, kernel: str = ""
+) -> None:
     """Add a convolution of the value `name` with OHWI weights.
 
     If these are the model's float constant `kernel`, all its readers share one tensor.
@@ -314,7 +318,7 @@ def add_conv(values: Values, name: str, windows: Windows, layer: Weights, kernel
 
 def _add_conv(
     values: Values,
-    windows: Windows,
+    windows: WindowGeometry,
     ohwi: Shape,
     target: Affine | None,
     *inputs: Tensor,
@@ -376,7 +380,7 @@ def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> No
     _add_dense(values, name, order, layer, order)
 
 
-def _add_dense(values: Values, name: str, order: Shape, layer: Weights, after: Shape) -> None:
+def _add_dense(values: Values, name: str, order: Shape, layer: ScaledWeights, after: Shape) -> None:
     layer = layer.fit_to_int8(values, name)
     target = layer.int8_output_affine(values, name)
     x = values.get_operand(name, order, target)
@@ -408,7 +412,7 @@ def batch_normalization(values: Values, node: Node) -> None:
     if scale_offset is None:
         raise Refusal("its statistics must be constant")
     taps = np.where(scale_offset[0] < 0, -127, 127)  # the largest, for the finest steps of the bias
-    layer = Weights(
+    layer = ScaledWeights(
         taps.reshape(-1, 1, 1, 1), scale_offset[0] / taps, scale_offset[1], node.output[0]
     )
     if values.updatable and (source := values.affine(name)):
@@ -423,7 +427,7 @@ def batch_normalization(values: Values, node: Node) -> None:
     if layer.int8_output_affine(values, name):  # a depthwise filter of one tap
         batch, channels, *sizes = values.shape(name)
         image = (batch, 1, prod(sizes), channels)
-        add_conv(values, name, Windows(image, image, (1, 1)), layer)
+        add_conv(values, name, WindowGeometry(image, image, (1, 1)), layer)
         return
     order = values.axis_order(name)
     x = values.get_operand(name, order, None)

@@ -18,7 +18,7 @@ NO_PADDING = (0, 0, 0, 0)
 
 
 @dataclass(frozen=True)
-class Windows:
+class WindowGeometry:
     """The geometry of a 2-D convolution or pool. Pairs are (vertical, horizontal).
 
     Attributes:
@@ -66,7 +66,7 @@ def to_nhwc_shape(shape: Shape) -> Shape:
     return (shape[0], *_as_pair(shape[2:]), shape[1])
 
 
-def read_windows(node: Node, source: Shape, target: Shape, kernel: Sequence[int]) -> Windows:
+def read_windows(node: Node, source: Shape, target: Shape, kernel: Sequence[int]) -> WindowGeometry:
     """Return the geometry of `node`, from its ONNX input shape, output shape and kernel size.
 
     Raises:
@@ -94,4 +94,6 @@ def read_windows(node: Node, source: Shape, target: Shape, kernel: Sequence[int]
     if min(top, left, bottom, right) < 0:
         raise Refusal("negative padding is not supported")
     padding = (top, left, max(0, needed[0] - top), max(0, needed[1] - left))
-    return Windows(source, target, size, stride, dilation, padding, (top, left, bottom, right))
+    return WindowGeometry(
+        source, target, size, stride, dilation, padding, (top, left, bottom, right)
+    )

@@ -13,17 +13,23 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter import fixed_point as fixed
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
-from tinymlaas.models.integer_interpreter.reader import INT8, QUANTISED, Kernel, Node, require
+from tinymlaas.models.integer_interpreter.reader import (
+    INT8,
+    QUANTISED,
+    DeclaredOperator,
+    Kernel,
+    require,
+)
 from tinymlaas.models.integer_interpreter.sigmoid_table import sigmoid_int16, tanh_int16
 
-Function = Callable[[Node, Array], Any]
+Function = Callable[[DeclaredOperator, Array], Any]
 """Computes a node's output from its input's steps from the zero point."""
 
 _RELU = 1
 _RELU6 = 3
 
 
-def _prepare_table(function: Function, types: tuple[str, ...], node: Node) -> Kernel:
+def _prepare_table(function: Function, types: tuple[str, ...], node: DeclaredOperator) -> Kernel:
     """Return a kernel that looks `function` up in a table of all values of the input's type."""
     node.require_types(types, 0)
     x = node.input(0)
@@ -33,17 +39,17 @@ def _prepare_table(function: Function, types: tuple[str, ...], node: Node) -> Ke
     return np.asarray(function(node, steps)).astype(x.type).take
 
 
-def _relu(node: Node, x: Array) -> Any:
+def _relu(node: DeclaredOperator, x: Array) -> Any:
     rescale = Multiplier.from_real(node.input(0).scale / node.output.scale)
     return make_saturator(node.output, _RELU)(rescale(x))
 
 
-def _relu6(node: Node, x: Array) -> Any:
+def _relu6(node: DeclaredOperator, x: Array) -> Any:
     source = node.input(0)  # TFLM ignores the output's quantisation
     return make_saturator(source, _RELU6)(x)
 
 
-def _leaky_relu(node: Node, x: Array) -> Any:
+def _leaky_relu(node: DeclaredOperator, x: Array) -> Any:
     source = node.input(0).scale
     target = node.output.scale
     alpha = node.option("alpha")
@@ -52,19 +58,19 @@ def _leaky_relu(node: Node, x: Array) -> Any:
     return make_saturator(node.output)(np.where(x >= 0, above, below))
 
 
-def _abs(node: Node, x: Array) -> Any:
+def _abs(node: DeclaredOperator, x: Array) -> Any:
     rescale = Multiplier.from_real(node.input(0).scale / node.output.scale)
     return make_saturator(node.output)(rescale(np.abs(x)))
 
 
-def _elu(node: Node, x: Array) -> Any:
+def _elu(node: DeclaredOperator, x: Array) -> Any:
     real = x.astype(np.float32) * np.float32(node.input(0).scale)
     below = np.exp(real, dtype=np.float64).astype(np.float32) - np.float32(1)
     scaled = np.where(real < 0, below, real) * (np.float32(1) / np.float32(node.output.scale))
     return make_saturator(node.output)(fixed.round_half_away(scaled))
 
 
-def _hard_swish(node: Node, x: Array) -> Any:
+def _hard_swish(node: DeclaredOperator, x: Array) -> Any:
     """Compute x · clamp((x + 3) / 6, 0, 1) in 16-bit fixed point, as TFLM's int8 kernel does."""
     # The input with 7 more fraction bits. `x_over_3` has 15, so it saturates at ±1.
     fine = x << 7
@@ -83,7 +89,7 @@ def _hard_swish(node: Node, x: Array) -> Any:
     return make_saturator(node.output)(steps)
 
 
-def _logistic(node: Node, x: Array) -> Any:
+def _logistic(node: DeclaredOperator, x: Array) -> Any:
     """Compute the sigmoid as TFLM does; int8 uses 1 / (1 + e^-|x|) and its symmetry."""
     if node.output.type == "int16":
         return sigmoid_int16(_rescale_for_table(node, x, exact_exponents=(-12,)))
@@ -95,7 +101,7 @@ def _logistic(node: Node, x: Array) -> Any:
     return np.where(saturated, np.where(x > 0, 127, -128), np.minimum(steps, 127))
 
 
-def _tanh(node: Node, x: Array) -> Any:
+def _tanh(node: DeclaredOperator, x: Array) -> Any:
     if node.output.type == "int16":
         return tanh_int16(_rescale_for_table(node, x, exact_exponents=(-12, -11)))
     q4, saturated = _rescale_to_q4(node, x)
@@ -105,13 +111,13 @@ def _tanh(node: Node, x: Array) -> Any:
     return np.where(saturated, np.where(x > 0, 127, -128), np.minimum(steps, 127))
 
 
-def _rescale_to_q4(node: Node, x: Array) -> tuple[Array, Array]:
+def _rescale_to_q4(node: DeclaredOperator, x: Array) -> tuple[Array, Array]:
     """Convert `x` to int32 with 27 fraction bits; also return a mask of the values too large."""
     rescale = Multiplier.from_real(node.input(0).scale * 2**27)
     return rescale(x), np.abs(x) >= math.floor(15 * 2.0 ** (27 - int(rescale.exponent)))
 
 
-def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -> Any:
+def _rescale_for_table(node: DeclaredOperator, x: Array, exact_exponents: tuple[int, ...]) -> Any:
     """Rescale the int16 inputs `x` to units of 2^-12 / 3, which `sigmoid_table` takes.
 
     An input scale of 2^e, with e in `exact_exponents`, needs no rounding. Raises
@@ -131,7 +137,7 @@ def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -
     return (x * int(factor) + (1 << bits >> 1)).astype(np.int32).astype(np.int64) >> bits
 
 
-def _rsqrt(node: Node, x: Array) -> Any:
+def _rsqrt(node: DeclaredOperator, x: Array) -> Any:
     """Compute 1 / √x with 20 fraction bits, then rescale it; 0 gives the largest output."""
     root = fixed.inverse_square_root(x)
     fine = Multiplier(root.mantissa, root.exponent + 20)(1)
@@ -140,7 +146,7 @@ def _rsqrt(node: Node, x: Array) -> Any:
     return np.where(x == 0, node.output.limits[1], make_saturator(node.output)(steps))
 
 
-def _prepare_rsqrt(node: Node) -> Kernel:
+def _prepare_rsqrt(node: DeclaredOperator) -> Kernel:
     look_up = _prepare_table(_rsqrt, INT8, node)
     zero_point = node.input(0).zero_point
 
@@ -152,7 +158,7 @@ def _prepare_rsqrt(node: Node) -> Kernel:
     return run
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     "ABS": partial(_prepare_table, _abs, QUANTISED),
     "ELU": partial(_prepare_table, _elu, INT8),
     "HARD_SWISH": partial(_prepare_table, _hard_swish, INT8),

@@ -19,7 +19,13 @@ from tinymlaas.models.integer_interpreter.fixed_point import (
     shift_right,
     two_over_one_plus,
 )
-from tinymlaas.models.integer_interpreter.reader import QUANTISED, Kernel, Node, Tensor, require
+from tinymlaas.models.integer_interpreter.reader import (
+    QUANTISED,
+    DeclaredOperator,
+    DeclaredTensor,
+    Kernel,
+    require,
+)
 
 _PLAIN_INTEGERS = ("int32",)
 _INVERSE_OF_ZERO = -1515870788  # what TFLM gets for 1 / 0, as its Newton steps wrap around
@@ -33,24 +39,24 @@ _CONVERSIONS = {
 }
 
 
-def _make_output_saturator(node: Node) -> Callable[[Any], Any]:
+def _make_output_saturator(node: DeclaredOperator) -> Callable[[Any], Any]:
     return make_saturator(node.output, node.option("fusedActivationFunction"))
 
 
-def _prepare_unquantised(combine: np.ufunc, node: Node) -> Kernel:
+def _prepare_unquantised(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
     node.require_types(_PLAIN_INTEGERS, 0, 1)
     require(not node.output.scales.size, "in quantised int32")
     saturate = _make_output_saturator(node)
     return lambda a, b: saturate(combine(a, b))
 
 
-def _make_aligner(tensor: Tensor, factor: Any, bits: int) -> Callable[[Array], Any]:
+def _make_aligner(tensor: DeclaredTensor, factor: Any, bits: int) -> Callable[[Array], Any]:
     """Return a function that computes ((x − `tensor`'s zero point) << `bits`) · `factor`."""
     rescale = Multiplier.from_real(factor)
     return lambda values: rescale(tensor.subtract_zero_point(values) << bits)
 
 
-def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
+def _prepare_sum(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
     if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(combine, node)
     node.require_types(QUANTISED, 0, 1)
@@ -66,7 +72,7 @@ def _prepare_sum(combine: np.ufunc, node: Node) -> Kernel:
     return lambda a, b: saturate(rescale(combine(first(a), second(b))))
 
 
-def _prepare_squared_difference(node: Node) -> Kernel:
+def _prepare_squared_difference(node: DeclaredOperator) -> Kernel:
     node.require_types(QUANTISED, 0, 1)
     x = node.input(0)
     y = node.input(1)
@@ -78,7 +84,7 @@ def _prepare_squared_difference(node: Node) -> Kernel:
     return lambda a, b: saturate(rescale(np.square(first(a) - second(b))))
 
 
-def _prepare_mul(node: Node) -> Kernel:
+def _prepare_mul(node: DeclaredOperator) -> Kernel:
     if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(np.multiply, node)
     node.require_types(QUANTISED, 0, 1)
@@ -89,7 +95,7 @@ def _prepare_mul(node: Node) -> Kernel:
     return lambda a, b: saturate(rescale(x.subtract_zero_point(a) * y.subtract_zero_point(b)))
 
 
-def _prepare_div(node: Node) -> Kernel:
+def _prepare_div(node: DeclaredOperator) -> Kernel:
     node.require_types(("int8",), 0, 1)
     x = node.input(0)
     y = node.input(1)
@@ -116,7 +122,7 @@ def _prepare_div(node: Node) -> Kernel:
     return run
 
 
-def _prepare_prelu(node: Node) -> Kernel:
+def _prepare_prelu(node: DeclaredOperator) -> Kernel:
     node.require_types(QUANTISED, 0)
     x = node.input(0)
     alpha = node.input(1)
@@ -134,17 +140,17 @@ def _prepare_prelu(node: Node) -> Kernel:
     return run
 
 
-def _prepare_extreme(choose: np.ufunc, node: Node) -> Kernel:
+def _prepare_extreme(choose: np.ufunc, node: DeclaredOperator) -> Kernel:
     node.require_types((*QUANTISED, "int32", "int64"), 0, 1)
     return choose
 
 
-def _prepare_comparison(compare: np.ufunc, node: Node) -> Kernel:
+def _prepare_comparison(compare: np.ufunc, node: DeclaredOperator) -> Kernel:
     require(node.input(0).type in _PLAIN_INTEGERS, f"in {node.input(0).type}")
     return compare
 
 
-def _prepare_quantize(node: Node) -> Kernel:
+def _prepare_quantize(node: DeclaredOperator) -> Kernel:
     x, y = node.input(0), node.output
     require(y.type in _CONVERSIONS.get(x.type, ()), f"from {x.type} to {y.type}")
     saturate = make_saturator(y)
@@ -155,14 +161,14 @@ def _prepare_quantize(node: Node) -> Kernel:
     return lambda values: saturate(rescale(x.subtract_zero_point(values).astype(np.int32)))
 
 
-def _prepare_dequantize(node: Node) -> Kernel:
+def _prepare_dequantize(node: DeclaredOperator) -> Kernel:
     x = node.input(0)
     require(x.type in (*QUANTISED, "uint8") and node.output.type == "float32", f"of {x.type}")
     scale = x.scale
     return lambda values: (x.subtract_zero_point(values) * scale).astype(np.float32)
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     "ADD": partial(_prepare_sum, np.add),
     "DEQUANTIZE": _prepare_dequantize,
     "DIV": _prepare_div,

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.models.integer_interpreter.reader import Tensor, require
+from tinymlaas.models.integer_interpreter.reader import DeclaredTensor, require
 
 ONE = 2**31 - 1
 """What stands for 1 in Q0."""
@@ -96,7 +96,7 @@ class Multiplier:
         return np.minimum((self.mantissa + 2**15) >> 16, 2**15 - 1)
 
 
-def activation_limits(output: Tensor, activation: int) -> tuple[int, int]:
+def activation_limits(output: DeclaredTensor, activation: int) -> tuple[int, int]:
     """Return the least and greatest integers that a fused `activation` lets through."""
     require(activation in _FUSED_RANGES, "with this fused activation")
     if not activation:
@@ -107,7 +107,7 @@ def activation_limits(output: Tensor, activation: int) -> tuple[int, int]:
     return int(low), int(high)
 
 
-def make_saturator(output: Tensor, activation: int = 0) -> Callable[[Any], Any]:
+def make_saturator(output: DeclaredTensor, activation: int = 0) -> Callable[[Any], Any]:
     """Return a function that adds the `output`'s zero point and clamps to the `activation`."""
     low, high = map(np.int64, activation_limits(output, activation))
     zero_point = np.int64(output.zero_point)

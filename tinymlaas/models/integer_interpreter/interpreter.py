@@ -18,17 +18,17 @@ from tinymlaas.models.integer_interpreter import (
     reductions,
 )
 from tinymlaas.models.integer_interpreter.reader import (
+    DeclaredOperator,
+    DeclaredTensor,
     Kernel,
-    Node,
     NotImplementedForm,
     Subgraph,
-    Tensor,
     read_subgraphs,
 )
 
 NAME = "tinymlaas-interpreter"
 """One word, since reports shorten a reference's name to its first."""
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     **activations.OPERATORS,
     **arithmetic.OPERATORS,
     **movement.OPERATORS,
@@ -45,7 +45,7 @@ _ERRORS = (NotImplementedForm, ValueError, IndexError, ZeroDivisionError)
 class _Program:
     """Runs one TFLite subgraph, operator by operator. `values` keeps its tensors, by index."""
 
-    def __init__(self, graph: Subgraph, prepare: Callable[[Node], Kernel]) -> None:
+    def __init__(self, graph: Subgraph, prepare: Callable[[DeclaredOperator], Kernel]) -> None:
         self._graph = graph
         # The extra None at the end is what the index -1 of an omitted input finds.
         self.values: list[Any] = [*(tensor.data for tensor in graph.tensors), None]
@@ -86,11 +86,11 @@ def _find_varying_tensors(graph: Subgraph) -> set[int]:
     return varying_indices
 
 
-def _make_initial_state(tensor: Tensor) -> Array:
+def _make_initial_state(tensor: DeclaredTensor) -> Array:
     return np.full(tensor.shape, 0 if tensor.type == "int16" else tensor.zero_point, tensor.type)
 
 
-class Interpreter:
+class IntegerInterpreter:
     """Runs an int8 or int16 TFLite model with static shapes in NumPy, bit for bit as TFLM does."""
 
     def __init__(self, data: bytes) -> None:
@@ -139,7 +139,7 @@ class Interpreter:
             self._programs[number] = _Program(self._graphs[number], self._prepare)
         return self._programs[number]
 
-    def _prepare(self, node: Node) -> Kernel:
+    def _prepare(self, node: DeclaredOperator) -> Kernel:
         prepare = OPERATORS.get(node.name) or {
             "ASSIGN_VARIABLE": self._prepare_assign_variable,
             "CALL_ONCE": self._prepare_call_once,
@@ -156,14 +156,14 @@ class Interpreter:
             form = error if isinstance(error, NotImplementedForm) else "with these shapes"
             raise UnsupportedModel(f"{NAME} lacks {node.name} {form}") from error
 
-    def _prepare_assign_variable(self, _: Node) -> Kernel:
+    def _prepare_assign_variable(self, _: DeclaredOperator) -> Kernel:
         return lambda handle, values: self._variables.update({handle: values.copy()})
 
-    def _prepare_read_variable(self, node: Node) -> Kernel:
+    def _prepare_read_variable(self, node: DeclaredOperator) -> Kernel:
         initial = _make_initial_state(node.output)
         return lambda handle: self._variables.get(handle, initial)
 
-    def _prepare_call_once(self, node: Node) -> Kernel:
+    def _prepare_call_once(self, node: DeclaredOperator) -> Kernel:
         number = node.option("initSubgraphIndex")
         program = self._load_subgraph(number)
 
@@ -174,12 +174,12 @@ class Interpreter:
 
         return run
 
-    def _prepare_if(self, node: Node) -> Kernel:
+    def _prepare_if(self, node: DeclaredOperator) -> Kernel:
         if_true = self._load_subgraph(node.option("thenSubgraphIndex"))
         if_false = self._load_subgraph(node.option("elseSubgraphIndex"))
         return lambda condition, *inputs: (if_true if condition.item() else if_false).run(inputs)
 
-    def _prepare_while(self, node: Node) -> Kernel:
+    def _prepare_while(self, node: DeclaredOperator) -> Kernel:
         condition = self._load_subgraph(node.option("condSubgraphIndex"))
         body = self._load_subgraph(node.option("bodySubgraphIndex"))
 
@@ -192,6 +192,6 @@ class Interpreter:
         return run
 
 
-def _prepare_var_handle(node: Node) -> Kernel:
+def _prepare_var_handle(node: DeclaredOperator) -> Kernel:
     handle = node.option("container") or b"", node.option("sharedName")
     return lambda: handle

@@ -10,28 +10,36 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.fixed_point import round_half_away, shift_right
-from tinymlaas.models.integer_interpreter.reader import INT8, Kernel, Node, Tensor, require
+from tinymlaas.models.integer_interpreter.reader import (
+    INT8,
+    DeclaredOperator,
+    DeclaredTensor,
+    Kernel,
+    require,
+)
 
 _FRACTION_BITS = 10  # of a position in bilinear resizing
 
 
-def _require_same_quantisation(node: Node, tensors: tuple[Tensor | None, ...]) -> None:
+def _require_same_quantisation(
+    node: DeclaredOperator, tensors: tuple[DeclaredTensor | None, ...]
+) -> None:
     kinds = {(*tensor.scales, tensor.zero_point) for tensor in (node.output, *tensors) if tensor}
     require(len(kinds) == 1, "that changes the quantisation")
 
 
-def _prepare_reshape(_: Node) -> Kernel:
+def _prepare_reshape(_: DeclaredOperator) -> Kernel:
     return lambda values, *_: values
 
 
-def _prepare_concatenation(node: Node) -> Kernel:
+def _prepare_concatenation(node: DeclaredOperator) -> Kernel:
     _require_same_quantisation(node, node.inputs)
     require(not node.option("fusedActivationFunction"), "with a fused activation")
     axis = node.option("axis")
     return lambda *parts: np.concatenate(parts, axis)
 
 
-def _prepare_split(node: Node, source: int, axis: int) -> Kernel:
+def _prepare_split(node: DeclaredOperator, source: int, axis: int) -> Kernel:
     split_axis = node.input(axis).constant.item()
     ends = np.cumsum([output.shape[split_axis] for output in node.outputs])[:-1]
     return lambda *inputs: np.split(inputs[source], ends, split_axis)
@@ -49,7 +57,7 @@ def _update_slice(values: Array, update: Array, begin: Array) -> Array:
     return result
 
 
-def _prepare_strided_slice(node: Node) -> Kernel:
+def _prepare_strided_slice(node: DeclaredOperator) -> Kernel:
     rare = ("ellipsisMask", "newAxisMask", "offset")
     require(not any(map(node.option, rare)), "with an ellipsis, a new axis or an offset")
     bounds = (node.input(number).constant.tolist() for number in (1, 2, 3))
@@ -63,7 +71,7 @@ def _prepare_strided_slice(node: Node) -> Kernel:
     return lambda values, *_: values[index]
 
 
-def _prepare_pad(node: Node) -> Kernel:
+def _prepare_pad(node: DeclaredOperator) -> Kernel:
     _require_same_quantisation(node, node.inputs[2:])
     y = node.output
     sizes = zip(node.input(1).constant.tolist(), node.input(0).shape, strict=True)
@@ -77,7 +85,7 @@ def _prepare_pad(node: Node) -> Kernel:
     return run
 
 
-def _prepare_gather(node: Node) -> Kernel:
+def _prepare_gather(node: DeclaredOperator) -> Kernel:
     require(not node.option("batchDims"), "with batch dimensions")
 
     def run(values: Array, indices: Array) -> Any:
@@ -88,7 +96,7 @@ def _prepare_gather(node: Node) -> Kernel:
     return run
 
 
-def _read_blocks(node: Node) -> tuple[int, int, list[list[int]]]:
+def _read_blocks(node: DeclaredOperator) -> tuple[int, int, list[list[int]]]:
     """Return the block height and width of a space/batch operator, and its paddings or crops."""
     block = node.input(1).constant.tolist()
     margins = node.input(2).constant.tolist()
@@ -102,7 +110,7 @@ def _to_image(values: Array) -> Array:
     return values[:, :, None] if values.ndim == 3 else values
 
 
-def _prepare_space_to_batch(node: Node) -> Kernel:
+def _prepare_space_to_batch(node: DeclaredOperator) -> Kernel:
     """Return the kernel of a SPACE_TO_BATCH_ND, which pads with the zero point.
 
     TFLM pads with 0 instead, so the static files that we prepare have no padding in this operator.
@@ -118,7 +126,7 @@ def _prepare_space_to_batch(node: Node) -> Kernel:
     return run
 
 
-def _prepare_batch_to_space(node: Node) -> Kernel:
+def _prepare_batch_to_space(node: DeclaredOperator) -> Kernel:
     down, across, (_, (top, bottom), (left, right), _) = _read_blocks(node)
 
     def run(values: Array, *_: Array) -> Array:
@@ -132,13 +140,13 @@ def _prepare_batch_to_space(node: Node) -> Kernel:
     return run
 
 
-def _read_resizing(node: Node, axis: int) -> tuple[int, int]:
+def _read_resizing(node: DeclaredOperator, axis: int) -> tuple[int, int]:
     """Return a resize's input and output lengths on `axis`; 1 less each if it aligns corners."""
     old, new = node.input(0).shape[axis], node.output.shape[axis]
     return (old - 1, new - 1) if node.option("alignCorners") and new > 1 else (old, new)
 
 
-def _prepare_resize_nearest(node: Node) -> Kernel:
+def _prepare_resize_nearest(node: DeclaredOperator) -> Kernel:
     def find_sources(axis: int) -> Any:
         old, new = _read_resizing(node, axis)
         centres = np.arange(node.output.shape[axis]) + node.option("halfPixelCenters") / 2
@@ -150,7 +158,7 @@ def _prepare_resize_nearest(node: Node) -> Kernel:
     return lambda values, _: values.take(rows, 1).take(columns, 2)
 
 
-def _prepare_resize_bilinear(node: Node) -> Kernel:
+def _prepare_resize_bilinear(node: DeclaredOperator) -> Kernel:
     node.require_types(INT8, 0)
     unit = 1 << _FRACTION_BITS
 
@@ -171,7 +179,7 @@ def _prepare_resize_bilinear(node: Node) -> Kernel:
     return run
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), _prepare_reshape),
     **dict.fromkeys(("PAD", "PADV2"), _prepare_pad),
     "BATCH_TO_SPACE_ND": _prepare_batch_to_space,

@@ -13,30 +13,42 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
-from tinymlaas.models.integer_interpreter.reader import QUANTISED, Kernel, Node, Tensor, require
-from tinymlaas.models.integer_interpreter.windows import Windows, leading_padding, read_strides
+from tinymlaas.models.integer_interpreter.reader import (
+    QUANTISED,
+    DeclaredOperator,
+    DeclaredTensor,
+    Kernel,
+    require,
+)
+from tinymlaas.models.integer_interpreter.windows import InputWindows, leading_padding, read_strides
 
 _MAX_PATCH_ELEMENTS = 1 << 22  # that a convolution copies at a time
 _INT32 = 2  # in TensorType of schema.fbs
 
 
-def choose_exact_type(x: Tensor, terms: int) -> type[np.floating[Any]]:
+def choose_exact_type(x: DeclaredTensor, terms: int) -> type[np.floating[Any]]:
     """Return a float type in which no sum of `terms` products of `x` and a weight is rounded."""
     return np.float32 if x.type == "int8" and terms * 255 * 255 < 2**24 else np.float64
 
 
-def per_tensor_multiplier(x: Tensor, weights: Tensor, output_scale: float) -> Multiplier:
+def per_tensor_multiplier(
+    x: DeclaredTensor, weights: DeclaredTensor, output_scale: float
+) -> Multiplier:
     """Return input scale × weight scale / `output_scale` as a fixed-point multiplier."""
     return Multiplier.from_real(x.scale * weights.scale / output_scale)
 
 
-def _per_channel_multiplier(x: Tensor, weights: Tensor, output: Tensor) -> Multiplier:
+def _per_channel_multiplier(
+    x: DeclaredTensor, weights: DeclaredTensor, output: DeclaredTensor
+) -> Multiplier:
     require(weights.scales.size in (1, output.shape[-1]), "with these scales")
     scales = weights.scales.astype(np.float64)
     return Multiplier.from_real(x.scale * scales / output.scale)
 
 
-def _make_finisher(node: Node, rescale: Multiplier, *, wide: bool) -> Callable[[Any, Any], Any]:
+def _make_finisher(
+    node: DeclaredOperator, rescale: Multiplier, *, wide: bool
+) -> Callable[[Any, Any], Any]:
     """Return a function that adds the bias to accumulators, then rescales and saturates them.
 
     With `wide`, the accumulators have 64 bits.
@@ -50,20 +62,22 @@ def _make_finisher(node: Node, rescale: Multiplier, *, wide: bool) -> Callable[[
     return finish
 
 
-def _has_wide_sums(node: Node) -> bool:
+def _has_wide_sums(node: DeclaredOperator) -> bool:
     bias = node.optional_input(2)
     narrow = bias.type == "int32" if bias else node.option("quantizedBiasType") == _INT32
     return node.output.type == "int16" and not narrow
 
 
-def _check_operands(node: Node, source: int = 0) -> tuple[Tensor, Tensor]:
+def _check_operands(
+    node: DeclaredOperator, source: int = 0
+) -> tuple[DeclaredTensor, DeclaredTensor]:
     node.require_types(QUANTISED, source)
     weights = node.input(1)
     require(weights.type == "int8", f"with weights in {weights.type}")
     return node.input(source), weights
 
 
-def _prepare_fully_connected(node: Node) -> Kernel:
+def _prepare_fully_connected(node: DeclaredOperator) -> Kernel:
     x, weights = _check_operands(node)
     require(not node.option("weightsFormat"), "with shuffled weights")
     depth = weights.shape[-1]
@@ -85,7 +99,7 @@ def _prepare_fully_connected(node: Node) -> Kernel:
     return run
 
 
-def _prepare_batch_matmul(node: Node) -> Kernel:
+def _prepare_batch_matmul(node: DeclaredOperator) -> Kernel:
     node.require_types(QUANTISED, 0, 1)
     x, y = node.input(0), node.input(1)
     rescale = per_tensor_multiplier(x, y, node.output.scale)
@@ -101,13 +115,13 @@ def _prepare_batch_matmul(node: Node) -> Kernel:
     return run
 
 
-def _prepare_conv(node: Node) -> Kernel:
+def _prepare_conv(node: DeclaredOperator) -> Kernel:
     x, weights = _check_operands(node)
     filters, height, width, depth = weights.shape
     groups = x.shape[3] // depth
     terms = height * width * depth
     dtype = choose_exact_type(x, terms)
-    windows = Windows(node, (height, width), dtype)
+    windows = InputWindows(node, (height, width), dtype)
     matrices = weights.constant.reshape(groups, -1, terms).swapaxes(1, 2).astype(dtype)
     rescale = _per_channel_multiplier(x, weights, node.output)
     finish = _make_finisher(node, rescale, wide=_has_wide_sums(node))
@@ -128,12 +142,12 @@ def _prepare_conv(node: Node) -> Kernel:
     return run
 
 
-def _prepare_depthwise_conv(node: Node) -> Kernel:
+def _prepare_depthwise_conv(node: DeclaredOperator) -> Kernel:
     x, weights = _check_operands(node)
     height, width = weights.shape[1:3]
     require(x.type == "int8" or _has_wide_sums(node), "in int16 with a bias in int32")
     dtype = choose_exact_type(x, height * width)
-    windows = Windows(node, (height, width), dtype)
+    windows = InputWindows(node, (height, width), dtype)
     taps = weights.constant.reshape(height, width, x.shape[3], -1).astype(dtype)
     rescale = _per_channel_multiplier(x, weights, node.output)
     finish = _make_finisher(node, rescale, wide=x.type == "int16")
@@ -146,7 +160,7 @@ def _prepare_depthwise_conv(node: Node) -> Kernel:
     return run
 
 
-def _prepare_transpose_conv(node: Node) -> Kernel:
+def _prepare_transpose_conv(node: DeclaredOperator) -> Kernel:
     x, weights = _check_operands(node, source=2)
     taps = weights.constant.astype(np.float64)
     size = weights.shape[1:3]
@@ -169,7 +183,7 @@ def _prepare_transpose_conv(node: Node) -> Kernel:
     return run
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     "BATCH_MATMUL": _prepare_batch_matmul,
     "CONV_2D": _prepare_conv,
     "DEPTHWISE_CONV_2D": _prepare_depthwise_conv,

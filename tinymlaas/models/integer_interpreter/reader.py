@@ -24,7 +24,7 @@ class NotImplementedForm(Exception):
 
 
 @dataclass(frozen=True)
-class Tensor:
+class DeclaredTensor:
     """A tensor's declaration, with its `data` if it is a dense constant."""
 
     index: int
@@ -61,26 +61,26 @@ class Tensor:
 
 
 @dataclass(frozen=True)
-class Node:
+class DeclaredOperator:
     """An operator with its tensors. `inputs` has None for those that are omitted."""
 
     name: str
     options: Any
-    inputs: tuple[Tensor | None, ...]
-    outputs: tuple[Tensor, ...]
+    inputs: tuple[DeclaredTensor | None, ...]
+    outputs: tuple[DeclaredTensor, ...]
 
     @property
-    def output(self) -> Tensor:
+    def output(self) -> DeclaredTensor:
         """The first output."""
         return self.outputs[0]
 
-    def input(self, number: int) -> Tensor:
+    def input(self, number: int) -> DeclaredTensor:
         """Return the input at index `number`. Raises `NotImplementedForm` if it is omitted."""
         if (tensor := self.optional_input(number)) is None:
             raise NotImplementedForm(f"without input {number}")
         return tensor
 
-    def optional_input(self, number: int) -> Tensor | None:
+    def optional_input(self, number: int) -> DeclaredTensor | None:
         """Return an input, or None if it is omitted."""
         return self.inputs[number] if number < len(self.inputs) else None
 
@@ -102,8 +102,8 @@ class Node:
 class Subgraph:
     """The model itself, or a part of it that an operator calls."""
 
-    tensors: tuple[Tensor, ...]
-    nodes: tuple[Node, ...]
+    tensors: tuple[DeclaredTensor, ...]
+    nodes: tuple[DeclaredOperator, ...]
     inputs: tuple[int, ...]
     outputs: tuple[int, ...]
 
@@ -135,7 +135,7 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
             for index, tensor in enumerate(graph.tensors or ())
         )
         nodes = tuple(
-            Node(
+            DeclaredOperator(
                 names[operator.opcodeIndex],
                 operator.builtinOptions,
                 tuple(tensors[n] if n >= 0 else None for n in _to_integers(operator.inputs)),
@@ -149,7 +149,7 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
     return subgraphs
 
 
-def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> Tensor:
+def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> DeclaredTensor:
     shape = _to_integers(table.shape)
     data = None
     if type_name in _STORED and table.sparsity is None:
@@ -159,7 +159,7 @@ def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> Tensor:
             data = np.zeros(shape, type_name)
     scales = getattr(table.quantization, "scale", None)
     zero_points = _to_integers(getattr(table.quantization, "zeroPoint", None))
-    return Tensor(
+    return DeclaredTensor(
         index,
         shape,
         type_name,

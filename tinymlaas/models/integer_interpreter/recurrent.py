@@ -11,7 +11,13 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, clamp, make_saturator
 from tinymlaas.models.integer_interpreter.products import per_tensor_multiplier
-from tinymlaas.models.integer_interpreter.reader import INT8, QUANTISED, Kernel, Node, require
+from tinymlaas.models.integer_interpreter.reader import (
+    INT8,
+    QUANTISED,
+    DeclaredOperator,
+    Kernel,
+    require,
+)
 from tinymlaas.models.integer_interpreter.sigmoid_table import sigmoid_int16, tanh_int16
 
 # The inputs of an LSTM. The gates come in the order input, forget, cell, output.
@@ -24,7 +30,7 @@ _PEEPHOLES_PROJECTION_AND_NORMS = (9, 10, 11, 16, 17, 20, 21, 22, 23)
 _TANH = 4  # in ActivationFunctionType of schema.fbs
 
 
-def _prepare_svdf(node: Node) -> Kernel:
+def _prepare_svdf(node: DeclaredOperator) -> Kernel:
     """Prepare an SVDF; like TFLM's, it ignores its fused activation."""
     node.require_types(INT8, 0, 1)
     x, features, times, state = map(node.input, (0, 1, 2, 4))
@@ -50,7 +56,7 @@ def _saturate_int16(values: Any) -> Any:
     return clamp(values, -(2**15), 2**15 - 1)
 
 
-def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Kernel:
+def _make_gate_product(node: DeclaredOperator, source: int, weights: range, bias: Any) -> Kernel:
     """Return a function that multiplies an LSTM's input or state by all four gates' weights.
 
     `source` and `weights` are indices among the node's inputs. The function adds `bias`, and gives
@@ -74,7 +80,7 @@ def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Ke
     return run
 
 
-def _make_lstm_step(node: Node) -> Callable[[Array, Array, Array], None]:
+def _make_lstm_step(node: DeclaredOperator) -> Callable[[Array, Array, Array], None]:
     """Return a function that takes one step's input, and updates the hidden and the cell state."""
     hidden_state = node.input(_HIDDEN)
     cell_scale = node.input(_CELL).scale
@@ -103,7 +109,7 @@ def _make_lstm_step(node: Node) -> Callable[[Array, Array, Array], None]:
     return step
 
 
-def _prepare_lstm(node: Node) -> Kernel:
+def _prepare_lstm(node: DeclaredOperator) -> Kernel:
     node.require_types(QUANTISED, 0, _HIDDEN)
     plain = not any(map(node.optional_input, _PEEPHOLES_PROJECTION_AND_NORMS))
     require(plain, "with peepholes, a projection or layer normalisation")
@@ -123,7 +129,7 @@ def _prepare_lstm(node: Node) -> Kernel:
     return run
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     "SVDF": _prepare_svdf,
     "UNIDIRECTIONAL_SEQUENCE_LSTM": _prepare_lstm,
 }

@@ -12,19 +12,25 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter import fixed_point as fixed
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
-from tinymlaas.models.integer_interpreter.reader import INT8, QUANTISED, Kernel, Node, require
-from tinymlaas.models.integer_interpreter.windows import Windows
+from tinymlaas.models.integer_interpreter.reader import (
+    INT8,
+    QUANTISED,
+    DeclaredOperator,
+    Kernel,
+    require,
+)
+from tinymlaas.models.integer_interpreter.windows import InputWindows
 
 _WINDOW_AXES = (3, 4)
 _TABLE_STEPS = 512
 
 
-def _prepare_pool(node: Node, *, average: bool) -> Kernel:
+def _prepare_pool(node: DeclaredOperator, *, average: bool) -> Kernel:
     """Return the kernel of an `average` or a max pool. Like TFLM's, it does not rescale."""
     node.require_types(QUANTISED, 0)
     size = node.option("filterHeight"), node.option("filterWidth")
     limits = fixed.activation_limits(node.output, node.option("fusedActivationFunction"))
-    windows = Windows(node, size, node.output.type, 0 if average else node.output.limits[0])
+    windows = InputWindows(node, size, node.output.type, 0 if average else node.output.limits[0])
     # For an average, count the elements of each window that are not padding.
     windows.inside[...] = 1
     counts = windows.view[..., :1].sum(_WINDOW_AXES, np.int64)
@@ -41,12 +47,12 @@ def _prepare_pool(node: Node, *, average: bool) -> Kernel:
     return run
 
 
-def _read_axes(node: Node) -> tuple[int, ...]:
+def _read_axes(node: DeclaredOperator) -> tuple[int, ...]:
     rank = len(node.input(0).shape)
     return tuple({int(axis) % rank for axis in node.input(1).constant.ravel()} if rank else ())
 
 
-def _prepare_sum(node: Node, *, mean: bool) -> Kernel:
+def _prepare_sum(node: DeclaredOperator, *, mean: bool) -> Kernel:
     node.require_types(QUANTISED, 0)
     x = node.input(0)
     axes = _read_axes(node)
@@ -60,7 +66,7 @@ def _prepare_sum(node: Node, *, mean: bool) -> Kernel:
     return lambda values, _: saturate(rescale(values.sum(axes, np.int64) - x.zero_point * count))
 
 
-def _prepare_extreme(choose: np.ufunc, node: Node) -> Kernel:
+def _prepare_extreme(choose: np.ufunc, node: DeclaredOperator) -> Kernel:
     node.require_types(INT8, 0)
     x = node.input(0)
     y = node.output
@@ -69,12 +75,12 @@ def _prepare_extreme(choose: np.ufunc, node: Node) -> Kernel:
     return lambda values, _: choose.reduce(values, axes)
 
 
-def _prepare_index_of(find: Callable[..., Any], node: Node) -> Kernel:
+def _prepare_index_of(find: Callable[..., Any], node: DeclaredOperator) -> Kernel:
     require(node.input(0).type in INT8, f"in {node.input(0).type}")
     return lambda values, axis: find(values, axis.item()).astype(node.output.type)
 
 
-def _prepare_softmax(node: Node) -> Kernel:
+def _prepare_softmax(node: DeclaredOperator) -> Kernel:
     x, y = node.input(0), node.output
     require(x.type in QUANTISED and y.type in (x.type, "int16"), f"in {x.type}")
     low, high = (0, 2**15 - 1) if x.type == "int16" else y.limits
@@ -85,7 +91,7 @@ def _prepare_softmax(node: Node) -> Kernel:
     return _make_softmax_int16(factor) if x.type == "int16" else _make_softmax_int8(node, factor)
 
 
-def _make_softmax_int8(node: Node, factor: float) -> Kernel:
+def _make_softmax_int8(node: DeclaredOperator, factor: float) -> Kernel:
     """Return TFLM's softmax of int8. `factor` is the input's scale times beta.
 
     The exponentials come from a table, indexed by the distance below the row's largest value.
@@ -164,7 +170,7 @@ def _look_up(table: Array, values: Array) -> Any:
     return table[rows] + (((table[rows + 1] - table[rows]) * fractions + 64) >> 7)
 
 
-OPERATORS: dict[str, Callable[[Node], Kernel]] = {
+OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
     "ARG_MAX": partial(_prepare_index_of, np.argmax),
     "ARG_MIN": partial(_prepare_index_of, np.argmin),
     "AVERAGE_POOL_2D": partial(_prepare_pool, average=True),

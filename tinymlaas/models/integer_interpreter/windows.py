@@ -9,31 +9,33 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.integer_interpreter.reader import Node
+from tinymlaas.models.integer_interpreter.reader import DeclaredOperator
 
 _SAME = 0
 
 
-def read_strides(node: Node) -> tuple[int, int]:
+def read_strides(node: DeclaredOperator) -> tuple[int, int]:
     """Return an operator's strides along y and x."""
     return node.option("strideH"), node.option("strideW")
 
 
-def leading_padding(node: Node, length: int, span: int, stride: int) -> int:
+def leading_padding(node: DeclaredOperator, length: int, span: int, stride: int) -> int:
     """Return the padding before an axis of `length`, for a window that covers `span` of it."""
     if node.option("padding") != _SAME:
         return 0
     return max((length - 1) // stride * stride + span - length, 0) // 2
 
 
-class Windows:
+class InputWindows:
     """A padded copy of an operator's input, and a view of the window at each output position.
 
     `inside` is where the input goes. `view` has the shape (batch, y, x, window's y, window's x,
     channels).
     """
 
-    def __init__(self, node: Node, size: Sequence[int], dtype: Any, padding: int = 0) -> None:
+    def __init__(
+        self, node: DeclaredOperator, size: Sequence[int], dtype: Any, padding: int = 0
+    ) -> None:
         """Allocate the buffer for `node`'s first input, filled with the value `padding`.
 
         `size` is a window's height and width.

@@ -28,7 +28,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.node_fields import Node
-from tinymlaas.models.trees import Aggregate, BinaryDecision, Branch, Ensemble, Leaf, Tree
+from tinymlaas.models.trees import Aggregate, BinaryDecision, Branch, Ensemble, Tree, VotingLeaf
 
 MAX_DEPTH = 256
 MAX_BRANCHES = 2_000_000
@@ -330,7 +330,7 @@ class _TreeBuilder:
 
     def __init__(self, ensemble: Ensemble) -> None:
         self._ensemble = ensemble
-        self._leaves: dict[Leaf, Leaf] = {}
+        self._leaves: dict[VotingLeaf, VotingLeaf] = {}
         self._branches: dict[tuple[Any, ...], Branch] = {}
         self._members: dict[Branch, int] = {}
         extremes: dict[str, Callable[[list[float]], float]] = {"min": min, "max": max}
@@ -340,7 +340,7 @@ class _TreeBuilder:
         """Count the categories in a tree's set-membership tests, with shared subtrees repeated."""
         return self._members[tree] if isinstance(tree, Branch) else 0
 
-    def leaf(self, votes: _Votes) -> Leaf:
+    def leaf(self, votes: _Votes) -> VotingLeaf:
         """Return a decision tree leaf, with the weights for each score column combined."""
         weights = defaultdict[int, list[float]](list)
         for column, weight in votes:
@@ -352,7 +352,7 @@ class _TreeBuilder:
             (score, float(np.float32(self._combine(summands))))
             for score, summands in weights.items()
         )
-        leaf = Leaf(tuple(sorted(combined)))
+        leaf = VotingLeaf(tuple(sorted(combined)))
         return self._leaves.setdefault(leaf, leaf)
 
     def make_branch(self, test: _StoredBranch, true: Tree, false: Tree) -> Tree:

@@ -28,22 +28,22 @@ _SIGN_AND_MARGIN = {
 }
 
 
-class Counter(NamedTuple):
+class LoopCounter(NamedTuple):
     """An integer that is `start` in a loop's first step, and grows by `increment` in each."""
 
     start: int
     increment: int = 0
 
-    def plus(self, other: Counter, sign: int) -> Counter:
+    def plus(self, other: LoopCounter, sign: int) -> LoopCounter:
         """Return the sum of this counter and `sign` times the `other`."""
-        return Counter(self.start + sign * other.start, self.increment + sign * other.increment)
+        return LoopCounter(self.start + sign * other.start, self.increment + sign * other.increment)
 
 
 class CountedLoop(NamedTuple):
     """A loop's `steps`, which may be infinite, and the `counters` of its body by tensor index."""
 
     steps: float
-    counters: dict[int, Counter]
+    counters: dict[int, LoopCounter]
 
 
 def check_loops(data: bytes) -> None:
@@ -123,8 +123,8 @@ class LoopAnalysis:
         condition, body = (self._graphs[number] for number in loop.subgraphs)
         constants = self._follow(body, {})
         writers = {index: op for op in body.operators for index in op.outputs}
-        in_body: dict[int, Counter] = {}
-        in_condition: dict[int, Counter] = {}
+        in_body: dict[int, LoopCounter] = {}
+        in_condition: dict[int, LoopCounter] = {}
         variables = zip(loop.inputs, condition.inputs, body.inputs, body.outputs, strict=False)
         for initial, tested, before, after in variables:
             start = self._read_constant(graph.tensors[initial])
@@ -132,7 +132,7 @@ class LoopAnalysis:
                 start = read_computed(initial)
             increment = _find_increment(before, after, writers, constants)
             if start is not None and increment is not None:
-                in_body[before] = in_condition[tested] = Counter(start, increment)
+                in_body[before] = in_condition[tested] = LoopCounter(start, increment)
         steps = _count_steps(condition, self._follow(condition, in_condition))
         return None if steps is None else CountedLoop(steps, self._follow(body, in_body))
 
@@ -141,17 +141,19 @@ class LoopAnalysis:
             return None
         return int.from_bytes(self._buffers[tensor.buffer], "little", signed=True)
 
-    def _follow(self, graph: TfliteGraph, input_counters: dict[int, Counter]) -> dict[int, Counter]:
+    def _follow(
+        self, graph: TfliteGraph, input_counters: dict[int, LoopCounter]
+    ) -> dict[int, LoopCounter]:
         """Return the `input_counters`, the constants, and all sums and copies of these."""
         values = enumerate(map(self._read_constant, graph.tensors))
         counters = {
-            index: Counter(value) for index, value in values if value is not None
+            index: LoopCounter(value) for index, value in values if value is not None
         } | input_counters
         for operator in graph.operators:
             match operator.name, [*map(counters.get, operator.inputs)], operator.outputs:
-                case "ADD" | "SUB", [Counter() as a, Counter() as b], [result]:
+                case "ADD" | "SUB", [LoopCounter() as a, LoopCounter() as b], [result]:
                     counters[result] = a.plus(b, 1 if operator.name == "ADD" else -1)
-                case name, [Counter() as a, *_], [result] if name in _COPIES:
+                case name, [LoopCounter() as a, *_], [result] if name in _COPIES:
                     counters[result] = a
         return counters
 
@@ -161,7 +163,7 @@ def _is_integer(tensor: TfliteTensor) -> bool:
 
 
 def _find_increment(
-    before: int, after: int, writers: dict[int, TfliteOperator], constants: dict[int, Counter]
+    before: int, after: int, writers: dict[int, TfliteOperator], constants: dict[int, LoopCounter]
 ) -> int | None:
     """Return the constant that a loop's body adds to the tensor `before` to get `after`."""
     increment = 0
@@ -185,7 +187,7 @@ def _find_increment(
     return None
 
 
-def _count_steps(condition: TfliteGraph, counters: dict[int, Counter]) -> float | None:
+def _count_steps(condition: TfliteGraph, counters: dict[int, LoopCounter]) -> float | None:
     """Return the first step at which a loop's `condition` is false; None if that is not known."""
     ends: dict[int, float] = {}
     for operator in condition.operators:
@@ -196,12 +198,12 @@ def _count_steps(condition: TfliteGraph, counters: dict[int, Counter]) -> float 
                 ends[result] = ends[a]
             case name, [a, b], [result] if name in _SIGN_AND_MARGIN and {a, b} <= counters.keys():
                 sign, margin = _SIGN_AND_MARGIN[name]
-                gap = Counter(margin).plus(counters[b], sign).plus(counters[a], -sign)
+                gap = LoopCounter(margin).plus(counters[b], sign).plus(counters[a], -sign)
                 ends[result] = _count_while_positive(gap)
     return ends.get(condition.outputs[0]) if condition.outputs else None
 
 
-def _count_while_positive(gap: Counter) -> float:
+def _count_while_positive(gap: LoopCounter) -> float:
     if gap.start <= 0:
         return 0
     return inf if gap.increment >= 0 else -(gap.start // gap.increment)

@@ -22,7 +22,7 @@ from tinymlaas.module import graph_scales, image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory
 from tinymlaas.module.exports.example import ExampleTensor, build_example
-from tinymlaas.module.exports.package import Metadata, legal_files, path_placeholders, render
+from tinymlaas.module.exports.package import PackageMetadata, legal_files, path_placeholders, render
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.systems import MICROPYTHON
 from tinymlaas.module.micropython_glue import TYPECODES, Glue, count_array_bytes
@@ -74,7 +74,7 @@ def check_exportable(archive: Archive) -> None:
 
 
 def make_files(
-    archive: Archive, release: Metadata, module_image: image.Image, glue: Glue
+    archive: Archive, release: PackageMetadata, module_image: image.Image, glue: Glue
 ) -> dict[str, bytes]:
     """Return the package's files by path, given the module's image and the linked glue."""
     manifest = archive.manifest

@@ -59,7 +59,7 @@ _DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
 
 
 @dataclass(frozen=True)
-class Metadata:
+class PackageMetadata:
     """The user's metadata for an exported package: its `version` and the model's SPDX `license`."""
 
     version: str = "1.0.0"
@@ -72,7 +72,9 @@ class Metadata:
             raise UsageError(f"--license {self.license[:80]}: write an SPDX id, as in Apache-2.0")
 
 
-def path_placeholders(archive: Archive, system: BuildSystem, release: Metadata) -> dict[str, str]:
+def path_placeholders(
+    archive: Archive, system: BuildSystem, release: PackageMetadata
+) -> dict[str, str]:
     """Return the values of the placeholders, such as ``{package}``, in an export's file paths."""
     name = archive.manifest.name
     package = f"model{name}" if name.startswith("_") else name  # must begin with a letter
@@ -82,7 +84,7 @@ def path_placeholders(archive: Archive, system: BuildSystem, release: Metadata) 
 def make_files(
     archive: Archive,
     system: BuildSystem,
-    release: Metadata,
+    release: PackageMetadata,
     more_facts: Mapping[str, object] | None = None,
 ) -> dict[str, bytes]:
     """Return the package's files by path; the same arguments give the same bytes.

@@ -12,15 +12,15 @@ from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
-from tinymlaas.reports.render.table import Table, label_value_table
+from tinymlaas.reports.render.table import UncutTable, label_value_table
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.unused_npus import find_unused_npu
 from tinymlaas.targets.xtensa import runs_on_xtensa
 
 
-def boards_table(profiles: Iterable[DeviceProfile]) -> Table:
+def boards_table(profiles: Iterable[DeviceProfile]) -> UncutTable:
     """Return the table of known boards for `tinymlaas boards`."""
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
+    table = UncutTable(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     table.add_column("name")
     table.add_column("MCU")
     table.add_column("core")
@@ -49,7 +49,7 @@ def unused_npu_lines(profiles: Iterable[DeviceProfile]) -> list[str]:
     return [f"NPU not used: {name} ({npu})" for name, npu in board_npus if npu]
 
 
-def board_details_table(profile: DeviceProfile) -> Table:
+def board_details_table(profile: DeviceProfile) -> UncutTable:
     """Return a table of all facts in one board's profile, for `tinymlaas boards show`."""
     table = label_value_table(profile.title)
     table.add_row("name", profile.name)

@@ -10,13 +10,13 @@ from rich.text import Text
 
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.report import CompileResult
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.report_text import format_3_digits, number, unused_accelerator
 
 
 def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[RenderableType]:
     """Yield the table that compares boards, then notes such as why a board has no module."""
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
+    table = UncutTable(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     table.add_column("board")
     for heading in ("module", "flash B", "RAM B", "ms", "µJ", "time is"):
         words = heading in ("module", "time is")

@@ -11,7 +11,7 @@ from rich.text import Text
 from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.contract.results.report import CompileResult, name_of
 from tinymlaas.reports import report_text
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 
 
 def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:
@@ -24,7 +24,7 @@ def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:
 def layer_changes_table(name: str, layers: Iterable[LayerChange]) -> RenderableType:
     """Return a table of how compression changed each layer of the model variant `name`."""
     title = Text(f"Layers of the compressed model '{name}'")
-    table = Table(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     # Columns 1 to 3 hold numbers: channels, weights and bits.
     for number, heading in enumerate(report_text.LAYER_COLUMNS):
         table.add_column(heading, justify="right" if 0 < number < 4 else "left", overflow="fold")

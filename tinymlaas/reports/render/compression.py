@@ -17,7 +17,7 @@ from tinymlaas.evaluate.text import describe_assumed_meanings
 from tinymlaas.reports.quantisation import lead_with_error, worst_class_rows
 from tinymlaas.reports.render.compressed import layer_changes_table
 from tinymlaas.reports.render.evaluation import evaluation_table
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.report_text import format_in_millions
 
 
@@ -31,7 +31,7 @@ def report_tables(report: CompressionReport) -> Iterator[RenderableType]:
     """Yield the tables of `compress`: the written model's layers, all variants, the evaluation."""
     yield layer_changes_table(report.written.name, report.written.layers)
     title = Text(f"Forms, as estimated for {report.board}")
-    table = Table(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     table.add_column("form")
     for heading in ("flash B", "RAM B", "cycles", "fits", "loss", "95% confidence"):
         table.add_column(heading, justify="right")

@@ -18,7 +18,7 @@ from tinymlaas.contract.results.detection import (
 )
 from tinymlaas.evaluate.text import format_number, percent, time_text
 from tinymlaas.reports.render.evaluation import evaluation_table
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.terminal import printable
 
 _ROWS = 10
@@ -66,7 +66,7 @@ def summary_rows(report: DetectionReport) -> Iterator[tuple[str, str]]:
 
 def report_tables(report: DetectionReport) -> Iterator[RenderableType]:
     """Yield a table of a detector's results by threshold, and its evaluation at the one in use."""
-    table = Table(
+    table = UncutTable(
         caption=Text("At most: with 95% confidence. Delays are medians, from an event's start."),
         caption_justify="left",
         box=box.SIMPLE_HEAD,

@@ -8,14 +8,14 @@ from rich.text import Text
 
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.evaluate import text
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 
 
 def evaluation_table(evaluation: Evaluation, name: str = "module") -> RenderableType:
     """Return the table of all metrics; `name` is the heading of the evaluated model's column."""
     rows = list(text.metric_rows(evaluation))
     footnotes = "\n".join(text.footnotes(evaluation))
-    table = Table(
+    table = UncutTable(
         title=Text("Evaluation, with 95% confidence intervals"),
         title_justify="left",
         caption=Text(footnotes) if footnotes else None,

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.report_text import format_3_digits, format_in_millions, number
 
 _STYLES = {Verdict.FITS: "green", Verdict.TIGHT: "yellow"}
@@ -25,7 +25,7 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
     A `quantisable` model is float and may fit more boards as int8.
     """
     able = [board for board in report.boards if board.verdict in _MAY_FIT]
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
+    table = UncutTable(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     for heading in ("board", "verdict", "compiler", "known"):
         table.add_column(heading, no_wrap=heading != "compiler", overflow="fold")
     has_instructions = any(board.instructions is not None for board in able)

@@ -17,7 +17,7 @@ from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.results.store_report import StoreReport
 from tinymlaas.reports import report_text
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.terminal import printable
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
@@ -111,7 +111,9 @@ def jobs_table(job_list: JobList) -> RenderableType:
     """Return the table of a tenant's jobs, the unfinished ones first."""
     if not (job_list.jobs or job_list.ended):
         return Text(f"tenant {job_list.tenant} has no job to list")
-    table = Table("job", "module", "board", "state", "since", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable(
+        "job", "module", "board", "state", "since", box=box.SIMPLE_HEAD, pad_edge=False
+    )
     table.add_column("", overflow="fold")
     for job in job_list.jobs:
         remark = _append_labels(job.waits_for or _format_job_progress(job), job.labels)
@@ -133,7 +135,7 @@ def _append_labels(text: str, labels: dict[str, str]) -> str:
 
 def usage_table(usage: Usage) -> RenderableType:
     """Return the table of a tenant's monthly jobs, build seconds and bytes, with any limits."""
-    table = Table(usage.tenant, box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable(usage.tenant, box=box.SIMPLE_HEAD, pad_edge=False)
     for heading in ("jobs", "build seconds", "bytes"):
         table.add_column(heading, justify="right")
     limits = [("limit", usage.limits)] if usage.limits.model_dump(exclude_none=True) else []
@@ -163,7 +165,7 @@ def render_queue_report(report: QueueReport) -> RenderableType:
 def _tenants_table(report: QueueReport) -> RenderableType:
     if not report.tenants:
         return Text("no jobs are waiting")
-    table = Table("tenant", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable("tenant", box=box.SIMPLE_HEAD, pad_edge=False)
     for state in _UNFINISHED:
         table.add_column(str(state), justify="right")
     for tenant_load in report.tenants:
@@ -174,7 +176,7 @@ def _tenants_table(report: QueueReport) -> RenderableType:
 
 
 def _pools_table(report: QueueReport) -> RenderableType:
-    table = Table("pool", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = UncutTable("pool", box=box.SIMPLE_HEAD, pad_edge=False)
     for heading in ("workers", "busy", "sent", "waiting", "s a task"):
         table.add_column(heading, justify="right")
     for pool in report.pools:

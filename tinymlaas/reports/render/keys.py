@@ -5,14 +5,14 @@ from __future__ import annotations
 from rich import box
 
 from tinymlaas.contract.results.key_report import KeysReport
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 
 _BUILDER = "urn:tinymlaas:builder:"
 
 
-def keys_table(report: KeysReport) -> Table:
+def keys_table(report: KeysReport) -> UncutTable:
     """Return the table of signing keys with their builders and status, within 80 columns."""
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 1))
+    table = UncutTable(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 1))
     table.add_column("key", no_wrap=True)
     table.add_column("builder")
     table.add_column("since", no_wrap=True)

@@ -9,13 +9,13 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.report_text import format_error
 
 
 def layer_table(rows: Iterable[LayerNumerics], comparison: Layers) -> RenderableType:
     """Return a table of each layer's error against the reference, in red if above tolerance."""
-    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
+    table = UncutTable(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", justify="right")
     table.add_column("operator", no_wrap=True)
     table.add_column("tensor", overflow="fold")

@@ -9,7 +9,7 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from tinymlaas.contract.module.measurement import CodePlace, Measurement
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 
 _PLACES = {
     CodePlace.RAM: "RAM at {:#x}, so without the flash's wait states (--flash includes them)",
@@ -47,7 +47,7 @@ def layer_cycles_table(measurement: Measurement, cycles: int | None) -> Iterator
     """Yield a table of each layer's cycles measured on a board, and their sum, if timed."""
     if not measurement.layers:
         return
-    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
+    table = UncutTable(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
     for heading in ("measured", "share", "modelled", "model's error"):
         table.add_column(heading, justify="right", no_wrap=True)

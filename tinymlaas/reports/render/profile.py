@@ -11,14 +11,14 @@ from rich.text import Text
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 
 
 def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Iterator[RenderableType]:
     """Yield a table of each layer's cycles, flash and RAM, and a line with the total cycles."""
     profile = scale_to_stated_time(traced, winner)
-    table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
+    table = UncutTable(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
     for heading in LAYER_PROFILE_COLUMNS:
         table.add_column(heading, justify="right", no_wrap=True)

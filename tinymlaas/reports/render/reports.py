@@ -48,7 +48,7 @@ from tinymlaas.reports.quantisation import (
 from tinymlaas.reports.render import measurement
 from tinymlaas.reports.render.compressed import best_variant_layer_table
 from tinymlaas.reports.render.evaluation import evaluation_table
-from tinymlaas.reports.render.table import Table, label_value_table
+from tinymlaas.reports.render.table import UncutTable, label_value_table
 from tinymlaas.reports.report_text import format_in_millions, number
 from tinymlaas.reports.terminal import printable
 
@@ -68,9 +68,9 @@ _STYLES = {
 }
 
 
-def _make_empty_table(title: str, *left: str) -> Table:
+def _make_empty_table(title: str, *left: str) -> UncutTable:
     """Return an empty table that fits 80 columns, with left-aligned columns named by `left`."""
-    table = Table(
+    table = UncutTable(
         title=title or None,
         title_justify="left",
         box=box.SIMPLE_HEAD,
@@ -82,7 +82,7 @@ def _make_empty_table(title: str, *left: str) -> Table:
     return table
 
 
-def candidates_table(result: CompileResult) -> Table:
+def candidates_table(result: CompileResult) -> UncutTable:
     """Return the table of all candidates: the chosen one marked, Pareto-optimal ones starred."""
     table = _make_empty_table("Candidates", "", "candidate")
     table.padding = (0, 0)  # one space between columns leaves room for the longest word of a name
@@ -105,7 +105,7 @@ def candidates_table(result: CompileResult) -> Table:
     return table
 
 
-def timing_tables(result: CompileResult) -> Iterator[Table]:
+def timing_tables(result: CompileResult) -> Iterator[UncutTable]:
     """Yield the table of cycles, time and energy, if any candidate has them."""
     timed = [(i, r) for i, r in enumerate(result.candidates) if r.cycles or r.milliseconds]
     energy = any(report.microjoules is not None for _, report in timed)
@@ -135,7 +135,9 @@ def _level_and_clock(report: CandidateReport) -> str:
     return f"{level} at {round(report.cycles / report.milliseconds / 1e3, 1):g} MHz"
 
 
-def memory_map(sections: Iterable[SectionUse], regions: Iterable[RegionUse], title: str) -> Table:
+def memory_map(
+    sections: Iterable[SectionUse], regions: Iterable[RegionUse], title: str
+) -> UncutTable:
     """Return a module's memory map: bytes by section, and the used and free space of each region.
 
     RAM includes the arena, static data and, if the module was run, its stack.
@@ -249,7 +251,7 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     yield from comparison_lines(report)
 
 
-def verification_table(verification: Verification) -> Table:
+def verification_table(verification: Verification) -> UncutTable:
     """Return a table of a module's verification: its errors, instructions, stack and time."""
     table = label_value_table("")
     numerics = verification.numerics
@@ -280,7 +282,7 @@ def verification_table(verification: Verification) -> Table:
     return table
 
 
-def _add_timing_rows(table: Table, timed_run: Verification | RunReport) -> None:
+def _add_timing_rows(table: UncutTable, timed_run: Verification | RunReport) -> None:
     level = (
         "unsteady" if timed_run.measurement and timed_run.measurement.unsteady else timed_run.level
     )
@@ -325,7 +327,7 @@ def compare_times(
     )
 
 
-def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
+def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutTable:
     """Return the table of `tinymlaas run`: accuracy, cost per inference, and the first outputs."""
     table = label_value_table("")
     files = report.files

@@ -12,7 +12,7 @@ _UNLIMITED = 100_000
 _MIN_FOLDED_WIDTH = 7
 
 
-class Table(rich.table.Table):
+class UncutTable(rich.table.Table):
     """A table that grows wider than the terminal where `rich` would end cells with "…".
 
     To fit, cells first wrap between words. Then the words of columns with ``overflow="fold"`` are
@@ -48,9 +48,9 @@ class Table(rich.table.Table):
                 column.max_width = width
 
 
-def label_value_table(title: str) -> Table:
+def label_value_table(title: str) -> UncutTable:
     """Return an empty two-column table, for a bold label and its value in each row."""
-    table = Table(title=title or None, title_justify="left", box=None, show_header=False)
+    table = UncutTable(title=title or None, title_justify="left", box=None, show_header=False)
     table.add_column(style="bold", no_wrap=True)
     table.add_column(overflow="fold")
     return table

@@ -15,7 +15,7 @@ from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True)
-class Conversion:
+class InputConversion:
     """Converts raw features to a network's input: clip(raw × factor + addend), as `dtype`.
 
     With a `shift` these are integers, and the sum is shifted right. Integers are made from floats
@@ -32,7 +32,7 @@ class Conversion:
     base: int = 0
 
     @staticmethod
-    def for_input(definition: Definition, unit: float, feeds: TensorSpec | None) -> Conversion:
+    def for_input(definition: Definition, unit: float, feeds: TensorSpec | None) -> InputConversion:
         """Return the conversion of raw features, in steps of `unit`, to the network input `feeds`.
 
         Without `feeds`, the result is float32.
@@ -40,7 +40,7 @@ class Conversion:
         factor = float(unit * definition.scale)
         (low, high) = definition.clip or (-inf, inf)
         if feeds is None or feeds.dtype is DType.FLOAT32:
-            return Conversion(
+            return InputConversion(
                 DType.FLOAT32, *_float32(factor, definition.offset), *_float32(low, high)
             )
         steps = feeds.quantization or Quantization(scale=1, zero_point=0)
@@ -51,7 +51,7 @@ class Conversion:
         # The added half makes the later rounding down a rounding to the nearest step.
         addend = definition.offset / steps.scale + steps.zero_point + 0.5
         if definition.arithmetic == "float" or definition.log == "none":
-            return Conversion(
+            return InputConversion(
                 feeds.dtype,
                 *_float32(factor, addend - least),
                 0.0,
@@ -62,7 +62,7 @@ class Conversion:
         shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
         fixed_factor = round(np.clip(factor * 2**shift, -(2**30), 2**30))
         addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))
-        return Conversion(feeds.dtype, fixed_factor, addend, least, highest, shift)
+        return InputConversion(feeds.dtype, fixed_factor, addend, least, highest, shift)
 
     @property
     def by_column(self) -> bool:
@@ -89,7 +89,7 @@ class Conversion:
 @lru_cache(maxsize=8)
 def for_frames(
     definition: Definition, units: tuple[float, ...], feeds: TensorSpec | None
-) -> Conversion:
+) -> InputConversion:
     """Return the conversion of raw frames to the input `feeds`, or to float32 if that is None.
 
     `units` has the real value of a raw 1 for each feature. The conversion also applies each
@@ -104,7 +104,7 @@ def for_frames(
         scaled_definition = replace(
             definition, scale=scale, offset=definition.offset - mean * scale
         )
-        columns.append(Conversion.for_input(scaled_definition, unit, feeds))
+        columns.append(InputConversion.for_input(scaled_definition, unit, feeds))
     first = columns[0]
     if len(set(columns)) == 1:
         return first

@@ -18,7 +18,7 @@ Pair = tuple[Array, Array]  # real and imaginary parts
 
 
 @dataclass(frozen=True)
-class Stage:
+class FftStage:
     """One FFT stage: `groups` of `stride` butterflies of `radix` points each."""
 
     radix: int
@@ -52,7 +52,7 @@ class Fourier:
         return 2 * (self.points + self.halved)
 
     @cached_property
-    def stages(self) -> tuple[Stage, ...]:
+    def stages(self) -> tuple[FftStage, ...]:
         """The FFT's stages in order. The largest radix comes last, where it needs no twiddles."""
         radices = list[int]()
         left = self.points
@@ -63,7 +63,7 @@ class Fourier:
         stages = []
         stride = 1
         for radix in sorted([*radices, left] if left > 1 else radices):
-            stages.append(Stage(radix, self.points // stride // radix, stride))
+            stages.append(FftStage(radix, self.points // stride // radix, stride))
             stride *= radix
         return tuple(stages)
 
@@ -98,7 +98,7 @@ class Fourier:
         sine = by[..., 1]
         return times(x[0], cosine) - times(x[1], sine), times(x[0], sine) + times(x[1], cosine)
 
-    def _run_stage(self, stage: Stage, x: Pair) -> Pair:
+    def _run_stage(self, stage: FftStage, x: Pair) -> Pair:
         """Apply one stage's butterflies, and then its twiddle factors, to `x` [points, frames].
 
         In short names here and below, r is a real part and i an imaginary part.

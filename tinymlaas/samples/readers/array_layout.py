@@ -15,7 +15,7 @@ _MAX_PERMUTED_AXES = 6  # arrays with more axes longer than 1 are not tried in e
 
 
 @dataclass(frozen=True)
-class Layout:
+class ArrayLayout:
     """An array of `count` samples of shape `sample`; `order` brings it into the input's order.
 
     `order` is None if the elements are already in that order.
@@ -43,7 +43,7 @@ class LayoutMismatch(Exception):
         self.order = order
 
 
-def layout_of(array: Shape, input_shape: Shape) -> Layout:
+def layout_of(array: Shape, input_shape: Shape) -> ArrayLayout:
     """Return how an array of shape `array` holds samples for an input of `input_shape`.
 
     The first axis counts the samples; a single sample may have none. Axes of length 1 and joined
@@ -54,9 +54,9 @@ def layout_of(array: Shape, input_shape: Shape) -> Layout:
     """
     while True:
         if array and prod(array[1:]) == prod(input_shape):
-            return Layout(array[0], array[1:], _find_axis_order(array[1:], input_shape))
+            return ArrayLayout(array[0], array[1:], _find_axis_order(array[1:], input_shape))
         if array and prod(array) == prod(input_shape):
-            return Layout(1, array, _find_axis_order(array, input_shape))
+            return ArrayLayout(1, array, _find_axis_order(array, input_shape))
         if len(array) < 2 or array[0] != 1:
             raise LayoutMismatch
         array = array[1:]

@@ -18,7 +18,7 @@ from tinymlaas.models import column_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming, numbers
 from tinymlaas.samples.readers.array_layout import (
-    Layout,
+    ArrayLayout,
     LayoutMismatch,
     format_shape,
     layout_of,
@@ -285,7 +285,7 @@ def load(
 def _convert_inputs(
     arrays: Arrays,
     roles: naming.ArrayRoles,
-    layouts: Sequence[Layout],
+    layouts: Sequence[ArrayLayout],
     tensors: ModelTensors,
     name: str,
     count: int,
@@ -503,11 +503,11 @@ def _fits(arrays: Arrays, array: str, spec: TensorSpec) -> bool:
 
 def _checked_layout(
     head: ArrayHeader, array: str, spec: TensorSpec, specs: Sequence[TensorSpec], name: str
-) -> Layout:
+) -> ArrayLayout:
     """Return how samples lie in an input's array, after checking its type and shape."""
     numbers.check_numeric(head.dtype, spec, array, name)
     if head.shape and head.shape[0] == 0:
-        return Layout(0, head.shape[1:])
+        return ArrayLayout(0, head.shape[1:])
     try:
         return layout_of(head.shape, spec.shape)
     except LayoutMismatch as error:

@@ -10,7 +10,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised
-from tinymlaas.samples.readers.array_layout import Layout, batch_slices
+from tinymlaas.samples.readers.array_layout import ArrayLayout, batch_slices
 
 # If the calibrated range is over this many times that of the integer type, samples of that type
 # cannot be the real values.
@@ -57,7 +57,7 @@ def are_unquantised_integers(array: Array, spec: TensorSpec, *, beside_float: bo
 
 def convert_samples(
     array: Array,
-    layout: Layout,
+    layout: ArrayLayout,
     spec: TensorSpec,
     name: str,
     *,

@@ -15,8 +15,8 @@ from tinymlaas.graph.operators import ACTIVATION, FUSED, VALID
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 from tinymlaas.training.front_ends import Keys
 from tinymlaas.training.model_files import add_dense
-from tinymlaas.training.request import Design, Request
-from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Event
+from tinymlaas.training.request import Design, TrainingRequest
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, SplicedEvent
 
 FAMILY = "stream"
 LOG_OFFSET = 1e-5
@@ -52,7 +52,7 @@ def readings_per_hop(design: Design) -> int:
     return (design.hop or 1) * readings_per_step(design)
 
 
-def list_lasting_classes(events: Sequence[Event], window: int) -> list[int]:
+def list_lasting_classes(events: Sequence[SplicedEvent], window: int) -> list[int]:
     """Return the classes whose typical event is much longer than the window."""
     lengths = _group_lengths(events)
     return [
@@ -60,14 +60,16 @@ def list_lasting_classes(events: Sequence[Event], window: int) -> list[int]:
     ]
 
 
-def _group_lengths(events: Sequence[Event]) -> dict[int, list[int]]:
+def _group_lengths(events: Sequence[SplicedEvent]) -> dict[int, list[int]]:
     lengths = defaultdict[int, list[int]](list)
     for event in events:
         lengths[event.label].append(event.active_length)
     return lengths
 
 
-def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> list[Design]:
+def list_designs(
+    request: TrainingRequest, data: DataSet, events: Sequence[SplicedEvent]
+) -> list[Design]:
     """Choose a streaming detector's window, hop and features; return a design for each width.
 
     The narrowest network is first. If the request has a design, only that is returned.
@@ -111,7 +113,7 @@ def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> li
     ]
 
 
-def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> float:
+def _choose_window(events: Sequence[SplicedEvent], rate: float, *, is_sound: bool) -> float:
     """Return a window length, in readings, that is long enough for nearly every event.
 
     Classes whose events typically exceed the longest allowed window are ignored.

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.compression.network import Network
 from tinymlaas.compression.running import run_in_batches
 from tinymlaas.graph import FLOAT
@@ -19,7 +19,7 @@ from tinymlaas.training.model_files import Scaler
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.designs import LOG_OFFSET, readings_per_step, steps_per_window
 from tinymlaas.training.streams.recordings import BACKGROUND
-from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, LabelledSignal
 
 _UNUSED = -1
 # A window that holds this share of an event must report it.
@@ -43,7 +43,7 @@ _MAX_MASKED_BANDS = 6
 _HARD_SHARE = 0.08
 
 
-def label_windows(stream: Stream, design: Design) -> Array:
+def label_windows(stream: LabelledSignal, design: Design) -> Array:
     """Return the class of the window that starts at each step of `stream`.
 
     A window with only part of an event gets a separate label: the event's class plus the number of
@@ -69,7 +69,7 @@ def label_windows(stream: Stream, design: Design) -> Array:
     return labels
 
 
-class Examples:
+class AugmentedWindows:
     """An endless source of augmented training windows; event classes are drawn equally often.
 
     Attributes:
@@ -80,7 +80,7 @@ class Examples:
 
     def __init__(
         self,
-        streams: Sequence[Stream],
+        streams: Sequence[LabelledSignal],
         design: Design,
         random: np.random.Generator,
         *,
@@ -125,7 +125,7 @@ class Examples:
         self.inputs = [self.scaler.apply(self.typical)[:, None]]
 
     def draw(
-        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+        self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
         """Return `count` scaled windows, and the probabilities that the network should give."""
         x, labels = self._draw_windows(count)

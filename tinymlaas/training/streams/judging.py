@@ -22,7 +22,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.designs import readings_per_hop, steps_per_window
 from tinymlaas.training.streams.recordings import BACKGROUND, BACKGROUND_NAME
-from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, LabelledSignal
 
 _MIN_TOLERANCE_SECONDS = 1.0
 _MIN_BACKGROUND_SECONDS = 1.0
@@ -66,7 +66,9 @@ class Tally:
         return 2 * found_count / max(found_count + len(self.is_found) + len(self.false_alarms), 1)
 
 
-def score_stream(run: Callable[[Array], Array], stream: Stream, design: Design) -> Stream:
+def score_stream(
+    run: Callable[[Array], Array], stream: LabelledSignal, design: Design
+) -> LabelledSignal:
     """Slide the model's window over `stream`; return a copy whose values are the model's scores.
 
     `run` is the model. It takes windows as [count, steps, channels].
@@ -77,10 +79,10 @@ def score_stream(run: Callable[[Array], Array], stream: Stream, design: Design) 
     return replace(stream, values=run(windows[hop::hop].transpose(0, 2, 1)))
 
 
-class Playback:
+class DetectorPlayback:
     """Counts what a detector with given settings would report on some streams."""
 
-    def __init__(self, streams: Sequence[Stream], design: Design, rate: float) -> None:
+    def __init__(self, streams: Sequence[LabelledSignal], design: Design, rate: float) -> None:
         """Index the events of `streams`, which come from `score_stream`."""
         self._streams = streams
         self._rate = rate

@@ -10,14 +10,14 @@ from tinymlaas.training.request import Design, WrongAnswer
 from tinymlaas.training.streams.designs import readings_per_hop
 from tinymlaas.training.streams.judging import Tally
 from tinymlaas.training.streams.recordings import BACKGROUND
-from tinymlaas.training.streams.splicing import Stream
+from tinymlaas.training.streams.splicing import LabelledSignal
 
 _REST = "simulated rest"  # in place of a file's name
 
 
 def find_mistakes(
-    streams: Sequence[Stream],
-    scored: Sequence[Stream],
+    streams: Sequence[LabelledSignal],
+    scored: Sequence[LabelledSignal],
     tally: Tally,
     design: Design,
     classes: Sequence[str],
@@ -29,7 +29,7 @@ def find_mistakes(
     hop = readings_per_hop(design)
     worst = dict[str, WrongAnswer]()
 
-    def add(stream: Stream, middle: int, label: int, answer: int, lead: float) -> None:
+    def add(stream: LabelledSignal, middle: int, label: int, answer: int, lead: float) -> None:
         file = next((name for start, end, name in stream.files if start <= middle < end), _REST)
         if file not in worst or lead > worst[file].lead:
             readings = stream.values[middle - design.window // 2 :][: design.window]

@@ -28,7 +28,7 @@ from tinymlaas.training.data_checks import (
     split_into_folds,
     split_recordings,
 )
-from tinymlaas.training.request import Request
+from tinymlaas.training.request import TrainingRequest
 from tinymlaas.training.streams.activity import find_repetitions
 
 BACKGROUND = 0
@@ -51,7 +51,7 @@ class StreamSplit:
         folds: Pairs of a training set and its test. A large data set has one pair.
         notes: Remarks for the user.
         has_background: Whether the user has recorded anything but events.
-        by_time: See `Parts`.
+        by_time: See `TrainTestSplit`.
     """
 
     training: DataSet
@@ -94,7 +94,7 @@ def cut_recording(recording: Recording, start: int, end: int) -> Recording:
     return replace(recording, readings=recording.readings[start:end], labels=labels)
 
 
-def split_for_stream(request: Request) -> StreamSplit:
+def split_for_stream(request: TrainingRequest) -> StreamSplit:
     """Label the request's recordings as events or background; split them for training and test.
 
     Raises:
@@ -139,7 +139,7 @@ def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
     return replace(data, recordings=recordings)
 
 
-def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
+def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
     """Give all background classes and all unlabelled readings one class; return notes too.
 
     Raises:
@@ -179,7 +179,7 @@ def _renumber(recording: Recording, numbers: Sequence[int]) -> Recording:
     return replace(recording, labels=np.broadcast_to(new, len(labels)))
 
 
-def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> StreamSplit:
+def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False) -> StreamSplit:
     """Split `data` into training and test recordings for a detector of events.
 
     A recording with several labels is put together again if all its parts land in the same set.

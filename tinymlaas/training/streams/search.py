@@ -13,7 +13,7 @@ import numpy as np
 from threadpoolctl import threadpool_limits
 
 from tinymlaas.compression import distillation, initialisation, network
-from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.divergence import DivergenceTerm
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
@@ -25,8 +25,8 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_
 from tinymlaas.training.front_ends import compute_inputs, to_module_input
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (
-    ModelFile,
     Needs,
+    TrainedModelFile,
     complete_graph,
     estimate_needs,
     fits_in_memory,
@@ -36,10 +36,16 @@ from tinymlaas.training.model_files import (
     write_graph,
 )
 from tinymlaas.training.networks import DISTILLATION_TEMPERATURE
-from tinymlaas.training.request import Design, Progress, Request, Result, Samples
+from tinymlaas.training.request import (
+    Design,
+    LabelledWindows,
+    Progress,
+    TrainingRequest,
+    TrainingResult,
+)
 from tinymlaas.training.streams import designs
-from tinymlaas.training.streams.examples import Examples
-from tinymlaas.training.streams.judging import Playback, Tally, has_learnt, score_stream
+from tinymlaas.training.streams.examples import AugmentedWindows
+from tinymlaas.training.streams.judging import DetectorPlayback, Tally, has_learnt, score_stream
 from tinymlaas.training.streams.mistakes import find_mistakes
 from tinymlaas.training.streams.recordings import (
     StreamSplit,
@@ -48,7 +54,7 @@ from tinymlaas.training.streams.recordings import (
     is_continuous,
     split_for_stream,
 )
-from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
+from tinymlaas.training.streams.splicing import LabelledSignal, find_events, make_streams
 
 _TRIAL_STEPS = 300
 _ROUND_STEPS = (800, 800, 800)
@@ -86,7 +92,11 @@ class _Search:
     """
 
     def __init__(
-        self, request: Request, data: DataSet, progress: Progress, final: _Search | None = None
+        self,
+        request: TrainingRequest,
+        data: DataSet,
+        progress: Progress,
+        final: _Search | None = None,
     ) -> None:
         self._request = request
         self._progress = progress
@@ -111,7 +121,7 @@ class _Search:
         played = _limit_hops(sides[1], first, _MAX_PLAYED_HOPS // orders, request.seed)
         if played is not sides[1]:
             self._validation = self._splice(played, orders)
-        self._examples = Examples(fitted, first, self._random, are_brief=self.are_brief)
+        self._examples = AugmentedWindows(fitted, first, self._random, are_brief=self.are_brief)
 
     def _count_orders(self, data: DataSet) -> int:
         """Return in how many random orders the takes are spliced; a small data set gets more."""
@@ -122,7 +132,7 @@ class _Search:
         )
         return int(np.clip(_MIN_SPLICED_WINDOWS / windows, 1, _MAX_ORDERS))
 
-    def _splice(self, data: DataSet, orders: int) -> list[Stream]:
+    def _splice(self, data: DataSet, orders: int) -> list[LabelledSignal]:
         design = self._designs[0]
         streams = []
         for _ in range(orders):
@@ -199,7 +209,7 @@ class _Search:
 
     def _draw_from_all_streams(self, design: Design) -> None:
         scaler = self._examples.scaler
-        self._examples = Examples(
+        self._examples = AugmentedWindows(
             self.streams, design, self._random, are_brief=self.are_brief, scaler=scaler
         )
 
@@ -224,7 +234,7 @@ class _Search:
 
     def _fit(self, model: network.Network, usual_steps: int, rate: float) -> network.Network:
         # Hard labels need no temperature, so this cancels the one that distillation applies.
-        term = Term(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
+        term = DivergenceTerm(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
         return distillation.distil_student(
             self._examples,
             model,
@@ -239,11 +249,11 @@ class _Search:
         examples = self._examples
         graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
         scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
-        played = Playback(scored, design, self._rate)
+        played = DetectorPlayback(scored, design, self._rate)
         detector = played.choose_detector(plays=self._orders)
         return _Trial(design, model, detector, played.count_with_best_settings())
 
-    def quantise(self, model: network.Network) -> ModelFile:
+    def quantise(self, model: network.Network) -> TrainedModelFile:
         """Return the quantised file of `model`."""
         examples = self._examples
         return write_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
@@ -253,17 +263,17 @@ def _limit_hops(data: DataSet, design: Design, max_hops: int, seed: int) -> Data
     return draw_excerpts(data, max_hops * designs.readings_per_hop(design), design.window, seed)
 
 
-def _compute_features(streams: Iterable[Stream], design: Design) -> list[Stream]:
+def _compute_features(streams: Iterable[LabelledSignal], design: Design) -> list[LabelledSignal]:
     return [replace(x, values=compute_inputs(design.features, x.values[None])[0]) for x in streams]
 
 
-def _with_board_arithmetic(design: Design, request: Request) -> Design:
+def _with_board_arithmetic(design: Design, request: TrainingRequest) -> Design:
     if design.features is None or has_fpu(request.target):
         return design
     return design.model_copy(update={"features": design.features | {"arithmetic": "fixed"}})
 
 
-def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
+def _cut_hops(streams: Iterable[LabelledSignal], design: Design) -> Array:
     """Return inputs to verify a streaming module on, as [calls, readings per call, axes].
 
     They are the signal around a few events, taken from the classes in turn.
@@ -280,12 +290,12 @@ def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
     return to_module_input(design.features, hops)
 
 
-def _count_hops(streams: Sequence[Stream], design: Design) -> int:
+def _count_hops(streams: Sequence[LabelledSignal], design: Design) -> int:
     return sum(stream.length for stream in streams) // designs.readings_per_hop(design)
 
 
 def _hold_out_known_groups(
-    request: Request, split: StreamSplit
+    request: TrainingRequest, split: StreamSplit
 ) -> tuple[Sequence[tuple[DataSet, DataSet]], DataSet | None]:
     """Take each named group's latest takes out of the first fold; return the folds and those."""
     if request.design or request.has_test or not has_named_groups(request.data):
@@ -297,7 +307,9 @@ def _hold_out_known_groups(
     return [(earlier, test), *later_folds], latest
 
 
-def train_detector(request: Request, progress: Progress = lambda activity, share: None) -> Result:
+def train_detector(
+    request: TrainingRequest, progress: Progress = lambda activity, share: None
+) -> TrainingResult:
     """Train a streaming event detector, choose its threshold, and test it on held-out streams.
 
     Raises:
@@ -314,12 +326,14 @@ def train_detector(request: Request, progress: Progress = lambda activity, share
     random = np.random.default_rng(request.seed)
     rate = request.data.rate or 1.0
     classes = split.training.classes
-    streams = list[Stream]()
-    scored = list[Stream]()
+    streams = list[LabelledSignal]()
+    scored = list[LabelledSignal]()
     test_groups = set[str | None]()
     known_group_recall = None
 
-    def play(file: ModelFile, data: DataSet) -> tuple[list[Stream], list[Stream]]:
+    def play(
+        file: TrainedModelFile, data: DataSet
+    ) -> tuple[list[LabelledSignal], list[LabelledSignal]]:
         """Splice `data` into streams; return them, and their copies with the scores of `file`.
 
         It uses `search` and `design`, which are assigned below, before its first call.
@@ -354,11 +368,13 @@ def train_detector(request: Request, progress: Progress = lambda activity, share
             scored += scores
             if number == 1 and latest is not None:
                 scores = play(tested, _limit_hops(latest, design, hops_per_fold, request.seed))[1]
-                known_group_recall = Playback(scores, design, rate).report(detector, classes).found
+                known_group_recall = (
+                    DetectorPlayback(scores, design, rate).report(detector, classes).found
+                )
         if is_retrained:
             progress("training on all recordings", share)
             file = search.quantise(search.continue_training(winner, split.training).model)
-    played = Playback(scored, design, rate)
+    played = DetectorPlayback(scored, design, rate)
     figures = played.report(detector, classes)
     report = TrainingReport(
         candidates=tuple(
@@ -378,7 +394,7 @@ def train_detector(request: Request, progress: Progress = lambda activity, share
     )
     hops = _cut_hops(streams, design)
     unlabelled = np.zeros(len(hops), int)
-    return Result(
+    return TrainingResult(
         model=file.data,
         format=file.format,
         features=design.features,
@@ -387,7 +403,7 @@ def train_detector(request: Request, progress: Progress = lambda activity, share
         threshold=detector.threshold,
         design=design,
         report=report,
-        test=Samples(hops, labels=unlabelled, groups=unlabelled),
+        test=LabelledWindows(hops, labels=unlabelled, groups=unlabelled),
         notes=_list_notes(split, search),
         wrong_answers=find_mistakes(streams, scored, played.count(detector), design, classes),
     )

@@ -27,7 +27,7 @@ _TAKES_PER_STREAM = 100
 _MAX_BACKGROUND_WINDOWS = 3  # in one piece, so that a joint is no sign of an event
 
 
-class Event(NamedTuple):
+class SplicedEvent(NamedTuple):
     """An event of the class `label`. All positions count readings.
 
     `start` and `end` are as the user has marked or cut it. The signal is active between
@@ -45,13 +45,13 @@ class Event(NamedTuple):
         """The length, in readings, of the part in which the signal is active."""
         return self.active_end - self.active_start
 
-    def shift(self, readings: int) -> Event:
+    def shift(self, readings: int) -> SplicedEvent:
         """Return the same event so many `readings` later."""
-        return Event(self.label, *(position + readings for position in self[1:]))
+        return SplicedEvent(self.label, *(position + readings for position in self[1:]))
 
 
 @dataclass(frozen=True)
-class Stream:
+class LabelledSignal:
     """A signal with its events.
 
     Attributes:
@@ -66,7 +66,7 @@ class Stream:
     """
 
     values: Array
-    events: Sequence[Event]
+    events: Sequence[SplicedEvent]
     length: int
     margin: int
     is_recorded: bool
@@ -75,17 +75,19 @@ class Stream:
     files: Sequence[tuple[int, int, str]] = ()
 
 
-def find_events(recording: Recording) -> list[Event]:
+def find_events(recording: Recording) -> list[SplicedEvent]:
     """Return the events that a recording's labels mark. A clip with one label has at most one."""
     runs = [run for run in find_runs(recording) if run[2] != BACKGROUND]
     if is_continuous(recording):
-        return [Event(label, start, end, start, end) for start, end, label in runs]
-    return [Event(label, 0, end, *find_active_part(recording.readings)) for _, end, label in runs]
+        return [SplicedEvent(label, start, end, start, end) for start, end, label in runs]
+    return [
+        SplicedEvent(label, 0, end, *find_active_part(recording.readings)) for _, end, label in runs
+    ]
 
 
 def make_streams(
     data: DataSet, window: int, random: np.random.Generator, *, rests: bool, for_training: bool
-) -> Iterator[Stream]:
+) -> Iterator[LabelledSignal]:
     """Yield continuous signals that together hold each recording once.
 
     A recording whose label changes stays as it is. Clips with one label are joined in random order.
@@ -120,7 +122,7 @@ def _is_event(take: Recording) -> bool:
 
 def _join(
     takes: Sequence[Recording], gaps: Sequence[int], margin: int, *, is_audio: bool
-) -> Stream:
+) -> LabelledSignal:
     """Join the recordings `takes` into one signal, with `gaps[i]` readings of rest before each.
 
     Both ends get `margin` readings of rest. The result lists the events at their new positions.
@@ -148,7 +150,7 @@ def _join(
         position += gap + len(take.readings)
         last = take.readings[-_EDGE_READINGS:]
     pieces.append(make_rest(last, last, margin))
-    return Stream(
+    return LabelledSignal(
         values=np.concatenate(pieces),
         events=events,
         length=position - margin,

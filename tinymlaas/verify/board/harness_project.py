@@ -12,7 +12,7 @@ from tinymlaas.contract.device import Counter, DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory
-from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders, render
+from tinymlaas.module.exports.package import PackageMetadata, make_files, path_placeholders, render
 from tinymlaas.module.exports.systems import BuildSystem, find_build_systems
 from tinymlaas.targets.esp32_chips import Esp32Board
 from tinymlaas.toolchain.firmware import ARENA_SYMBOL
@@ -116,12 +116,12 @@ def project_files(
             f"--as cannot start the {manifest.target.accelerator} that this module needs: leave it "
             "out, and add the sources to a firmware that has the driver"
         )
-    names = path_placeholders(archive, system, Metadata())
+    names = path_placeholders(archive, system, PackageMetadata())
     library = layout.library.format(**names)
     sources = layout.sources.format(**names)
     files = {
         f"{library}/{path}": content
-        for path, content in make_files(archive, system, Metadata()).items()
+        for path, content in make_files(archive, system, PackageMetadata()).items()
         if not path.startswith((*_EXAMPLES, *_OF_AN_ARDUINO_LIBRARY, "README.md"))
     }
     # The system's own timer is read instead of a counter, so the program suits any of its chips.

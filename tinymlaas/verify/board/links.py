@@ -27,7 +27,7 @@ class LinkFailed(Failure):
     """The connection to the board cannot be opened, or has failed."""
 
 
-class Link(Protocol):
+class BoardLink(Protocol):
     """A two-way byte stream to a board, over a serial port or TCP, without any framing."""
 
     @property
@@ -46,7 +46,7 @@ class Link(Protocol):
 
 
 @contextlib.contextmanager
-def open_link(place: str) -> Iterator[Link]:
+def open_link(place: str) -> Iterator[BoardLink]:
     """Open ``/dev/ttyACM0``, ``COM3``, ``COM3:57600`` (baud; default 115200) or ``tcp://host:port``.
 
     Raises:

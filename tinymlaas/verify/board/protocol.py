@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.verify.board.links import Link
+from tinymlaas.verify.board.links import BoardLink
 
 _REQUEST = b"TMLQ"
 _ANSWER = b"TMLA"
@@ -84,7 +84,7 @@ class _Answer:
 class HarnessClient:
     """A client of the test harness on a board. It only accepts replies with a valid CRC."""
 
-    def __init__(self, link: Link, patience: float) -> None:
+    def __init__(self, link: BoardLink, patience: float) -> None:
         """Talk to the board over `link`, and give up after `patience` seconds of silence."""
         self._link = link
         self._patience = patience

@@ -10,7 +10,7 @@ from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.verify import harness_streams
-from tinymlaas.verify.board.links import Link
+from tinymlaas.verify.board.links import BoardLink
 from tinymlaas.verify.board.protocol import HarnessClient, HarnessInfo
 from tinymlaas.verify.board.sample_progress import with_progress
 from tinymlaas.verify.board.stopwatch import InferenceTime, time_inference
@@ -22,7 +22,7 @@ _MAX_COUNTED_SECONDS = 25
 
 
 def run_on_board(
-    link: Link,
+    link: BoardLink,
     module: str,
     inputs: Sequence[TensorSpec],
     outputs: Sequence[TensorSpec],
@@ -93,7 +93,7 @@ def _with_timing(result: RunResult, took: InferenceTime) -> RunResult:
     )
 
 
-def _check_harness_module(facts: HarnessInfo, module: str, link: Link) -> None:
+def _check_harness_module(facts: HarnessInfo, module: str, link: BoardLink) -> None:
     if facts.module != module:
         raise VerificationError(
             f"the board at {link.name} runs another module (archive {facts.module[:12]}…, not "

@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel
 from tinymlaas.system import extras
-from tinymlaas.verify.ethos_u.commands import BadStream, Unsupported, decode
+from tinymlaas.verify.ethos_u.commands import BadStream, UnsupportedCommand, decode
 from tinymlaas.verify.ethos_u.interpreter import execute
 from tinymlaas.verify.run_job import RunFailed
 
@@ -53,7 +53,7 @@ def emulate_npu(accelerator: str, folder: Path) -> Iterator[None]:
 
 
 def _raise_emulation_error(error: BaseException | None, accelerator: str) -> None:
-    if isinstance(error, Unsupported):
+    if isinstance(error, UnsupportedCommand):
         raise UnsupportedModel(
             f"the command stream for {accelerator} cannot be verified: the interpreter does not "
             f"know {error}"

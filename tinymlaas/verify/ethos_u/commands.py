@@ -11,7 +11,7 @@ class BadStream(Exception):
     """An Ethos-U command stream is invalid, or accesses memory outside its regions."""
 
 
-class Unsupported(Exception):
+class UnsupportedCommand(Exception):
     """An Ethos-U command stream uses a feature that our interpreter does not implement."""
 
 
@@ -183,7 +183,7 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
                 raise BadStream("its commands are not aligned, or not as many as it says")
             return tuple(_decode_operations(words[position:], npu))
         elif action & 0xFF != _PADDING:
-            raise Unsupported(f"the driver's action {action:#x}")
+            raise UnsupportedCommand(f"the driver's action {action:#x}")
     raise BadStream("it has no commands for the NPU")
 
 
@@ -203,5 +203,5 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
             long = code & _LONG
             registers[names[code]] = value << 32 | next(numbered, (0, 0))[1] if long else value
         elif code not in _TIMING:
-            raise Unsupported(f"command {code:#06x} at byte {4 * position}")
+            raise UnsupportedCommand(f"command {code:#06x} at byte {4 * position}")
     raise BadStream("it does not end with a stop command for the NPU")

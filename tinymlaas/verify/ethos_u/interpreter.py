@@ -9,7 +9,7 @@ from itertools import product
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unsupported
+from tinymlaas.verify.ethos_u.commands import BadStream, Operation, UnsupportedCommand
 from tinymlaas.verify.ethos_u.memory import Memory, element_dtype, zero_point
 from tinymlaas.verify.ethos_u.output import (
     apply_activation,
@@ -50,13 +50,13 @@ def execute(operations: Sequence[Operation], regions: Sequence[bytes | bytearray
             result = (_elementwise if op.kind == "ELEMENTWISE" else _convolve_or_pool)(op, memory)
             if result is not None:
                 memory.write(op, apply_activation(op, np.broadcast_to(result, op.shape), memory))
-        except (BadStream, Unsupported) as error:
+        except (BadStream, UnsupportedCommand) as error:
             raise type(error)(f"{error} ({op.kind} at byte {op.offset})") from None
 
 
 def _mode_name(op: Operation, names: Sequence[str]) -> str:
     if op.mode >= len(names):
-        raise Unsupported(f"mode {op.mode} of this NPU operation")
+        raise UnsupportedCommand(f"mode {op.mode} of this NPU operation")
     return names[op.mode]
 
 
@@ -81,7 +81,7 @@ def _convolve_or_pool(op: Operation, memory: Memory) -> Array | None:
         if op.bits("ACC_FORMAT", 6, 1):
             return None
     elif op.bits("ACC_FORMAT") > 1:
-        raise Unsupported("an NPU operation that adds up its products as 16-bit floats")
+        raise UnsupportedCommand("an NPU operation that adds up its products as 16-bit floats")
     # This bit selects one scale for all channels, in place of a bias and a scale for each.
     if op.bits("OFM_PRECISION", 8, 1):
         return requantise(op, sums)
@@ -95,7 +95,9 @@ def _read_input(op: Operation, memory: Memory, depth: int) -> Array:
     height = (op.shape[0] - 1) * op.stride[0] + op.size("KERNEL_HEIGHT") - top - bottom
     width = (op.shape[1] - 1) * op.stride[1] + op.size("KERNEL_WIDTH") - left - right
     if min(height, width) < 1:
-        raise Unsupported("a window of padding alone, which reads no element of the NPU's input")
+        raise UnsupportedCommand(
+            "a window of padding alone, which reads no element of the NPU's input"
+        )
     doubling = op.bits("IFM_UPSCALE")
     if not doubling:
         return memory.read(op, "IFM", (height, width, depth))
@@ -119,7 +121,9 @@ def _inputs_per_kernel_tap(op: Operation, image: Array, padding: int = 0) -> Ite
 
 def _convolution(op: Operation, memory: Memory) -> Array:
     if op.mode:
-        raise Unsupported("weights that are a feature map, and no constants, in an NPU convolution")
+        raise UnsupportedCommand(
+            "weights that are a feature map, and no constants, in an NPU convolution"
+        )
     weights = decode_weights(op, memory)
     depthwise = op.kind == "DEPTHWISE"
     # Doubles hold sums of 48 bits exactly, and NumPy multiplies their matrices much faster.
@@ -145,7 +149,7 @@ def _pool(op: Operation, memory: Memory) -> Array:
         counts = sum(_inputs_per_kernel_tap(op, np.ones_like(image)))
         return np.asarray(np.sign(sums) * ((2 * np.abs(sums) + counts) // (2 * counts)))
     if mode == "average" and any(op.bits(f"PAD_{side}") for side in _SIDES):
-        raise Unsupported("how the NPU divides in an average pool with padding")
+        raise UnsupportedCommand("how the NPU divides in an average pool with padding")
     return sums
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.ethos_u.commands import BadStream, Operation, Unsupported
+from tinymlaas.verify.ethos_u.commands import BadStream, Operation, UnsupportedCommand
 
 _TABLE_BYTES = 2048
 _BRICK = 16  # channels that lie together in the format NHCWB16
@@ -60,7 +60,7 @@ class Memory:
     def run_dma(self, op: Operation) -> None:
         """Execute a DMA operation."""
         if op.bits("DMA_SRC_REGION", 8) or op.bits("DMA_DST_REGION", 9):
-            raise Unsupported("a DMA with strides or indices on the NPU")
+            raise UnsupportedCommand("a DMA with strides or indices on the NPU")
         length = op.bits("DMA_LEN")
         destination = op.bits("DMA_DST")
         data = self.region_view(op.bits("DMA_SRC_REGION", 0, 3), op.bits("DMA_SRC"), length)
@@ -72,7 +72,7 @@ class Memory:
             return
         destination -= op.npu.lookup_table_address
         if not 0 <= destination <= _TABLE_BYTES - length:
-            raise Unsupported("a DMA into the NPU's RAM beside its tables")
+            raise UnsupportedCommand("a DMA into the NPU's RAM beside its tables")
         self._tables[destination : destination + length] = data
 
     def read_table(self, start: int, count: int, dtype: np.dtype[Any]) -> Array:
@@ -106,7 +106,7 @@ class Memory:
             mirrored = op.bits("OFM_PRECISION", 9, 2)
             order = op.bits("OFM_PRECISION", 11, 3)
             if mirrored or order not in _AXES:
-                raise Unsupported("a reversed output feature map of the NPU")
+                raise UnsupportedCommand("a reversed output feature map of the NPU")
             values = values.transpose(_AXES[order])
         view, places = self._locate(op, "OFM", values.shape)
         view[places] = values
@@ -125,7 +125,7 @@ class Memory:
 def _is_chained(op: Operation, name: str) -> bool:
     storage = op.bits(f"{name}_PRECISION", 14, 2) if op.npu.is_u85 else _TILED
     if storage not in (_TILED, _CHAINED):
-        raise Unsupported(
+        raise UnsupportedCommand(
             f"storage {storage} of an {name}, a memory layout of the NPU's feature maps"
         )
     return storage == _CHAINED

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.ethos_u.commands import Operation, Unsupported
+from tinymlaas.verify.ethos_u.commands import Operation, UnsupportedCommand
 from tinymlaas.verify.ethos_u.memory import Memory, element_dtype, zero_point
 
 _ROUNDINGS = ("double", "to zero", "natural")
@@ -25,7 +25,7 @@ def rounding_of(op: Operation, name: str = "OFM") -> str:
         names = list(_ROUNDINGS)
         mode = op.bits(register, 14, 2)
     if mode >= len(names):
-        raise Unsupported(f"rounding mode {mode} of the NPU")
+        raise UnsupportedCommand(f"rounding mode {mode} of the NPU")
     return names[mode]
 
 
@@ -103,4 +103,4 @@ def _lookup_table_settings(op: Operation) -> tuple[str | None, int]:
         return _U85_TABLES[function], op.bits("ACTIVATION", 5, 3) * 256 * stored.itemsize
     if not op.npu.is_u85 and function >= _FIRST_TABLE:
         return _FORCED.get(forced, stored.str), (function - _FIRST_TABLE) * 256
-    raise Unsupported(f"the NPU's built-in activation {function}")
+    raise UnsupportedCommand(f"the NPU's built-in activation {function}")

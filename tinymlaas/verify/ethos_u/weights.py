@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 from tinymlaas.system.recent_values import RecentValues
-from tinymlaas.verify.ethos_u.commands import BadStream, Npu, Operation, Unsupported
+from tinymlaas.verify.ethos_u.commands import BadStream, Npu, Operation, UnsupportedCommand
 from tinymlaas.verify.ethos_u.memory import Memory, element_dtype
 
 _RECORD = 10  # bytes of one channel's bias, scale and shift
@@ -65,7 +65,9 @@ def decode_weights(op: Operation, memory: Memory) -> Array:
     npu = op.npu
     depthwise = op.kind == "DEPTHWISE"
     if op.bits("KERNEL_STRIDE", 5, 1):
-        raise Unsupported("subkernels of 4×4, one way in which the NPU splits a convolution kernel")
+        raise UnsupportedCommand(
+            "subkernels of 4×4, one way in which the NPU splits a convolution kernel"
+        )
     microblock = 4 if npu.macs == 32 else 8
     if npu.is_u85:
         microblock = npu.macs // 8 // _MICROBLOCK_PIXELS[op.bits("ACC_FORMAT", 8, 3)]

@@ -18,7 +18,7 @@ from tinymlaas.verify.probe.errors import BoardError, BoardUnavailable, ModuleFa
 from tinymlaas.verify.probe.flash import Flash, mark_image_temporary
 from tinymlaas.verify.probe.placement import FreeRam, RamLayout
 from tinymlaas.verify.probe.remote import GdbError
-from tinymlaas.verify.probe.timing import Layer, Stopwatch, measure_clock
+from tinymlaas.verify.probe.timing import Stopwatch, TimedLayer, measure_clock
 
 _TENSOR = struct.Struct("<II12x")
 _WHO = "board"
@@ -74,7 +74,7 @@ class _LoadedImage:
         return tuple(self.core.read_memory(self.arena + offset, size) for offset, size in outputs)
 
 
-class Board:
+class ProbedBoard:
     """A board that is halted under a debug probe and runs module images. See `connect`."""
 
     def __init__(
@@ -120,7 +120,7 @@ class Board:
         *,
         resets: Collection[int] = (),
         modelled_cycles: int | None = None,
-        layers: Sequence[Layer] = (),
+        layers: Sequence[TimedLayer] = (),
         profile: bool = False,
         progress: Progress | None = None,
     ) -> BoardRun:
@@ -224,7 +224,7 @@ class Board:
 
 
 def _locate_fault(
-    fault: CpuFault, loaded: _LoadedImage, layers: Sequence[Layer], sample: Sequence[bytes]
+    fault: CpuFault, loaded: _LoadedImage, layers: Sequence[TimedLayer], sample: Sequence[bytes]
 ) -> ModuleFailed:
     """Build the error for a module's CPU fault, re-running the sample to find the layer."""
     location = f"{fault.address:#x}"

@@ -14,9 +14,9 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.counters import choose_cycle_counter
 from tinymlaas.verify.probe import servers, signals
-from tinymlaas.verify.probe.board import Board
+from tinymlaas.verify.probe.board import ProbedBoard
 from tinymlaas.verify.probe.chips import find_chip_traits
-from tinymlaas.verify.probe.cortex_m import CortexM
+from tinymlaas.verify.probe.cortex_m import HaltedCortexM
 from tinymlaas.verify.probe.errors import BoardUnavailable, WrongBoard
 from tinymlaas.verify.probe.firmware_layout import FirmwareLayout
 from tinymlaas.verify.probe.flash import Flash
@@ -24,11 +24,11 @@ from tinymlaas.verify.probe.free_flash import FreeFlash
 from tinymlaas.verify.probe.placement import FreeRam
 from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
 from tinymlaas.verify.probe.riscv import RiscV
-from tinymlaas.verify.probe.servers import Server
+from tinymlaas.verify.probe.servers import DebugServer
 
 RESTORED = "the board was restored"
 _ADDRESS = re.compile(r"(?:tcp://)?(?:(\[[0-9A-Fa-f:.]+\]|[\w.-]*):)?(\d{1,5})", re.ASCII)
-_CORES = {CoreFamily.CORTEX_M: CortexM, CoreFamily.RV32: RiscV}
+_CORES = {CoreFamily.CORTEX_M: HaltedCortexM, CoreFamily.RV32: RiscV}
 
 
 @dataclass(frozen=True)
@@ -125,7 +125,7 @@ def check_target(target: CapabilityClass, profile: DeviceProfile | None = None) 
 @contextlib.contextmanager
 def connect(
     connection: ProbeSetup, target: CapabilityClass, profile: DeviceProfile | None = None
-) -> Iterator[Board]:
+) -> Iterator[ProbedBoard]:
     """Halt the board's core, and let its firmware go on when the context ends.
 
     Ctrl-C takes effect only after the board has been restored.
@@ -163,7 +163,7 @@ def connect(
                 free = FreeFlash(connection.flash_range, connection.firmware)
                 flash = Flash(remote, server, target, chip.erased, free, connection.warn)
             ram = FreeRam(connection.ram, connection.firmware, chip.shared_ram)
-            yield Board(connection.name, core, flash, ram, connection.timeout)
+            yield ProbedBoard(connection.name, core, flash, ram, connection.timeout)
         except Disconnected as error:
             raise BoardUnavailable(
                 f"the debug server of {connection.name} was lost ({error}): reset the board if "
@@ -196,8 +196,8 @@ def _connect(
         ) from None
 
 
-def _resume_and_detach(remote: GdbClient, server: Server | None) -> None:
+def _resume_and_detach(remote: GdbClient, server: DebugServer | None) -> None:
     with contextlib.suppress(Disconnected, GdbError):
-        if server is Server.OPENOCD:  # it leaves the core halted when a debugger detaches
+        if server is DebugServer.OPENOCD:  # it leaves the core halted when a debugger detaches
             remote.monitor("resume")
         remote.detach()

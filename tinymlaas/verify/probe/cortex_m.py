@@ -60,7 +60,7 @@ _SPECIAL = {
 }
 
 
-class CortexM(HaltedCore):
+class HaltedCortexM(HaltedCore):
     """A Cortex-M of any architecture from ARMv6-M on."""
 
     stub = stub_code.ARM

@@ -15,7 +15,7 @@ from tinymlaas.verify.probe.errors import BoardError, BoardNeedsReset, BoardUnav
 from tinymlaas.verify.probe.free_flash import FreeFlash
 from tinymlaas.verify.probe.placement import address_ranges, round_up
 from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
-from tinymlaas.verify.probe.servers import Server, pyocd_erase_mode
+from tinymlaas.verify.probe.servers import DebugServer, pyocd_erase_mode
 
 # It stands in place of the signature, so that an image that a lost run has left can be recognised.
 _MARK = b"tinymlaas: a temporary image, which may be erased".ljust(image.SIGNATURE_BYTES, b"\0")
@@ -60,7 +60,7 @@ class Flash:
     def __init__(
         self,
         remote: GdbClient,
-        server: Server | None,
+        server: DebugServer | None,
         target: CapabilityClass,
         erased: bytes | None,
         free: FreeFlash,
@@ -95,7 +95,9 @@ class Flash:
                 f"{server} does not know this chip's flash, so nothing was written: name the chip "
                 "with --probe-target, or leave --flash out to run from RAM"
             )
-        if server is Server.PYOCD:  # one that the user has started may be set to erase the chip
+        if (
+            server is DebugServer.PYOCD
+        ):  # one that the user has started may be set to erase the chip
             remote.monitor("set option chip_erase=sector")
             if pyocd_erase_mode(remote) != "sector":
                 raise BoardUnavailable("pyOCD would erase the whole chip: start it with -e sector")
@@ -202,7 +204,7 @@ class Flash:
         try:
             with self._remote.suspend_cancellation():
                 with contextlib.suppress(GdbError):  # reading back decides
-                    if self._server is Server.PYOCD:  # it answers vFlashErase and does nothing
+                    if self._server is DebugServer.PYOCD:  # it answers vFlashErase and does nothing
                         self._remote.monitor(f"erase {span.start:#x} {len(sectors)}")
                     else:  # it erases at once; 0.12 crashes on vFlashDone with nothing to write
                         self._remote.erase_flash(span.start, len(span))

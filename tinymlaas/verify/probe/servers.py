@@ -82,18 +82,18 @@ _ADVICE = (
 )
 
 
-class Server(StrEnum):
+class DebugServer(StrEnum):
     """The debug servers whose ``monitor`` commands we know: pyOCD and OpenOCD."""
 
     PYOCD = "pyOCD"
     OPENOCD = "OpenOCD"
 
 
-def identify_server(remote: GdbClient) -> Server | None:
+def identify_server(remote: GdbClient) -> DebugServer | None:
     """Detect whether the GDB server is pyOCD or OpenOCD, using only read-only commands."""
     if "Open On-Chip Debugger" in remote.monitor("version"):
-        return Server.OPENOCD
-    return Server.PYOCD if pyocd_erase_mode(remote) else None
+        return DebugServer.OPENOCD
+    return DebugServer.PYOCD if pyocd_erase_mode(remote) else None
 
 
 def pyocd_erase_mode(remote: GdbClient) -> str | None:
@@ -164,21 +164,23 @@ def run_debug_server(
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(guardian.scratch_folder("probe"))
 
-        def start(server: Server, command: list[str], cwd: Path | None) -> int:
+        def start(server: DebugServer, command: list[str], cwd: Path | None) -> int:
             return stack.enter_context(_launch(server, command, cwd, folder / "log", checkpoint))
 
         if pyocd is None:
             command = _openocd_command(scripts, board, for_pyocd=for_pyocd, named=bool(names))
             arguments = openocd_arguments(command[1:], probe_id, flash=flash)
-            port = start(Server.OPENOCD, [command[0], *arguments], None)
+            port = start(DebugServer.OPENOCD, [command[0], *arguments], None)
         else:
             name = names[0] if names else PYOCD_TARGETS.get(board.mcu if board else "")
             try:  # in an empty folder, since pyOCD runs a script that it finds where it starts
-                port = start(Server.PYOCD, pyocd + pyocd_arguments(name, probe_id), folder)
+                port = start(DebugServer.PYOCD, pyocd + pyocd_arguments(name, probe_id), folder)
             except _UnknownChip:
                 if flash or names:
                     raise
-                port = start(Server.PYOCD, pyocd + pyocd_arguments(_ANY_CORTEX_M, probe_id), folder)
+                port = start(
+                    DebugServer.PYOCD, pyocd + pyocd_arguments(_ANY_CORTEX_M, probe_id), folder
+                )
         yield port
 
 
@@ -212,7 +214,11 @@ class _UnknownChip(BoardUnavailable):
 
 @contextlib.contextmanager
 def _launch(
-    server: Server, command: list[str], cwd: Path | None, log: Path, checkpoint: Callable[[], None]
+    server: DebugServer,
+    command: list[str],
+    cwd: Path | None,
+    log: Path,
+    checkpoint: Callable[[], None],
 ) -> Iterator[int]:
     # In a group of its own, or Ctrl-C would end the server before we have restored the board.
     with log.open("wb") as sink:
@@ -228,7 +234,7 @@ def _launch(
     with guardian.guard_process_group(process.pid):
         try:
             yield _wait_for_port(server, process, log, checkpoint)
-            if server is Server.PYOCD:  # it lets the core run, and then ends by itself
+            if server is DebugServer.PYOCD:  # it lets the core run, and then ends by itself
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     process.wait(_END_SECONDS)
         except BaseException:
@@ -245,7 +251,7 @@ def _launch(
 
 
 def _wait_for_port(
-    server: Server, process: subprocess.Popen[bytes], log: Path, checkpoint: Callable[[], None]
+    server: DebugServer, process: subprocess.Popen[bytes], log: Path, checkpoint: Callable[[], None]
 ) -> int:
     deadline = time.monotonic() + _START_SECONDS
     while True:
@@ -261,7 +267,7 @@ def _wait_for_port(
         time.sleep(0.05)
 
 
-def explain_start_failure(server: Server, log: str) -> BoardUnavailable:
+def explain_start_failure(server: DebugServer, log: str) -> BoardUnavailable:
     """Turn the `log` of a debug server that failed to start into an error with advice."""
     if chip := _UNKNOWN_TARGET.search(log):
         return _UnknownChip(

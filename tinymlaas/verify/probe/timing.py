@@ -26,7 +26,7 @@ _SLACK_CYCLES = 100
 
 
 @dataclass(frozen=True)
-class Layer:
+class TimedLayer:
     """One layer of a module, and where its code begins.
 
     `entries` are the addresses of the layer's function, or its offsets in the image. There are
@@ -38,7 +38,7 @@ class Layer:
     entries: tuple[int, ...]
     repeated: bool = False
 
-    def relocate(self, distance: int) -> Layer:
+    def relocate(self, distance: int) -> TimedLayer:
         """Return the layer with its entry points relocated from image offsets by `distance`."""
         return replace(self, entries=tuple(entry + distance for entry in self.entries))
 
@@ -130,7 +130,7 @@ class Stopwatch:
         return self._net_cycles(self._time_checked_call(function, argument))
 
     def time_layer_calls(
-        self, function: int, argument: int, layers: Sequence[Layer]
+        self, function: int, argument: int, layers: Sequence[TimedLayer]
     ) -> list[tuple[int, TimedCall]]:
         """Run one inference on the board, and return the index and timing of each layer call."""
         return self._core.measure_layers(
@@ -218,7 +218,11 @@ class Stopwatch:
         return self._net_cycles(cold), cycles
 
     def time_layers(
-        self, function: int, argument: int, prepare: Callable[[], None], layers: Sequence[Layer]
+        self,
+        function: int,
+        argument: int,
+        prepare: Callable[[], None],
+        layers: Sequence[TimedLayer],
     ) -> tuple[MeasuredLayer, ...]:
         """Return the cycles of each layer; nothing, with a remark, if they cannot be timed."""
 
@@ -248,7 +252,7 @@ def _counts_differ(count: int, other: int, share: float) -> bool:
     return abs(other - count) > share * count + _SLACK_CYCLES
 
 
-def _breakpoints(layers: Sequence[Layer], latest: int | None) -> Mapping[int, int]:
+def _breakpoints(layers: Sequence[TimedLayer], latest: int | None) -> Mapping[int, int]:
     """Return the breakpoints for the layers that may run after the layer `latest`.
 
     Each address maps to its layer's index. Code in flash needs hardware breakpoints, of which a

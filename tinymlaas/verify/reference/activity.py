@@ -23,7 +23,7 @@ _ALL_CHANNELS = 0.25  # the weight of a whole tensor's saturation, beside that o
 
 
 @dataclass(frozen=True)
-class Watch:
+class WatchedTensors:
     """The intermediate tensors that the search for test inputs observes.
 
     Attributes:
@@ -37,7 +37,9 @@ class Watch:
     channel_axis: int = -1
 
     @staticmethod
-    def choose(summary: ModelSummary, places: Sequence[Place], tensors: Sequence[Array]) -> Watch:
+    def choose(
+        summary: ModelSummary, places: Sequence[Place], tensors: Sequence[Array]
+    ) -> WatchedTensors:
         """Choose which of a model's tensors (`places`) to observe; `tensors` are example values."""
         numeric = [
             (place, tensor.size)
@@ -59,11 +61,15 @@ class Watch:
         stride = max(len(numeric) // _MAX_TENSORS, sum(n for _, n in numeric) // _MAX_ELEMENTS) + 1
         spread = [place for place, size in numeric[::stride] if size <= _MAX_ELEMENTS]
         axis = 1 if summary.format is ModelFormat.ONNX else -1
-        return Watch((*logits, *spread), 0 if logits else None, axis)
+        return WatchedTensors((*logits, *spread), 0 if logits else None, axis)
 
-    def only_logits(self) -> Watch:
+    def only_logits(self) -> WatchedTensors:
         """Return a copy that observes only the logits, which is cheap enough for long sequences."""
-        return Watch() if self.logits is None else Watch((self.places[self.logits],), 0)
+        return (
+            WatchedTensors()
+            if self.logits is None
+            else WatchedTensors((self.places[self.logits],), 0)
+        )
 
     def measure_activity(self, tensors: Sequence[Array]) -> Array:
         """Return a coverage vector for one input, from its observed `tensors`.

@@ -22,7 +22,7 @@ from tinymlaas.models.reference import Place, Reference, list_places
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stack
 from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.activity import Watch
+from tinymlaas.verify.reference.activity import WatchedTensors
 from tinymlaas.verify.reference.decisions import classify, guess_scores_output
 from tinymlaas.verify.reference.front_ends import make_signals
 from tinymlaas.verify.reference.hints import Hints, Tracer
@@ -180,7 +180,7 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
         files.summary, find_input_hints(files), non_negative=non_negative
     )
     runner = _ReferenceRunner(files, hop_generator, samples[0], effort, sequence=True)
-    watch = runner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
+    watch = runner.choose_watch(samples[0]).only_logits() if stream.state else WatchedTensors()
     if watch.logits is not None:  # a detector's state averages independent inputs away
         episodes = SequenceSearch(
             files.summary, hop_generator, runner.open_fastest(watch.places).run
@@ -324,17 +324,17 @@ class _ReferenceRunner:
                 return False
         return True
 
-    def choose_watch(self, sample: Sample) -> Watch:
+    def choose_watch(self, sample: Sample) -> WatchedTensors:
         """Return the tensors that guide a search; none if the reference cannot keep them."""
         summary = self._files.summary
         if not self._both or summary.trees is not None:
-            return Watch()
+            return WatchedTensors()
         places = list_places(self._files.static, summary.format)[-_MAX_WATCHABLE:]
         try:
             tensors = self.open_fastest(places).run(sample)[len(summary.outputs) :]
         except (Rejection, ValueError):  # for example a sequence of tensors
-            return Watch()
-        return Watch.choose(summary, places, tensors)
+            return WatchedTensors()
+        return WatchedTensors.choose(summary, places, tensors)
 
     def _run_with_inner_tensors(
         self, samples: Sequence[Sample]

@@ -13,8 +13,8 @@ from tinymlaas.contract.models.model import QUANTISED_TYPES, ModelFormat, ModelS
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.operators import traits
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.integer_interpreter.interpreter import NAME, Interpreter
-from tinymlaas.models.integer_interpreter.reader import Kernel, Node
+from tinymlaas.models.integer_interpreter.interpreter import NAME, IntegerInterpreter
+from tinymlaas.models.integer_interpreter.reader import DeclaredOperator, Kernel
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
@@ -64,7 +64,7 @@ def choose_reference_type(summary: ModelSummary) -> DType:
     return summary.dtype
 
 
-class MixedReference(Interpreter):
+class MixedReference(IntegerInterpreter):
     """Our interpreter of integer models, with LiteRT for each operator that it lacks.
 
     `delegated` has LiteRT's interpreters, by the index of their operator.
@@ -95,7 +95,7 @@ class MixedReference(Interpreter):
             if any(tensor and tensor.variable for tensor in self._graphs[0].nodes[layer].inputs):
                 reference.reset()
 
-    def _prepare(self, node: Node) -> Kernel:
+    def _prepare(self, node: DeclaredOperator) -> Kernel:
         if not self._layers:
             self._layers = {id(graph_node): n for n, graph_node in enumerate(self._graphs[0].nodes)}
         if id(node) not in self._layers:  # a loop is delegated whole, or not at all

@@ -302,9 +302,9 @@ def _load_in_float64(data: bytes, summary: ModelSummary, *, saturates: bool) -> 
     if summary.format is ModelFormat.ONNX:
         from tinymlaas.verify.reference.float64 import onnx_model
 
-        compute = onnx_model.Interpreter(data).run
+        compute = onnx_model.Float64OnnxInterpreter(data).run
     else:
         from tinymlaas.verify.reference.float64 import tflite_model
 
-        compute = tflite_model.Interpreter(data, saturates=saturates).run
+        compute = tflite_model.Float64TfliteInterpreter(data, saturates=saturates).run
     return lambda inputs: compute([*map(widen, inputs)])

@@ -22,7 +22,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_limits import has_huge_values
 from tinymlaas.models.numerics import compare, is_discrete, is_within, tolerances
 from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.activity import Watch, pick_by_coverage
+from tinymlaas.verify.reference.activity import WatchedTensors, pick_by_coverage
 from tinymlaas.verify.reference.decisions import (
     classify,
     dequantise,
@@ -42,7 +42,7 @@ _SATURATING_STEPS = 160
 _MAX_SWEPT = 256
 _FEW_CLASSES = 16  # a longer output without a softmax is seldom a row of logits
 _OUTPUT_WEIGHT = 2  # of new outputs, beside 1 for the channels of a tensor
-_NOTHING_WATCHED = Watch()
+_NOTHING_WATCHED = WatchedTensors()
 _MAX_WATCHED_ELEMENTS = 64  # elements of each output
 _BISECTION_STEPS = 4
 # With this ratio of range to magnitude, an output's tolerance is only eight ULPs of a float.
@@ -56,7 +56,7 @@ class Trial:
     """A candidate test input, as a flat vector and as input tensors, and the model's outputs.
 
     `winner` is its class, which may have a `clear` lead.
-    See `class_margins` and `Watch.measure_activity` for the rest.
+    See `class_margins` and `WatchedTensors.measure_activity` for the rest.
     """
 
     point: Array
@@ -89,7 +89,7 @@ class InputSearch:
         summary: ModelSummary,
         drawing: InputGenerator,
         run: Run,
-        watch: Watch = _NOTHING_WATCHED,
+        watch: WatchedTensors = _NOTHING_WATCHED,
     ) -> None:
         """Draw candidates from `drawing`; `run` returns outputs and the tensors of `watch`."""
         self._summary = summary

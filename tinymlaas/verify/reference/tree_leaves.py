@@ -16,7 +16,7 @@ from itertools import accumulate
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree, nodes
+from tinymlaas.models.trees import Branch, Ensemble, Tree, VotingLeaf, nodes
 from tinymlaas.verify.reference.hints import AffineTensor, PartialInput, Tracer
 
 _MAX_STEPS = 1_250_000  # nodes visited for the leaves, and again for the thresholds
@@ -149,7 +149,7 @@ class _TreeSearch:
 
     def _build(self, tree: Tree, box: Box, *, by_numbers: bool) -> _Node:
         """Return the part of `tree` that inputs in `box` reach, without NaN if `by_numbers`."""
-        if isinstance(tree, Leaf):
+        if isinstance(tree, VotingLeaf):
             return _Node(tree, open_leaves=int(by_numbers))
         feature = tree.feature
         values = self._values[tree.feature]
@@ -189,7 +189,7 @@ class _TreeSearch:
     def _children(self, node: _Node, narrowed: Box, box: Box) -> list[tuple[_Node, Box]]:
         """Return the children that an input in `box` and `narrowed` reaches, and with what."""
         self._steps += 1
-        if isinstance(branch := node.tree, Leaf):
+        if isinstance(branch := node.tree, VotingLeaf):
             return []
         allowed = narrowed.get(branch.feature) or box[branch.feature]
         left = allowed & self._left_mask(branch)
@@ -219,7 +219,7 @@ class _TreeSearch:
         pending = [([root], Box())] if root.open_leaves else []
         while pending:
             path, narrowed = pending.pop()
-            if isinstance(path[-1].tree, Leaf):
+            if isinstance(path[-1].tree, VotingLeaf):
                 for node in path:
                     node.open_leaves -= 1
                 box |= narrowed
@@ -270,7 +270,7 @@ class _TreeSearch:
 
         Most leaves of a forest vote for one class, so the two sides often agree by chance.
         """
-        if isinstance(branch := node.tree, Leaf):
+        if isinstance(branch := node.tree, VotingLeaf):
             return None
         if not (narrowed.get(branch.feature) or box[branch.feature]) >> bit & 1:
             return None
@@ -284,7 +284,7 @@ class _TreeSearch:
                     return None
         return None
 
-    def _walk(self, tree: Tree, narrowed: Box, box: Box) -> Iterator[tuple[Leaf, Box]]:
+    def _walk(self, tree: Tree, narrowed: Box, box: Box) -> Iterator[tuple[VotingLeaf, Box]]:
         """Yield the leaves of `tree` that an input in `box` and `narrowed` reaches, and with what.
 
         It reads the trees themselves: a value on the wrong side of a threshold reaches leaves
@@ -294,7 +294,7 @@ class _TreeSearch:
         while pending:
             self._steps += 1
             tree, narrowed = pending.pop()
-            if isinstance(tree, Leaf):
+            if isinstance(tree, VotingLeaf):
                 yield tree, narrowed
                 continue
             allowed = narrowed.get(tree.feature) or box[tree.feature]

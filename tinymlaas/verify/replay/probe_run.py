@@ -18,14 +18,14 @@ from tinymlaas.targets import speed
 from tinymlaas.targets.cores import record_of
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.harness_streams import Sample
-from tinymlaas.verify.probe.board import Board
-from tinymlaas.verify.probe.timing import Layer
+from tinymlaas.verify.probe.board import ProbedBoard
+from tinymlaas.verify.probe.timing import TimedLayer
 from tinymlaas.verify.replay.archive_run import verify_golden
 from tinymlaas.verify.run_job import RunResult
 
 
 def run_image(
-    board: Board,
+    board: ProbedBoard,
     archive: Archive,
     image: Image,
     samples: Sequence[Sample],
@@ -39,7 +39,7 @@ def run_image(
     """Run `samples` on `board`, and reset the module before those with the numbers `resets`.
 
     With `device`, the measurement has the modelled cycles too. `entries` are where the layers begin
-    in the image; with `profile` each is timed. Raises as `Board.run` does.
+    in the image; with `profile` each is timed. Raises as `ProbedBoard.run` does.
     """
     manifest = archive.manifest
     work = read_cycle_counts(archive)
@@ -49,7 +49,7 @@ def run_image(
     layers = []
     if work is not None and entries:
         layers = [
-            Layer(layer.operator, offsets, repeated=layer.calls > 1)
+            TimedLayer(layer.operator, offsets, repeated=layer.calls > 1)
             for layer, offsets in zip(work.layers, entries, strict=True)
         ]
     expected = None
@@ -95,7 +95,7 @@ def run_image(
 
 
 def verify_image(
-    board: Board,
+    board: ProbedBoard,
     archive: Archive,
     image: Image,
     *,

@@ -106,7 +106,7 @@ def address_of(function: Any) -> ctypes.c_void_p:
     return ctypes.cast(function, ctypes.c_void_p)
 
 
-class Machine:
+class EmulatedCore:
     """A core with its memory and hooks, after a reset. Subclasses know the architecture."""
 
     ARCHITECTURE: tuple[int, int]
@@ -233,7 +233,7 @@ class Machine:
         raise NotImplementedError
 
 
-class CortexM(Machine):
+class EmulatedCortexM(EmulatedCore):
     """A Cortex-M; see "Exception entry behavior" in the Armv7-M Architecture Reference Manual."""
 
     # With UC_MODE_MCLASS, Unicorn would take a Cortex-M33 whatever the model.
@@ -279,7 +279,7 @@ class CortexM(Machine):
         return self._read_words(self.origin + 4 * self.HARD_FAULT, 1)[0]
 
 
-class Rv32(Machine):
+class EmulatedRv32(EmulatedCore):
     """An RV32 in machine mode; see `mcause` in the RISC-V privileged specification."""
 
     ARCHITECTURE = uc.UC_ARCH_RISCV, uc.UC_MODE_RISCV32
@@ -314,7 +314,7 @@ class Rv32(Machine):
 
 def main() -> int:
     """Run the firmware, and then once more for its trace if that is wanted."""
-    kind, constants = (CortexM, arm) if SETTINGS["thumb"] else (Rv32, riscv)
+    kind, constants = (EmulatedCortexM, arm) if SETTINGS["thumb"] else (EmulatedRv32, riscv)
     hooks = ctypes.CDLL(os.path.abspath(SETTINGS["hooks"]))
     flash = read_flash(SETTINGS["program"], SETTINGS["flash"][0])
     cpu = getattr(constants, SETTINGS["cpu"])

@@ -15,7 +15,7 @@ _log = logging.getLogger("tinymlaas.access")
 
 
 @dataclass
-class Entry:
+class AccessLogEntry:
     """The details of one HTTP API request that are collected for the access log."""
 
     scope: Scope

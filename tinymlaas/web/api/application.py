@@ -29,19 +29,26 @@ from tinymlaas.web.api import (
     testing_routes,
     webhook_routes,
 )
-from tinymlaas.web.api.access_log import Entry
+from tinymlaas.web.api.access_log import AccessLogEntry
 from tinymlaas.web.api.bodies import BodyReader
 from tinymlaas.web.api.document import document
 from tinymlaas.web.api.errors import JSON, HttpError, as_http_error, error_answer
 from tinymlaas.web.api.grant import BadToken, Grant
 from tinymlaas.web.api.oidc import OidcVerifier
-from tinymlaas.web.api.routing import CONTEXT, History, RequestContext, Route, Services, respond
+from tinymlaas.web.api.routing import (
+    CONTEXT,
+    ApiServices,
+    History,
+    RequestContext,
+    ScopedRoute,
+    respond,
+)
 from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, parse_bearer_token
 from tinymlaas.web.status.asgi import STOPPING, RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.reverse_proxy import PREFIX, is_proxied
-from tinymlaas.webhooks.registry import Registry
+from tinymlaas.webhooks.registry import WebhookRegistry
 
 ROUTERS = (
     job_routes.router,
@@ -55,7 +62,7 @@ ROUTERS = (
     webhook_routes.router,
 )
 OPERATIONS = tuple(
-    route for router in ROUTERS for route in router.routes if isinstance(route, Route)
+    route for router in ROUTERS for route in router.routes if isinstance(route, ScopedRoute)
 )
 DOCUMENT = "/v1/openapi.json"
 # The limits on concurrent requests. One that waits for a job or follows it holds a thread.
@@ -100,7 +107,7 @@ class Api:
         self._providers = OidcVerifier()
         self._oidc_limiter = RequestLimiter(_OIDC_THREADS)
         self._answered = answered
-        self._services: Services | None = None
+        self._services: ApiServices | None = None
         self._limiter = RequestLimiter(REQUESTS)
         self._tenant_limiters: dict[str, RequestLimiter] = {}
         self._bodies = BodyReader()
@@ -117,15 +124,15 @@ class Api:
         client_of: Callable[[str], Client],
         records: Records,
         history: History,
-        webhooks: Registry | None = None,
+        webhooks: WebhookRegistry | None = None,
     ) -> None:
         """Start serving API requests, with a client per tenant and stored files from `records`."""
-        self._services = Services(client_of, records, history, webhooks)
+        self._services = ApiServices(client_of, records, history, webhooks)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         headers = Headers(scope=scope)
-        visit = Entry(scope)
+        visit = AccessLogEntry(scope)
 
         async def sent(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -166,7 +173,9 @@ class Api:
             invalid = {_CHALLENGE: f'{_BEARER}, error="invalid_token"'}  # RFC 6750, 3.1
             raise HttpError(HTTPStatus.UNAUTHORIZED, *error.reasons, headers=invalid) from None
 
-    async def _answer(self, visit: Entry, headers: Headers, receive: Receive, send: Send) -> None:
+    async def _answer(
+        self, visit: AccessLogEntry, headers: Headers, receive: Receive, send: Send
+    ) -> None:
         """Authenticate a request, and route it within the limits of its tenant and of the API."""
         scope = visit.scope
         path = scope["path"]

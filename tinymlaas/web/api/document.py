@@ -11,13 +11,13 @@ from fastapi.openapi.utils import get_openapi
 
 from tinymlaas import __version__
 from tinymlaas.web.api.bodies import FORM, file_fields
-from tinymlaas.web.api.routing import Route
+from tinymlaas.web.api.routing import ScopedRoute
 
 _CONDITIONS = ("not", "if", "then", "else", "dependentSchemas")
 _BINARY = {"type": "string", "format": "binary", "contentMediaType": "application/octet-stream"}
 
 
-def document(operations: Sequence[Route]) -> dict[str, Any]:
+def document(operations: Sequence[ScopedRoute]) -> dict[str, Any]:
     """Return the OpenAPI document that describes the HTTP API's `operations`."""
     api = get_openapi(
         title="tinymlaas",

@@ -16,7 +16,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.module import image
 from tinymlaas.module.exports import micropython
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, find_build_systems
 from tinymlaas.module.micropython_glue import Glue
 from tinymlaas.outputs.exporting import pack_as_file
@@ -38,7 +38,7 @@ router = make_router("jobs")
 
 class _Release(Model):
     version: Annotated[str, Field(pattern=r"^v?((0|[1-9][0-9]{0,8})\.){2}(0|[1-9][0-9]{0,8})$")] = (
-        Metadata.version
+        PackageMetadata.version
     )
     license: Annotated[str, Field(pattern=r"^([A-Za-z0-9][A-Za-z0-9.+-]{0,79})?$")] = ""
 
@@ -61,7 +61,7 @@ def get_export(
     build_system, *extra_systems = find_build_systems([system])
     if extra_systems:
         raise UsageError("ask for one export at a time: name a single build system")
-    release = Metadata(query.version.removeprefix("v"), query.license or None)
+    release = PackageMetadata(query.version.removeprefix("v"), query.license or None)
     if not _packing.acquire(timeout=_WAIT_SECONDS):
         raise Busy
     try:
@@ -80,7 +80,7 @@ def get_export(
 
 
 def _make_micropython_files(
-    call: Call, module: VerifiedModule, release: Metadata
+    call: Call, module: VerifiedModule, release: PackageMetadata
 ) -> dict[str, bytes]:
     """Pack the machine code that a worker has linked and signed; a scheduler has no compiler."""
     micropython.check_exportable(module.archive)

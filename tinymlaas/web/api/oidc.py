@@ -17,7 +17,7 @@ from typing import Any
 import jwt
 
 from tinymlaas.client.http.tokens import token_source
-from tinymlaas.client.opener import Unreachable, open_url
+from tinymlaas.client.opener import IncompleteAnswer, open_url
 from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
@@ -181,7 +181,7 @@ def _fetch_json(url: str, rule: OidcRule) -> Any:
     try:
         with open_url(route, "GET", url, headers, timeout=_TIMEOUT_SECONDS) as answer:
             body = answer.read(_MAX_DOCUMENT_BYTES)
-    except Unreachable as error:
+    except IncompleteAnswer as error:
         raise OSError(f"{route.origin} cannot be reached: {error}") from None
     if answer.status < HTTPStatus.MULTIPLE_CHOICES:
         return json.loads(body)

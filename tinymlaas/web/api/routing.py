@@ -35,7 +35,7 @@ from tinymlaas.web.api.grant import Grant
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import HttpResponse
 from tinymlaas.web.status.records import Records
-from tinymlaas.webhooks.registry import Registry
+from tinymlaas.webhooks.registry import WebhookRegistry
 
 T = TypeVar("T")
 EVENTS = "text/event-stream"
@@ -76,13 +76,13 @@ class History(Protocol):
 
 
 @dataclass(frozen=True)
-class Services:
+class ApiServices:
     """What the API's routes use: a client factory, stored files, job history and webhooks."""
 
     client_of: Callable[[str], Client]
     records: Records
     history: History
-    webhooks: Registry | None = None
+    webhooks: WebhookRegistry | None = None
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,7 @@ class RequestContext:
     # Whether the method is HEAD, which is routed as GET.
     head_only: bool
     # What the routes reach the farm through.
-    services: Services | None
+    services: ApiServices | None
     # The farm's keyring file.
     keyring: Path | None
     # Reads the request's body.
@@ -132,7 +132,7 @@ class RequestContext:
         return result.result() if result.done() else None
 
     @property
-    def farm(self) -> Services:
+    def farm(self) -> ApiServices:
         """The farm's services for a route. Raises RetryableFailure while the scheduler starts."""
         if self.services is None:
             raise RetryableFailure("the scheduler is waiting for RabbitMQ and the store")
@@ -174,7 +174,7 @@ class _ParsedBodyRequest(Request):
         return self._fields
 
 
-class Route(APIRoute):
+class ScopedRoute(APIRoute):
     """An API route that requires the scope named by its tag, and limits its request's body.
 
     The first line of the endpoint's docstring is its OpenAPI summary.
@@ -246,7 +246,7 @@ def make_router(area: str | None) -> APIRouter:
     Without an area, any token will do.
     """
     assert area is None or area in AREAS  # noqa: S101 - else no token has its scopes
-    return APIRouter(route_class=Route, tags=[area] if area else [], responses=_ERRORS)
+    return APIRouter(route_class=ScopedRoute, tags=[area] if area else [], responses=_ERRORS)
 
 
 def media_type_arguments(*kinds: str) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from tinymlaas.contract.webhooks import (
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.routing import Call, RequestContext, as_json, make_router
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE
-from tinymlaas.webhooks.registry import Registry, TooManySecrets, TooManyWebhooks
+from tinymlaas.webhooks.registry import TooManySecrets, TooManyWebhooks, WebhookRegistry
 
 router = make_router("webhooks")
 _SCOPE_OF_EVENT = {WebhookType.JOB_ENDED: "jobs:read", WebhookType.ROLLOUT_ENDED: "rollouts:read"}
@@ -115,7 +115,7 @@ def list_webhook_deliveries(call: Call, id: str, query: Annotated[_Listing, Quer
     return as_json(DeliveryList(deliveries=tuple(deliveries)))
 
 
-def _registry(call: RequestContext) -> Registry:
+def _registry(call: RequestContext) -> WebhookRegistry:
     if call.farm.webhooks is None:
         reason = f"webhooks are off: the farm's operator must set {HOSTS_VARIABLE}"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)

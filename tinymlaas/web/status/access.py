@@ -84,7 +84,7 @@ def from_environment(environment: Mapping[str, str]) -> AccessSettings | None:
     return AccessSettings(token, header.lower(), tuple(networks)) if token or header else None
 
 
-class Guard:
+class VisitorGuard:
     """Authenticates visitors; secrets are compared in constant time."""
 
     def __init__(self, access: AccessSettings, now: Callable[[], float] = time.time) -> None:

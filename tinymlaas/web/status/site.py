@@ -46,7 +46,9 @@ Facts = dict[str, Any]
 class StatusSite:
     """The status page; `answer` may be called by many threads."""
 
-    def __init__(self, guard: access.Guard, name: str, reads: Callable[[], Records | None]) -> None:
+    def __init__(
+        self, guard: access.VisitorGuard, name: str, reads: Callable[[], Records | None]
+    ) -> None:
         """Show pages to visitors that `guard` lets in; `name` is this process's.
 
         There is nothing to show without `reads`, and until `set_status_client` is called.

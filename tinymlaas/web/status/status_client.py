@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from tinymlaas.broker.listener import Listener
-from tinymlaas.broker.publisher import Message
+from tinymlaas.broker.publisher import OutgoingMessage
 from tinymlaas.broker.topology import STATUS_KEY, Names, sender_routing_key
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, StatusAsked
@@ -171,11 +171,15 @@ def _enforce_rate_limit(sent: deque[float], now: float) -> None:
     sent.append(now)
 
 
-class BrokerLink:
+class StatusBrokerLink:
     """The page's own connection to the broker, opened at the first visit."""
 
     def __init__(
-        self, url: str, names: Names, publish: Callable[[Message], None], ready: Callable[[], bool]
+        self,
+        url: str,
+        names: Names,
+        publish: Callable[[OutgoingMessage], None],
+        ready: Callable[[], bool],
     ) -> None:
         """Send with `publish` while it is `ready`; receive over a connection of our own.
 
@@ -210,5 +214,7 @@ class BrokerLink:
         if not self._listener.is_ready or not self._ready():
             return False
         reply = self._listener.queue
-        self._publish(Message(self._names.requests, key, body, lasting=False, reply_to=reply))
+        self._publish(
+            OutgoingMessage(self._names.requests, key, body, lasting=False, reply_to=reply)
+        )
         return True

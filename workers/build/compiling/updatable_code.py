@@ -13,7 +13,7 @@ from tinymlaas.contract.module.module_record import UpdatableCode
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models import class_names
 from tinymlaas.module.updatable import CONSTANTS_PATH, LAYOUT_PATH, compute_code_id
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 
 @dataclass(frozen=True)
@@ -25,8 +25,8 @@ class UpdatableParts:
 
 
 def split_off_weights(
-    output: Output, job: CandidateJob, model: bytes
-) -> tuple[Output, UpdatableParts | None]:
+    output: CompilerOutput, job: CandidateJob, model: bytes
+) -> tuple[CompilerOutput, UpdatableParts | None]:
     """Separate the weights layout and the constants from a compiler's `output`.
 
     Returns the remaining output, and those parts. The parts are None if the module is not
@@ -44,7 +44,7 @@ def split_off_weights(
     code_id = compute_code_id(compiled, output.files, job.task.target)
     members = {member: output.files[path] for member, path in paths.items()}
     extras = tuple(path for path in compiled.extras if path not in paths.values())
-    rest = Output(compiled.model_copy(update={"extras": extras}), output.files)
+    rest = CompilerOutput(compiled.model_copy(update={"extras": extras}), output.files)
     code = describe_code(
         code_id,
         job,

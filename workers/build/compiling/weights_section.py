@@ -7,7 +7,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 _FAMILIES = (CoreFamily.CORTEX_M, CoreFamily.RV32, CoreFamily.XTENSA)
 _HEADERS = ("_weights.h", "_npu_constants.h")
@@ -33,7 +33,7 @@ _WITH_CODE = f"""\
 """
 
 
-def place_weights(output: Output, task: CompileTask) -> Output:
+def place_weights(output: CompilerOutput, task: CompileTask) -> CompilerOutput:
     """Return a compiler's `output` with the arrays of its weights' headers in the task's section.
 
     Raises:
@@ -57,7 +57,7 @@ def place_weights(output: Output, task: CompileTask) -> Output:
     if not placed or (compiled.weight_bytes and not moved):
         raise UnsupportedModel("cannot place its weights: --weights-section needs another compiler")
     notes = (*compiled.notes, f"have your linker put the section {section} into flash")
-    return Output(compiled.model_copy(update={"notes": notes}), {**output.files, **placed})
+    return CompilerOutput(compiled.model_copy(update={"notes": notes}), {**output.files, **placed})
 
 
 def _keep_with_code(header: bytes) -> bytes:

@@ -9,7 +9,7 @@ from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.contract.tensors import DType
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 
 def network_only_task(task: CompileTask) -> CompileTask:
@@ -36,7 +36,7 @@ def decline_lost_state(summary: ModelSummary) -> None:
         )
 
 
-def add_features_and_streaming(network: Output, task: CompileTask) -> Output:
+def add_features_and_streaming(network: CompilerOutput, task: CompileTask) -> CompilerOutput:
     """Add the feature extraction and streaming of `task` around a compiled plain `network`.
 
     Raises:
@@ -46,7 +46,7 @@ def add_features_and_streaming(network: Output, task: CompileTask) -> Output:
     wrapped_parts = sandbox.call(
         wrap_in_sandbox, network.compiled, network.files, task, step=WorkKind.COMPILE, what=activity
     )
-    return Output(*wrapped_parts)
+    return CompilerOutput(*wrapped_parts)
 
 
 def wrap_in_sandbox(network: Compiled, files: Files, task: CompileTask) -> tuple[Compiled, Files]:

@@ -19,7 +19,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 
 
-class Comparison(Model):
+class StoredComparison(Model):
     """The stored result of a comparison."""
 
     compared_samples: int
@@ -27,7 +27,7 @@ class Comparison(Model):
 
 def compare_with_conversion(
     work: CompareTask, load: Callable[[ModelFile], UserFile], tools: BuildTools
-) -> Comparison:
+) -> StoredComparison:
     """Return on how many of the task's samples the model and its conversion agree.
 
     Raises:
@@ -38,7 +38,7 @@ def compare_with_conversion(
         map(load, work.samples), work.sensor, work.shapes, work.features, work.stream
     )
     if not samples.files:
-        return Comparison(compared_samples=0)
+        return StoredComparison(compared_samples=0)
     tools.progress.stage("model", "comparing on your samples")
     with guardian.scratch_folder("compare") as scratch:
         count = sandbox.call(
@@ -51,4 +51,4 @@ def compare_with_conversion(
             preload=TENSORFLOW_MODULES,
         )
     tools.progress.end("model", "compared")
-    return Comparison(compared_samples=count)
+    return StoredComparison(compared_samples=count)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compression import sandboxed
-from tinymlaas.compression.request import Request
+from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -58,7 +58,7 @@ def compress_model(
         )
     with guardian.scratch_folder("compress") as scratch:
         log = scratch / "log"
-        request = Request(
+        request = CompressionRequest(
             model.data or b"",
             model.name,
             calibration.whole(),

@@ -54,8 +54,8 @@ from tinymlaas.quantise.calibration import (
     load_calibration,
 )
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
-from tinymlaas.quantise.from_onnx import OnnxModel
-from tinymlaas.quantise.from_tflite import TfliteModel
+from tinymlaas.quantise.from_onnx import FloatOnnxModel
+from tinymlaas.quantise.from_tflite import FloatTfliteModel
 from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
 from tinymlaas.quantise.integer_model import (
     Samples,
@@ -92,14 +92,14 @@ _HINT_ERROR_RATIO = 0.7
 
 
 _SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
-    FloatFormat.ONNX: OnnxModel,
-    FloatFormat.TFLITE: TfliteModel,
+    FloatFormat.ONNX: FloatOnnxModel,
+    FloatFormat.TFLITE: FloatTfliteModel,
     FloatFormat.KERAS: ConvertedModel,
 }
 
 
 @dataclass(frozen=True)
-class Request:
+class QuantisationRequest:
     """A quantisation request: the float model, the calibration samples and the options.
 
     Attributes:
@@ -200,7 +200,7 @@ class Request:
         )
 
 
-def quantise(request: Request, scratch: Path) -> Quantised:
+def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
     """Quantise a float model to integer TFLite; the same request gives the same bytes.
 
     This runs inside the sandbox.
@@ -215,7 +215,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     data, notes = choose_signature(request.model, source, request.signature)
     load = _SOURCES[source]
     if request.int8_weights and source is FloatFormat.TFLITE:
-        load = partial(TfliteModel, needs_graph=False)
+        load = partial(FloatTfliteModel, needs_graph=False)
     model = load(data, request.model_name, request.shapes or {}, scratch)
     model.boundary = model.boundary.with_classes(request.classes)
     module = _summarise_module_with_state(model, request, scratch)
@@ -324,7 +324,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
 
 def _quantise_weights(
     model: FloatModel,
-    request: Request,
+    request: QuantisationRequest,
     samples: Samples,
     judges: Judges,
     expected: deviation.Outputs,
@@ -371,7 +371,7 @@ def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) 
 
 
 def _quantise_activations(
-    model: FloatModel, request: Request, samples: Samples, judges: Judges
+    model: FloatModel, request: QuantisationRequest, samples: Samples, judges: Judges
 ) -> tuple[EvaluatedModel, dict[str, str]]:
     """Return the integer or mixed form of `model`, and the `QuantisationReport.origins` of that."""
     takes_new_weights = request.updatable or request.keeps_operators
@@ -413,7 +413,7 @@ def _note_shortened(full_playback: Playback, evaluator: Evaluator, name: str) ->
 
 
 def _read_calibration(
-    model: FloatModel, module: ModelSummary | None, request: Request
+    model: FloatModel, module: ModelSummary | None, request: QuantisationRequest
 ) -> tuple[CalibrationSet, Playback | None]:
     """Read the calibration file; for a `module` with state, also as a recording to judge by.
 
@@ -465,7 +465,7 @@ def _read_calibration(
 
 
 def _summarise_module_with_state(
-    model: FloatModel, request: Request, scratch: Path
+    model: FloatModel, request: QuantisationRequest, scratch: Path
 ) -> ModelSummary | None:
     """Return the summary of the float model's module, or None if that keeps no state."""
     stream = request.stream
@@ -490,7 +490,10 @@ def _summarise_module_with_state(
 
 
 def _data_evaluator(
-    model: FloatModel, module: ModelSummary | None, request: Request, columns: Sequence[str]
+    model: FloatModel,
+    module: ModelSummary | None,
+    request: QuantisationRequest,
+    columns: Sequence[str],
 ) -> tuple[Evaluator | None, Sequence[str]]:
     """Return the evaluator for the request's `data`, if it has any, and remarks on reading it.
 
@@ -514,14 +517,14 @@ def _data_evaluator(
     return Evaluator.from_float_model(model, samples, request.criteria), samples.remarks
 
 
-def quantise_in_working_dir(request: Request) -> Quantised:
+def quantise_in_working_dir(request: QuantisationRequest) -> Quantised:
     """Quantise `request` with the working directory for files; see `quantise`."""
     with share_scales_always(request.updatable):
         return quantise(request, Path.cwd())
 
 
 def quantise_with_cache(
-    request: Request,
+    request: QuantisationRequest,
     store: ObjectStore,
     seconds: float = SECONDS,
     progress: Progress = _SILENT,
@@ -542,7 +545,7 @@ def _note_unplayed_data(outcome: QuantisationOutcome) -> QuantisationOutcome:
 
 
 def plan_quantisation(
-    request: Request, store: ObjectStore, seconds: float, progress: Progress
+    request: QuantisationRequest, store: ObjectStore, seconds: float, progress: Progress
 ) -> CachedWork[QuantisationOutcome]:
     """Return the work that `quantise_with_cache` does, after reading the model's format."""
     if may_declare_state(request.model):
@@ -580,7 +583,11 @@ def plan_quantisation(
 
 
 def _quantise_in_sandbox(
-    request: Request, source: FloatFormat, store: ObjectStore, seconds: float, progress: Progress
+    request: QuantisationRequest,
+    source: FloatFormat,
+    store: ObjectStore,
+    seconds: float,
+    progress: Progress,
 ) -> QuantisationOutcome:
     with guardian.scratch_folder("quantise") as scratch:
         model_input = ModelInput(

@@ -55,7 +55,7 @@ from tinymlaas.workers.build.updates.image_of_weights import (
 from tinymlaas.workers.build.updates.weights_cost import NewWeightsRun, check_cost
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.output_verification import (
-    Verdict,
+    PassedVerification,
     Verifier,
     promises_exactness,
 )
@@ -276,7 +276,7 @@ def _verify(
     files: ModelFiles,
     probe_compiler: Compiler | None,
     tools: BuildTools,
-) -> tuple[Verdict, Sequence[Sample], RunResult, Outputs]:
+) -> tuple[PassedVerification, Sequence[Sample], RunResult, Outputs]:
     """Run the module on generated inputs, and compare its outputs and arena with the reference.
 
     Also return those inputs, and its answers to the image's self-test, which takes the same run.
@@ -326,7 +326,7 @@ def _verify(
     return verdict, reference.samples, simulation, self_test_outputs
 
 
-def _with_results(module: Archive, verdict: Verdict, simulation: RunResult) -> Archive:
+def _with_results(module: Archive, verdict: PassedVerification, simulation: RunResult) -> Archive:
     manifest: ModuleManifest = module.manifest
     footprint = manifest.footprint
     if simulation.stack_bytes and simulation.stack_bytes > (footprint.stack_bytes or 0):

@@ -70,7 +70,7 @@ class CannotProbe(Failure):
     leaves_sandbox = True
 
 
-class OutputMismatch(CannotProbe):
+class DebugBuildMismatch(CannotProbe):
     """A module and its layer-recording debug build give different outputs, so one is wrong."""
 
 
@@ -167,7 +167,7 @@ class LayerProbe:
         if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
             try:
                 return self._compare_build(golden, outputs, on_host=True)
-            except (OutputMismatch, *_CANNOT_RUN) as error:
+            except (DebugBuildMismatch, *_CANNOT_RUN) as error:
                 if isinstance(error, MachineFault):
                     raise
         try:
@@ -245,12 +245,12 @@ class LayerProbe:
         """Raise unless the layer-recording build gave the `module`'s outputs.
 
         A difference that float rounding may explain raises a plain `CannotProbe`, and any other an
-        `OutputMismatch`.
+        `DebugBuildMismatch`.
         """
         task = self.job.task
         try:
             self._check_same_outputs(probe, module)
-        except OutputMismatch:
+        except DebugBuildMismatch:
             # Floats round differently on the host, and may in the older code that takes weights.
             updatable = task.options.get(WEIGHTS_BLOCK) == "on"
             if (on_host and is_mixed(task.summary)) or (
@@ -317,7 +317,7 @@ class LayerProbe:
         bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
         numerics = compare(module, probe, bounds)
         if numerics.max_rel_error > numerics.tolerance:
-            raise OutputMismatch("the module gives different results when it keeps its tensors")
+            raise DebugBuildMismatch("the module gives different results when it keeps its tensors")
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
         places = [(tap.layer, tap.output) for tap in compiled.taps]

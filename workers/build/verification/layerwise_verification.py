@@ -26,8 +26,8 @@ from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.workers.build.verification.layer_batches import ProbeResult
 from tinymlaas.workers.build.verification.layer_probe import (
     CannotProbe,
+    DebugBuildMismatch,
     LayerProbe,
-    OutputMismatch,
     Outputs,
 )
 from tinymlaas.workers.build.verification.reference_outputs import Reference
@@ -116,7 +116,7 @@ def _compare_stretches(
     try:
         if probe.can_compare_layers:
             return probe.compare_by_layer(reference.vectors, outputs)
-    except OutputMismatch as error:
+    except DebugBuildMismatch as error:
         raise _mismatch_error(probe, reference, str(error)) from None
     except CannotProbe:
         pass

@@ -109,7 +109,7 @@ class OutputMismatch(Failure):
 
 
 @dataclass(frozen=True)
-class Verdict:
+class PassedVerification:
     """The result of a module that passed verification.
 
     `numerics` are its errors against the runtime named `reference`, `golden` the test vectors to
@@ -174,7 +174,7 @@ class Verifier:
     def _summary(self) -> ModelSummary:
         return self.files.summary
 
-    def verify_generated_inputs(self, reference: Reference, outputs: Outputs) -> Verdict:
+    def verify_generated_inputs(self, reference: Reference, outputs: Outputs) -> PassedVerification:
         """Verify a module's `outputs` for the generated test inputs, run as one sequence.
 
         Raises:
@@ -225,7 +225,9 @@ class Verifier:
         coverage = self._build_coverage(full_reference, all_inputs.with_left_out(defined))
         coverage = coverage.model_copy(update=coverage_fields)
         numerics = _with_differences(numerics, defined)
-        return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
+        return PassedVerification(
+            name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers
+        )
 
     def _prepare_reruns(
         self,
@@ -705,7 +707,9 @@ def is_its_own_reference(job: CandidateJob, reference: Reference) -> bool:
     return same and reference.name.startswith(tflm_host.DISTRIBUTION)
 
 
-def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs) -> Verdict | None:
+def recheck_with_second(
+    verdict: PassedVerification, reference: Reference, outputs: Outputs
+) -> PassedVerification | None:
     """Recompute a module's `verdict` against the second reference runtime; None if absent.
 
     This is for a module that shares its kernels with the first reference. Matching that only fixes
@@ -728,7 +732,7 @@ def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs
         expected[: first_golden.samples], outputs[: first_golden.samples], total
     )
     name = _name_with_export(name, coverage.export or NOT_CHECKED)
-    return Verdict(name, numerics, golden, coverage.weighed())
+    return PassedVerification(name, numerics, golden, coverage.weighed())
 
 
 def _with_differences(numerics: Numerics, defined: DefinedAnswers) -> Numerics:

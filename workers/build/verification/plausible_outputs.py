@@ -17,7 +17,10 @@ from tinymlaas.module.golden_vectors import split_samples, stack
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.layer_probe import Outputs
-from tinymlaas.workers.build.verification.output_verification import OutputMismatch, Verdict
+from tinymlaas.workers.build.verification.output_verification import (
+    OutputMismatch,
+    PassedVerification,
+)
 from tinymlaas.workers.build.verification.reference_outputs import Reference
 from tinymlaas.workers.build.verification.weak_checks import flat_outputs
 
@@ -80,7 +83,7 @@ def _describe_mismatch(spec: TensorSpec, expected: Array, actual: Array) -> str:
 
 def check_build(
     files: ModelFiles, generated: Reference, tried: Reference, outputs: Outputs, module: str
-) -> Verdict:
+) -> PassedVerification:
     """Check a new module on the inputs of `tried`, whose outputs are the last of `outputs`.
 
     The first are those for the golden inputs of `generated`. The module stores them, since only it
@@ -107,7 +110,7 @@ def check_build(
         export=export_mark.read_check(files.static, files.source or b""),
     )
     exact = errors.bit_exact and on_golden.bit_exact
-    return Verdict(
+    return PassedVerification(
         tried.name + NOT_VERIFIED,
         errors.model_copy(update={"tolerance": tolerance, "bit_exact": exact}),
         replace(golden, proven=stack(first)),

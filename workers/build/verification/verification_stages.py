@@ -63,7 +63,7 @@ from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.output_verification import (
-    Verdict,
+    PassedVerification,
     Verifier,
     is_its_own_reference,
     promises_exactness,
@@ -77,7 +77,7 @@ from tinymlaas.workers.build.verification.reference_outputs import (
     reference_for_user_samples,
 )
 from tinymlaas.workers.build.verification.stand_in_build import HOST, STAND_INS, link_stand_ins
-from tinymlaas.workers.compilers.interface import Compiler, Output
+from tinymlaas.workers.compilers.interface import Compiler, CompilerOutput
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
@@ -87,7 +87,7 @@ _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakVal
 
 
 @dataclass(frozen=True)
-class Evidence:
+class LinkAndRunOutcome:
     """The results of linking and running a module: its footprint, and its verification if any.
 
     Attributes:
@@ -180,11 +180,11 @@ class VerificationStages:
     def run(
         self,
         files: ModelFiles,
-        output: Output,
+        output: CompilerOutput,
         library: Library,
         unlinkable: str | None,
         classes: tuple[str, ...],
-    ) -> Evidence:
+    ) -> LinkAndRunOutcome:
         """Link the module, run it and compare it with the reference, as far as its target allows.
 
         `unlinkable` says why it cannot be linked, if so. `classes` are the names of its classes.
@@ -206,7 +206,7 @@ class VerificationStages:
             footprint = self._link(compiled, library)
         except CannotLink as error:
             footprint = object_footprint(library, compiled, task.target)
-            return Evidence(footprint, remark=str(error))
+            return LinkAndRunOutcome(footprint, remark=str(error))
         return self._simulate_and_verify(files, compiled, library, footprint)
 
     def _test_inputs(self, reference: Reference) -> list[list[Array]]:
@@ -236,7 +236,7 @@ class VerificationStages:
 
     def _verify_in_vendor_simulator(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
-    ) -> Evidence:
+    ) -> LinkAndRunOutcome:
         """Run a module in the vendor compiler's simulator, and check its outputs as usual."""
         task = self._task
         runner = self._compiler
@@ -256,7 +256,7 @@ class VerificationStages:
                 samples=samples,
             )
         footprint = footprint or reported_footprint(library, compiled, task.target, vendor_run)
-        evidence = Evidence(footprint, golden=reference.golden, by_vendor=vendor_run)
+        evidence = LinkAndRunOutcome(footprint, golden=reference.golden, by_vendor=vendor_run)
         evidence = self._compare_with_reference(evidence, files, reference, result)
         if vendor_run.stack_bytes is None:
             return evidence
@@ -265,8 +265,8 @@ class VerificationStages:
         )
 
     def _verify_on_host(
-        self, files: ModelFiles, output: Output, unlinked: Unlinked, library: Library
-    ) -> Evidence:
+        self, files: ModelFiles, output: CompilerOutput, unlinked: Unlinked, library: Library
+    ) -> LinkAndRunOutcome:
         """Check a module that stays source code on the host, with stand-ins or its interpreter."""
         reference = self._get_reference_outputs(files)
         self._announce("running on the host")
@@ -293,11 +293,11 @@ class VerificationStages:
             level=Level.HOST,
         )
         footprint = object_footprint(library, output.compiled, self._task.target)
-        evidence = Evidence(footprint, golden=reference.golden, remark=unlinked.reason)
+        evidence = LinkAndRunOutcome(footprint, golden=reference.golden, remark=unlinked.reason)
         return self._compare_with_reference(evidence, files, reference, host_run)
 
     def _run_with_stand_ins(
-        self, output: Output, samples: Sequence[Sample]
+        self, output: CompilerOutput, samples: Sequence[Sample]
     ) -> Sequence[Sequence[Array]]:
         name = self._task.name
         complete = link_stand_ins(output.compiled)
@@ -309,7 +309,7 @@ class VerificationStages:
 
     def _simulate_and_verify(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
-    ) -> Evidence:
+    ) -> LinkAndRunOutcome:
         """Run the module in a simulator, if there is one, and check its outputs and stack use."""
         reference = self._get_reference_outputs(files)
         target = self._task.target
@@ -322,7 +322,7 @@ class VerificationStages:
         except CannotSimulate as error:
             if compiled.accelerator is not None:
                 raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
-            return Evidence(
+            return LinkAndRunOutcome(
                 footprint, golden=reference.golden, remark=f"linked but not run: {error}"
             )
         remark = _NO_GPU if target.accelerator == GPU else ""
@@ -353,7 +353,7 @@ class VerificationStages:
             tracer=trace if files.summary.trees else None,
             given=False,
         )
-        evidence = Evidence(
+        evidence = LinkAndRunOutcome(
             footprint, None, reference.golden, remark, work, sample_work=sample_work
         )
         evidence = replace(evidence, view=view if dumped_samples else None)
@@ -413,8 +413,12 @@ class VerificationStages:
         )
 
     def _compare_with_reference(
-        self, evidence: Evidence, files: ModelFiles, reference: Reference, simulation: RunResult
-    ) -> Evidence:
+        self,
+        evidence: LinkAndRunOutcome,
+        files: ModelFiles,
+        reference: Reference,
+        simulation: RunResult,
+    ) -> LinkAndRunOutcome:
         """Compare a simulator run with the reference, and record the result; raise if wrong."""
         job = self._job
         exact = promises_exactness(self._description, files.summary, job.task.kernels)
@@ -429,7 +433,7 @@ class VerificationStages:
             self._announce,
             names,
         )
-        verdict: Verdict | None
+        verdict: PassedVerification | None
         if self._description.can.judged_by_loss:
             tried = self._calibrated or reference
             module = f"{job.compiler} on {simulation.machine}"

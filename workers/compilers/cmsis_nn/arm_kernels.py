@@ -24,7 +24,7 @@ from tinymlaas.workers.compilers.cmsis_nn.calls import (
 )
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import MAIN_HEADER, Call, CallSite, NoKernel
 from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
-from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer, compute_sizes
+from tinymlaas.workers.compilers.source_trees.arm_buffers import ScratchBuffer, compute_sizes
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 _CALLS: dict[type, Callable[[Any, CallSite], Call]] = {
@@ -63,7 +63,7 @@ class Kernels:
 
     codes: list[KernelCode]
     ours: dict[str, str]
-    reserved_buffers: list[tuple[Buffer, int]]
+    reserved_buffers: list[tuple[ScratchBuffer, int]]
 
 
 def generate(
@@ -93,7 +93,9 @@ def generate(
         except NoKernel as lack:
             codes[number] = _fallback(layer, site, context, lack)
             fallback_reasons[site.function] = str(lack)
-    buffers = [Buffer(size, c.structs) for c in calls.values() for size in c.buffers.values()]
+    buffers = [
+        ScratchBuffer(size, c.structs) for c in calls.values() for size in c.buffers.values()
+    ]
     if isinstance(tree, CmsisNnTree):
         all_sizes = compute_sizes(buffers, tree)
     else:

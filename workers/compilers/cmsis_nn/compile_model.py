@@ -16,7 +16,7 @@ from tinymlaas.workers.compilers.cmsis_nn.calls import batch_matmul
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import MAIN_HEADER
 from tinymlaas.workers.compilers.cmsis_nn.source.module_files import header_name
 from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsisNn
-from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer
+from tinymlaas.workers.compilers.source_trees.arm_buffers import ScratchBuffer
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 
@@ -32,7 +32,7 @@ class CmsisNnModule:
 
     built: BuiltModule
     notes: tuple[str, ...]
-    reserved_buffers: list[tuple[Buffer, int]]
+    reserved_buffers: list[tuple[ScratchBuffer, int]]
 
 
 def build(

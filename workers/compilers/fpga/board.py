@@ -61,7 +61,7 @@ class Pll:
     output: int
 
 
-class Board(Model):
+class FpgaChip(Model):
     """The ``[chip]`` table of an FPGA board's profile: the device, its clocks and its pins.
 
     An ECP5 runs at `clock_hz`, or as close below it as it can. Otherwise the oscillator is the
@@ -116,7 +116,7 @@ class Board(Model):
         return Pll(hertz, reference, feedback, max(round(_VCO_HZ / hertz), 1))
 
 
-def read_fpga_board(target: CapabilityClass) -> Board:
+def read_fpga_board(target: CapabilityClass) -> FpgaChip:
     """Return the FPGA board's settings, from the ``[chip]`` table of `target`.
 
     Raises:
@@ -129,9 +129,9 @@ def read_fpga_board(target: CapabilityClass) -> Board:
     return _parse_chip_table(chip)
 
 
-def _parse_chip_table(chip: Mapping[str, object]) -> Board:
+def _parse_chip_table(chip: Mapping[str, object]) -> FpgaChip:
     device = {"device": str(chip["device"]).lower()} if "device" in chip else {}
-    return Board.model_validate({**chip, **device})
+    return FpgaChip.model_validate({**chip, **device})
 
 
 def find_chip_table_errors(chip: Mapping[str, object]) -> list[tuple[str, str]]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, OwnMemory, Resource
 from tinymlaas.workers.compilers.fpga import tflite_file
-from tinymlaas.workers.compilers.fpga.board import Board, read_fpga_board
+from tinymlaas.workers.compilers.fpga.board import FpgaChip, read_fpga_board
 from tinymlaas.workers.compilers.fpga.lowering import lower
 from tinymlaas.workers.compilers.fpga.sources import FOLDER, Driver, render_design
 from tinymlaas.workers.compilers.fpga.tables import Tables, build_tables
@@ -71,13 +71,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     )
 
 
-def _min_block_rams(tables: Tables, board: Board) -> int:
+def _min_block_rams(tables: Tables, board: FpgaChip) -> int:
     """Return the block RAMs that the memories need even if synthesis wastes none."""
     large = (bits for bits in tables.memory_bits if bits > _MAX_LUT_MEMORY_BITS)
     return sum(-(-bits // board.has.block_ram_bits) for bits in large)
 
 
-def _block_ram_use(tables: Tables, board: Board, resources: Sequence[Resource]) -> OwnMemory:
+def _block_ram_use(tables: Tables, board: FpgaChip, resources: Sequence[Resource]) -> OwnMemory:
     """Return the FPGA design's block RAM use in bytes: as synthesised, or a lower bound."""
     block_counts = (resource.used for resource in resources if resource.name == BLOCK_RAMS)
     block_bytes = board.has.block_ram_bits // 8
@@ -91,7 +91,7 @@ def _block_ram_use(tables: Tables, board: Board, resources: Sequence[Resource]) 
     )
 
 
-def _build_design(driver: Driver, tables: Tables, board: Board, last_step: str) -> _Design:
+def _build_design(driver: Driver, tables: Tables, board: FpgaChip, last_step: str) -> _Design:
     """Generate the design, and run the tools up to `last_step`, as long as the design fits.
 
     If the routed design is too slow for its clock, it is generated again for a slower one.

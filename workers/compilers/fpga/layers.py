@@ -19,7 +19,7 @@ PADDING = -1
 
 
 @dataclass(eq=False)
-class Buffer:
+class EngineBuffer:
     """A tensor buffer of `size` bytes in FPGA memory; every `run` bytes start a new word.
 
     `read` holds the index arrays by which layers read it. Once the parallel lanes read it, `run` is
@@ -50,14 +50,14 @@ class View:
     Reshaping, transposing and padding thus cost nothing, unless a layer cannot read the result.
     """
 
-    buffer: Buffer
+    buffer: EngineBuffer
     index: Array
 
     @staticmethod
     def allocate(shape: Sequence[int]) -> View:
         """Allocate a new FPGA buffer for a tensor of `shape`, and return a view of all of it."""
         size = int(np.prod(shape))
-        return View(Buffer(size, size), np.arange(size, dtype=np.int32).reshape(shape))
+        return View(EngineBuffer(size, size), np.arange(size, dtype=np.int32).reshape(shape))
 
     @property
     def in_order(self) -> bool:
@@ -73,7 +73,7 @@ def strides(offsets: Array) -> tuple[int, ...] | None:
     return tuple(int(differences.flat[0]) if differences.size else 0 for differences in steps)
 
 
-class Kind(IntEnum):
+class EngineOperation(IntEnum):
     """The operation that a layer of the FPGA engine performs; the Verilog uses the same names."""
 
     LOAD = 0  # takes bytes from the stream
@@ -94,7 +94,7 @@ class ScaleMode(IntEnum):
 
 
 @dataclass(frozen=True, eq=False)
-class Layer:
+class EngineLayer:
     """One FPGA engine layer: a window that slides over an image. Pairs are vertical, horizontal.
 
     Attributes:
@@ -118,9 +118,9 @@ class Layer:
     """
 
     title: str
-    kind: Kind
+    kind: EngineOperation
     source: View
-    target: Buffer | None
+    target: EngineBuffer | None
     output: tuple[int, int, int]
     weights: Array = field(default_factory=lambda: np.ones((1, 1, 1, 1), np.int8))
     scales: Sequence[RequantParams] = (SAME,)

@@ -11,17 +11,23 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.fpga import scaling
-from tinymlaas.workers.compilers.fpga.driver_steps import Step, make_driver_step
+from tinymlaas.workers.compilers.fpga.driver_steps import DriverStep, make_driver_step
 from tinymlaas.workers.compilers.fpga.layers import (
     PADDING,
-    Kind,
-    Layer,
+    EngineLayer,
+    EngineOperation,
     Pair,
     ScaleMode,
     View,
     strides,
 )
-from tinymlaas.workers.compilers.fpga.tflite_file import Array, Graph, Operator, Refusal, Tensor
+from tinymlaas.workers.compilers.fpga.tflite_file import (
+    Array,
+    EngineRefusal,
+    FileGraph,
+    FileOperator,
+    FileTensor,
+)
 
 _VALID = 1  # of the schema's Padding
 
@@ -31,19 +37,19 @@ class InputOrOutput:
     """A model input or output: its `size` on the FPGA's byte stream, and the driver's `steps`."""
 
     size: int
-    steps: tuple[Step, ...]
+    steps: tuple[DriverStep, ...]
 
 
 @dataclass(frozen=True)
-class Network:
+class EngineNetwork:
     """A model as FPGA engine layers: first those that load inputs, last those that send outputs."""
 
-    layers: tuple[Layer, ...]
+    layers: tuple[EngineLayer, ...]
     inputs: tuple[InputOrOutput, ...]
     outputs: tuple[InputOrOutput, ...]
 
 
-def lower(graph: Graph, lanes: int) -> Network:
+def lower(graph: FileGraph, lanes: int) -> EngineNetwork:
     """Lower a TFLite graph to layers for an FPGA engine with `lanes` multipliers.
 
     Raises:
@@ -58,74 +64,84 @@ def lower(graph: Graph, lanes: int) -> Network:
         for operator in graph.operators:
             try:
                 lowering.lower(operator)
-            except Refusal as refusal:
+            except EngineRefusal as refusal:
                 reasons.append(f"operator {operator.index} ({operator.name}): {refusal}")
                 lowering.views[operator.output] = View.allocate(operator.output.shape)
         outputs = tuple(lowering.lower_output(number) for number in range(len(graph.outputs)))
-    except Refusal as refusal:
+    except EngineRefusal as refusal:
         reasons.append(f"an input or output: {refusal}")
     if reasons:
         raise UnsupportedModel(*reasons)
-    return Network(tuple(lowering.layers), inputs, outputs)
+    return EngineNetwork(tuple(lowering.layers), inputs, outputs)
 
 
 class _Lowering:
     """Turns operators into engine `layers`, in order; `views` says where each tensor lies."""
 
-    def __init__(self, graph: Graph, lanes: int) -> None:
+    def __init__(self, graph: FileGraph, lanes: int) -> None:
         self._graph = graph
         self._lanes = lanes
-        self.layers: list[Layer] = []
-        self.views: dict[Tensor, View] = {}
-        self._steps: dict[Tensor, tuple[Step, ...]] = {}  # what the driver does to such a view
-        self._last: tuple[Tensor, int] | None = None  # the latest result, and the layers up to it
+        self.layers: list[EngineLayer] = []
+        self.views: dict[FileTensor, View] = {}
+        self._steps: dict[
+            FileTensor, tuple[DriverStep, ...]
+        ] = {}  # what the driver does to such a view
+        self._last: tuple[FileTensor, int] | None = (
+            None  # the latest result, and the layers up to it
+        )
 
     def lower_input(self, number: int) -> InputOrOutput:
         tensor = self._graph.inputs[number]
-        steps: tuple[Step, ...] = ()
+        steps: tuple[DriverStep, ...] = ()
         if tensor.dtype != "int8":
             readers = self._consumers_of(tensor)
             if tensor.dtype != "float32" or [reader.name for reader in readers] != ["QUANTIZE"]:
-                raise Refusal(
+                raise EngineRefusal(
                     "for the FPGA, an input must be int8, or float32 that is quantised at once"
                 )
             tensor = readers[0].output
             steps = (make_driver_step(readers[0]),)
         view = self.views[tensor] = View.allocate(tensor.shape)
         size = view.buffer.size
-        self.layers.append(Layer(f"input {number}", Kind.LOAD, view, view.buffer, (1, 1, size)))
+        self.layers.append(
+            EngineLayer(f"input {number}", EngineOperation.LOAD, view, view.buffer, (1, 1, size))
+        )
         return InputOrOutput(size, steps)
 
     def lower_output(self, number: int) -> InputOrOutput:
         tensor = self._graph.outputs[number]
         if tensor not in self.views:
-            raise Refusal("an output is not computed from int8, the only type that the FPGA has")
+            raise EngineRefusal(
+                "an output is not computed from int8, the only type that the FPGA has"
+            )
         view = self.views[tensor]
         image = self._ensure_strided(self._fill_padding(view, tensor.zero))
-        self.layers.append(Layer(f"output {number}", Kind.SEND, image, None, image.index.shape))
+        self.layers.append(
+            EngineLayer(f"output {number}", EngineOperation.SEND, image, None, image.index.shape)
+        )
         return InputOrOutput(image.index.size, self._steps.get(tensor, ()))
 
-    def lower(self, operator: Operator) -> None:
+    def lower(self, operator: FileOperator) -> None:
         if operator.output not in self.views:  # else `lower_input` has taken it
             LOWERINGS[operator.name](self, operator)
 
-    def _consumers_of(self, tensor: Tensor) -> list[Operator]:
+    def _consumers_of(self, tensor: FileTensor) -> list[FileOperator]:
         return [operator for operator in self._graph.operators if tensor in operator.inputs]
 
-    def _view_of(self, tensor: Tensor) -> View:
+    def _view_of(self, tensor: FileTensor) -> View:
         if tensor in self._steps:
-            raise Refusal(
+            raise EngineRefusal(
                 f"it follows {self._steps[tensor][0].name}, which runs in the driver and not on "
                 "the FPGA"
             )
         if tensor not in self.views:
-            raise Refusal("on the FPGA, its inputs must be int8, and no constants")
+            raise EngineRefusal("on the FPGA, its inputs must be int8, and no constants")
         return self.views[tensor]
 
-    def _append_layer(self, operator: Operator, layer: Layer) -> None:
+    def _append_layer(self, operator: FileOperator, layer: EngineLayer) -> None:
         view = self.views[operator.output] = View.allocate(operator.output.shape)
         if view.buffer.size != prod(layer.output):
-            raise Refusal(f"its output {operator.output.shape} does not match its input")
+            raise EngineRefusal(f"its output {operator.output.shape} does not match its input")
         title = f"operator {operator.index}, {operator.name}"
         self.layers.append(replace(layer, title=title, target=view.buffer))
         self._last = operator.output, len(self.layers)
@@ -139,7 +155,15 @@ class _Lowering:
         shape = _reshape_to_hwc(view).index.shape
         source = self._ensure_strided(image)
         self.layers.append(
-            Layer("a copy", Kind.COPY, source, copy.buffer, shape, before=before, pad_value=zero)
+            EngineLayer(
+                "a copy",
+                EngineOperation.COPY,
+                source,
+                copy.buffer,
+                shape,
+                before=before,
+                pad_value=zero,
+            )
         )
         return copy
 
@@ -151,7 +175,9 @@ class _Lowering:
         """Return `image` with constant strides in FPGA memory, copying it if necessary."""
         buffer = image.buffer
         if strides(image.index) is None:
-            raise Refusal("it reads a tensor that is transposed in more than three dimensions")
+            raise EngineRefusal(
+                "it reads a tensor that is transposed in more than three dimensions"
+            )
         # Another reader may have aligned the buffer to words in a way that breaks these strides.
         if strides(buffer.offsets(image.index, self._lanes)) is None:
             plain_index = np.arange(buffer.size).reshape(1, -1, buffer.run)
@@ -172,13 +198,15 @@ class _Lowering:
         image.buffer.settled = True
         return image
 
-    def _window_layer(self, operator: Operator, size: Pair, *, lanewise: bool, fill: int) -> Layer:
+    def _window_layer(
+        self, operator: FileOperator, size: Pair, *, lanewise: bool, fill: int
+    ) -> EngineLayer:
         """Return an FPGA layer with a convolution's or pool's window, padded with `fill`."""
         source = operator.input()
         output = operator.output
         options = operator.options
         if len(source.shape) != 4 or len(output.shape) != 4 or source.shape[0] != 1:
-            raise Refusal("on the FPGA, it must have one image of rows, columns and channels")
+            raise EngineRefusal("on the FPGA, it must have one image of rows, columns and channels")
         stride = options.strideH, options.strideW
         dilation = getattr(options, "dilationHFactor", 1), getattr(options, "dilationWFactor", 1)
         spans = (
@@ -192,9 +220,9 @@ class _Lowering:
         image, explicit_padding = _unpad(
             view if fill == source.zero else self._fill_padding(view, source.zero)
         )
-        return Layer(
+        return EngineLayer(
             "",
-            Kind.LANEWISE if lanewise else Kind.ACROSS,
+            EngineOperation.LANEWISE if lanewise else EngineOperation.ACROSS,
             self._align_pixels_to_words(image) if lanewise else self._ensure_strided(image),
             None,
             (output.shape[1], output.shape[2], output.shape[3]),
@@ -205,14 +233,14 @@ class _Lowering:
             limits=scaling.clamp_range(options.fusedActivationFunction, output),
         )
 
-    def _identity_layer(self, tensor: Tensor) -> Layer:
+    def _identity_layer(self, tensor: FileTensor) -> EngineLayer:
         """Return an element-wise FPGA layer that passes `tensor` through, as a base for others."""
         image = self._align_pixels_to_words(self._fill_padding(self._view_of(tensor), tensor.zero))
-        return Layer("", Kind.LANEWISE, image, None, image.index.shape)
+        return EngineLayer("", EngineOperation.LANEWISE, image, None, image.index.shape)
 
     # Operators
 
-    def convolution(self, operator: Operator) -> None:
+    def convolution(self, operator: FileOperator) -> None:
         weights = _get_int8_weights(operator, 4)
         source = operator.input()
         if operator.name == "DEPTHWISE_CONV_2D":
@@ -220,7 +248,7 @@ class _Lowering:
         channels, height, width, depth = weights.shape
         groups, rest = divmod(source.shape[-1], depth)
         if rest or not groups or channels % groups or channels != operator.output.shape[-1]:
-            raise Refusal(f"weights {operator.input(1).shape} do not match its channels")
+            raise EngineRefusal(f"weights {operator.input(1).shape} do not match its channels")
         lanewise = depth == 1 and groups == channels > 1
         layer = self._window_layer(operator, (height, width), lanewise=lanewise, fill=source.zero)
         if groups > 1 and not lanewise:  # each filter has zeros for the other groups' channels
@@ -228,16 +256,18 @@ class _Lowering:
             weights = np.tile(weights, groups) * is_in_group.repeat(depth, axis=1)[:, None, None, :]
         self._append_layer(operator, _attach_weights(layer, operator, weights))
 
-    def dense(self, operator: Operator) -> None:
+    def dense(self, operator: FileOperator) -> None:
         weights = _get_int8_weights(operator, 2)
         source = operator.input()
         view = self._view_of(source)
         (channels, depth) = weights.shape
         rows, rest = divmod(view.index.size, depth)
         if rest or operator.options.weightsFormat:
-            raise Refusal(f"weights {weights.shape} do not match its input {source.shape}")
+            raise EngineRefusal(f"weights {weights.shape} do not match its input {source.shape}")
         limits = scaling.clamp_range(operator.options.fusedActivationFunction, operator.output)
-        layer = Layer("", Kind.ACROSS, view, None, (1, rows, channels), limits=limits)
+        layer = EngineLayer(
+            "", EngineOperation.ACROSS, view, None, (1, rows, channels), limits=limits
+        )
         if rows == 1:  # the weights are put in the order of the buffer
             index = view.index.ravel()
             original_weights = weights
@@ -250,12 +280,12 @@ class _Lowering:
             layer = replace(layer, source=image)
         self._append_layer(operator, _attach_weights(layer, operator, weights[:, None, None, :]))
 
-    def pool(self, operator: Operator) -> None:
+    def pool(self, operator: FileOperator) -> None:
         size = operator.options.filterHeight, operator.options.filterWidth
         ones = np.ones((1, *size, 1), np.int8)
         if operator.name == "MAX_POOL_2D":
             layer = self._window_layer(operator, size, lanewise=True, fill=-128)
-            self._append_layer(operator, replace(layer, kind=Kind.MAXIMUM, weights=ones))
+            self._append_layer(operator, replace(layer, kind=EngineOperation.MAXIMUM, weights=ones))
             return
         source = operator.input()
         # Its own padding does not count, but that of an operator before it does.
@@ -268,7 +298,7 @@ class _Lowering:
             layer = replace(layer, pick=ScaleMode.COUNT)
         self._append_layer(operator, replace(layer, scales=scales))
 
-    def mean(self, operator: Operator) -> None:
+    def mean(self, operator: FileOperator) -> None:
         source = operator.input()
         output = operator.output
         rank = len(source.shape)
@@ -277,7 +307,7 @@ class _Lowering:
         layer = self._identity_layer(source)
         height, width, channels = layer.output
         if rank > 4 or prod(source.shape[:-3]) > 1 or (0 in axes and channels > 1):
-            raise Refusal(
+            raise EngineRefusal(
                 "a mean on the FPGA must be over rows or columns, not over channels or a batch"
             )
         size = height if 2 in axes else 1, width if 1 in axes else 1
@@ -290,10 +320,10 @@ class _Lowering:
         )
         self._append_layer(operator, layer)
 
-    def add(self, operator: Operator) -> None:
+    def add(self, operator: FileOperator) -> None:
         finer, coarser = sorted(map(operator.input, (0, 1)), key=lambda tensor: tensor.scale)
         if finer.shape != coarser.shape:
-            raise Refusal("its inputs must have the same shape: the FPGA does not broadcast")
+            raise EngineRefusal("its inputs must have the same shape: the FPGA does not broadcast")
         layer = replace(
             self._identity_layer(finer),
             other=self._identity_layer(coarser).source,
@@ -305,7 +335,7 @@ class _Lowering:
         )
         self._append_layer(operator, layer)
 
-    def rescale(self, operator: Operator) -> None:
+    def rescale(self, operator: FileOperator) -> None:
         source = operator.input()
         output = operator.output
         if source in self._steps and operator.name == "QUANTIZE":
@@ -320,16 +350,16 @@ class _Lowering:
         )
         self._append_layer(operator, layer)
 
-    def relu6(self, operator: Operator) -> None:
+    def relu6(self, operator: FileOperator) -> None:
         limits = scaling.clamp_range(scaling.RELU6, operator.input())  # TFLM does not rescale here
         self._append_layer(operator, replace(self._identity_layer(operator.input()), limits=limits))
 
-    def minimum_or_maximum(self, operator: Operator) -> None:
+    def minimum_or_maximum(self, operator: FileOperator) -> None:
         """Lower MINIMUM or MAXIMUM with one number, if possible into the layer before it."""
         source = operator.input(0)
         other = operator.input(1)
         if other.constant_values.size != 1 or source.shape != operator.output.shape:
-            raise Refusal("on the FPGA, its second input must be one constant number")
+            raise EngineRefusal("on the FPGA, its second input must be one constant number")
         bound = int(other.constant_values.flat[0])
         limits = (-128, bound) if operator.name == "MINIMUM" else (bound, 127)
         has_no_other_reader = (
@@ -343,7 +373,7 @@ class _Lowering:
         else:
             self._append_layer(operator, replace(self._identity_layer(source), limits=limits))
 
-    def reshape(self, operator: Operator) -> None:
+    def reshape(self, operator: FileOperator) -> None:
         source = operator.input()
         output = operator.output
         if source in self._steps:
@@ -356,25 +386,25 @@ class _Lowering:
             view = self._copy_view(view, source.zero)
         self.views[output] = View(view.buffer, view.index.reshape(output.shape))
 
-    def transpose(self, operator: Operator) -> None:
+    def transpose(self, operator: FileOperator) -> None:
         view = self._view_of(operator.input())
         order = operator.input(1).constant_values.tolist()
         if PADDING in view.index:
             view = self._copy_view(view, operator.input().zero)
         self.views[operator.output] = View(view.buffer, view.index.transpose(order))
 
-    def pad(self, operator: Operator) -> None:
+    def pad(self, operator: FileOperator) -> None:
         view = self._view_of(operator.input())
         amounts = operator.input(1).constant_values
         if amounts.min() < 0 or amounts[-1].any() or amounts[:-3].any():
-            raise Refusal("on the FPGA, it may pad only rows and columns")
+            raise EngineRefusal("on the FPGA, it may pad only rows and columns")
         index = np.pad(view.index, amounts, constant_values=PADDING)
         self.views[operator.output] = View(view.buffer, index)
 
-    def lower_to_driver_step(self, operator: Operator) -> None:
+    def lower_to_driver_step(self, operator: FileOperator) -> None:
         source = operator.input()
         if source not in self.views:
-            raise Refusal("for the FPGA's driver, its input must be int8, and no constant")
+            raise EngineRefusal("for the FPGA's driver, its input must be int8, and no constant")
         self.views[operator.output] = self.views[source]
         self._steps[operator.output] = (*self._steps.get(source, ()), make_driver_step(operator))
 
@@ -394,18 +424,18 @@ def _unpad(image: View) -> tuple[View, Pair]:
     rows, columns = (np.flatnonzero(inside.any(axis=(other, 2))) for other in (1, 0))
     index = image.index[rows[0] : rows[-1] + 1, columns[0] : columns[-1] + 1]
     if PADDING in index:
-        raise Refusal("its input may be padded only in rows and columns")
+        raise EngineRefusal("its input may be padded only in rows and columns")
     return View(image.buffer, index), (int(rows[0]), int(columns[0]))
 
 
-def _get_int8_weights(operator: Operator, rank: int) -> Array:
+def _get_int8_weights(operator: FileOperator, rank: int) -> Array:
     weights = operator.input(1)
     if weights.dtype != "int8" or weights.zero_points.any() or len(weights.shape) != rank:
-        raise Refusal("its weights must be int8 with a zero point of 0")
+        raise EngineRefusal("its weights must be int8 with a zero point of 0")
     return weights.constant_values.astype(np.int8)
 
 
-def _attach_weights(layer: Layer, operator: Operator, weights: Array) -> Layer:
+def _attach_weights(layer: EngineLayer, operator: FileOperator, weights: Array) -> EngineLayer:
     """Attach weights and scales to an FPGA layer, folding the input zero point into the bias."""
     source = operator.input()
     output = operator.output
@@ -414,7 +444,7 @@ def _attach_weights(layer: Layer, operator: Operator, weights: Array) -> Layer:
     bias = np.zeros(channels, np.int64) if bias_tensor is None else bias_tensor.constant_values
     reals = operator.input(1).scales
     if bias.size != channels or len(reals) not in (1, channels):
-        raise Refusal("its bias or scales do not match its channels")
+        raise EngineRefusal("its bias or scales do not match its channels")
     bias = bias.ravel() - source.zero * weights.sum(axis=(1, 2, 3), dtype=np.int64)
     scales = [
         scaling.make_scale(
@@ -425,7 +455,7 @@ def _attach_weights(layer: Layer, operator: Operator, weights: Array) -> Layer:
     return replace(layer, weights=weights, scales=scales, pick=ScaleMode.CHANNEL, zero=output.zero)
 
 
-LOWERINGS: dict[str, Callable[[Any, Operator], None]] = {
+LOWERINGS: dict[str, Callable[[Any, FileOperator], None]] = {
     "ADD": _Lowering.add,
     "AVERAGE_POOL_2D": _Lowering.pool,
     "CONV_2D": _Lowering.convolution,

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.workers.compilers.fpga.tflite_file import Refusal, Tensor
+from tinymlaas.workers.compilers.fpga.tflite_file import EngineRefusal, FileTensor
 
 _ADD_SHIFT = 20  # TFLite's, for int8
 # By the codes of TFLite's schema: NONE, RELU, RELU_N1_TO_1 and RELU6.
@@ -36,7 +36,7 @@ SAME = RequantParams(0, 1 << 30, 1, 0)  # leaves a sum unchanged
 def to_fixed_point(real: float, most: int = 30) -> tuple[int, int]:
     """Return (multiplier, shift) with `real` = multiplier / 2^31 × 2^shift."""
     if not 0 <= real < 2.0**most:
-        raise Refusal(f"the ratio of its scales is {real:g}, which the FPGA cannot represent")
+        raise EngineRefusal(f"the ratio of its scales is {real:g}, which the FPGA cannot represent")
     fraction, shift = math.frexp(real)
     multiplier = math.floor(fraction * 2**31 + 0.5)
     if multiplier == 1 << 31:
@@ -51,10 +51,10 @@ def make_scale(bias: int, multiplier: int, shift: int) -> RequantParams:
     return RequantParams(bias << left, multiplier, left, left - shift)
 
 
-def clamp_range(activation: int, output: Tensor) -> tuple[int, int]:
+def clamp_range(activation: int, output: FileTensor) -> tuple[int, int]:
     """Return the int8 range to which a TFLite fused activation clamps the tensor `output`."""
     if activation not in _ACTIVATION_RANGES:
-        raise Refusal("its fused activation is not supported")
+        raise EngineRefusal("its fused activation is not supported")
     steps = [
         float(np.float32(real) / np.float32(output.scale))
         for real in _ACTIVATION_RANGES[activation]
@@ -74,18 +74,20 @@ def average_params(count: int) -> RequantParams:
     bits = count.bit_length()
     left = 23 - bits
     if left < 3:
-        raise Refusal(f"a window of {count:,} elements is too large")
+        raise EngineRefusal(f"a window of {count:,} elements is too large")
     return RequantParams(0, -(-(1 << (29 + bits)) // count), left, left + bits - 2)
 
 
-def mean_params(count: int, source: Tensor, output: Tensor) -> RequantParams:
+def mean_params(count: int, source: FileTensor, output: FileTensor) -> RequantParams:
     """Return requantiser parameters for MEAN; as in TFLite, 1/`count` goes into the multiplier."""
     multiplier, shift = to_fixed_point(source.scale / output.scale)
     bits = min(count.bit_length() - 1, 31 + shift)
     return make_scale(-count * source.zero, (multiplier << bits) // count, shift - bits)
 
 
-def addition_params(coarser: Tensor, finer: Tensor, output: Tensor) -> list[RequantParams]:
+def addition_params(
+    coarser: FileTensor, finer: FileTensor, output: FileTensor
+) -> list[RequantParams]:
     """Return the 256 requantiser settings, one per value of `finer`, for an int8 ADD on the FPGA.
 
     They apply to sums made with `ADD_WEIGHTS`.

@@ -10,9 +10,9 @@ from pathlib import Path
 import jinja2
 
 from tinymlaas.contract.module.compiler import ArenaTensor, CompileTask
-from tinymlaas.workers.compilers.fpga.board import Board, Pll
-from tinymlaas.workers.compilers.fpga.layers import Kind
-from tinymlaas.workers.compilers.fpga.lowering import InputOrOutput, Network
+from tinymlaas.workers.compilers.fpga.board import FpgaChip, Pll
+from tinymlaas.workers.compilers.fpga.layers import EngineOperation
+from tinymlaas.workers.compilers.fpga.lowering import EngineNetwork, InputOrOutput
 from tinymlaas.workers.compilers.fpga.tables import Tables
 from tinymlaas.workers.compilers.fpga.tools import BitstreamFlow
 from tinymlaas.workers.compilers.plugin_program import Arena
@@ -42,7 +42,7 @@ _TEMPLATES.filters |= {"signed": _signed_verilog_literal, "less_one": lambda cou
 class Driver:
     """The host-side C driver of an FPGA module, and the layout of its arena."""
 
-    def __init__(self, task: CompileTask, network: Network) -> None:
+    def __init__(self, task: CompileTask, network: EngineNetwork) -> None:
         """Lay out the driver's arena: model inputs, outputs, and the FPGA's transfer buffers."""
         self.name = task.name
         self.arena = Arena(_ALIGNMENT)
@@ -64,7 +64,7 @@ class Driver:
             for template in ("driver.c", "link.h")
         }
 
-    def uart_seconds(self, board: Board) -> float:
+    def uart_seconds(self, board: FpgaChip) -> float:
         """Return how long the inputs and outputs take on the UART."""
         return _UART_BITS_PER_BYTE * (self.bytes_in + self.bytes_out) / board.baud
 
@@ -88,7 +88,7 @@ def _io_calls(
 
 
 def render_design(
-    driver: Driver, tables: Tables, board: Board, pll: Pll | None
+    driver: Driver, tables: Tables, board: FpgaChip, pll: Pll | None
 ) -> tuple[dict[str, str], BitstreamFlow]:
     """Render the FPGA design's files, and return them with the tool flow for its bitstream."""
     name = driver.name
@@ -105,7 +105,7 @@ def render_design(
         "clock_hz": clock_hz,
         "bit_cycles": round(clock_hz / board.baud),
         "hard_lanes": min(board.has.multipliers - _REQUANTISER_MULTIPLIERS, tables.lanes),
-        "has_maximum": any(row.layer.kind is Kind.MAXIMUM for row in tables.rows),
+        "has_maximum": any(row.layer.kind is EngineOperation.MAXIMUM for row in tables.rows),
         "most_cycles": most_cycles,
         "patience_ms": 2000 + round(1000 * (driver.uart_seconds(board) + most_cycles / clock_hz)),
         "verilog": verilog,

@@ -8,12 +8,17 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.workers.compilers.fpga.layers import Buffer, Kind, Layer, strides
+from tinymlaas.workers.compilers.fpga.layers import (
+    EngineBuffer,
+    EngineLayer,
+    EngineOperation,
+    strides,
+)
 from tinymlaas.workers.compilers.fpga.scaling import RequantParams
 from tinymlaas.workers.compilers.fpga.tflite_file import Array
 
 SCALE_BITS = 32 + 31 + 5 + 5  # bias, multiplier, left shift and right shift
-_ONE_LANE_KINDS = (Kind.LOAD, Kind.SEND, Kind.COPY)
+_ONE_LANE_KINDS = (EngineOperation.LOAD, EngineOperation.SEND, EngineOperation.COPY)
 Loops = tuple[int, ...]  # innermost first: tap, window's column and row, channels, column, row
 
 
@@ -46,7 +51,7 @@ class LayerRow:
         run: The number of results after which the next word of memory begins.
     """
 
-    layer: Layer
+    layer: EngineLayer
     counts: Loops
     source: AddressCounter
     weight: AddressCounter
@@ -86,7 +91,7 @@ class Tables:
         return 8 * self.lanes * self.words, 8 * self.weights.size, SCALE_BITS * len(self.scales)
 
 
-def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
+def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
     """Build the layer table and memory contents for an FPGA engine with `lanes` multipliers."""
     places, words = _allocate_buffers(layers, lanes)
     rows = []
@@ -94,7 +99,7 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
     scales = list[RequantParams]()
     for layer in layers:
         rows.append(_make_row(layer, lanes, places, sum(map(len, weights)), len(scales)))
-        if layer.kind not in (Kind.LOAD, Kind.SEND):
+        if layer.kind not in (EngineOperation.LOAD, EngineOperation.SEND):
             weights.append(_pack_weight_words(layer.weights, lanes))
             scales += layer.scales
     weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
@@ -124,19 +129,21 @@ def build_tables(layers: Sequence[Layer], lanes: int) -> Tables:
     )
 
 
-def _allocate_buffers(layers: Sequence[Layer], lanes: int) -> tuple[dict[Buffer, int], int]:
+def _allocate_buffers(
+    layers: Sequence[EngineLayer], lanes: int
+) -> tuple[dict[EngineBuffer, int], int]:
     """Allocate FPGA memory to buffers, largest first; return their addresses and total words.
 
     This is greedy first fit by size: each buffer gets the lowest address at which it overlaps no
     placed buffer that is live at the same time.
     """
     # The first and the last layer that uses each buffer.
-    lifetimes: dict[Buffer, tuple[int, int]] = {}
+    lifetimes: dict[EngineBuffer, tuple[int, int]] = {}
     for time, layer in enumerate(layers):
         for buffer in (layer.source.buffer, layer.other and layer.other.buffer, layer.target):
             if buffer:
                 lifetimes[buffer] = lifetimes.get(buffer, (time,))[0], time
-    starts: dict[Buffer, int] = {}
+    starts: dict[EngineBuffer, int] = {}
     for buffer in sorted(lifetimes, key=lambda candidate: -candidate.words(lanes)):
         first, last = lifetimes[buffer]
         start = 0
@@ -157,19 +164,19 @@ def _pack_weight_words(weights: Array, lanes: int) -> Array:
     return groups.transpose(0, 2, 1).reshape(-1, lanes)
 
 
-def _input_size(layer: Layer) -> tuple[int, int]:
+def _input_size(layer: EngineLayer) -> tuple[int, int]:
     return layer.source.index.shape[0], layer.source.index.shape[1]
 
 
-def _input_span(layer: Layer) -> list[int]:
+def _input_span(layer: EngineLayer) -> list[int]:
     """Return how many input rows and columns a layer's sliding windows span in total."""
     window = layer.weights.shape[1:3]
     facts = zip(layer.output[:2], layer.stride, window, layer.dilation, strict=True)
     return [(count - 1) * stride + (size - 1) * gap + 1 for count, stride, size, gap in facts]
 
 
-def _is_padded(layer: Layer) -> bool:
-    if layer.flat or layer.other or layer.kind is Kind.LOAD:
+def _is_padded(layer: EngineLayer) -> bool:
+    if layer.flat or layer.other or layer.kind is EngineOperation.LOAD:
         return False
     beyond = (
         reach > size for reach, size in zip(_input_span(layer), _input_size(layer), strict=True)
@@ -188,7 +195,7 @@ def _make_cursor(start: int, steps: Loops, counts: Loops) -> AddressCounter:
 
 
 def _make_row(
-    layer: Layer, lanes: int, places: dict[Buffer, int], weight: int, scale: int
+    layer: EngineLayer, lanes: int, places: dict[EngineBuffer, int], weight: int, scale: int
 ) -> LayerRow:
     """Return a layer's table entry; `weight` and `scale` are the addresses of its first ones."""
     rows, columns, channels = layer.output
@@ -222,12 +229,14 @@ def _make_row(
     )
 
 
-def _read_pattern(layer: Layer, lanes: int, places: dict[Buffer, int]) -> tuple[Loops, int, Loops]:
+def _read_pattern(
+    layer: EngineLayer, lanes: int, places: dict[EngineBuffer, int]
+) -> tuple[Loops, int, Loops]:
     """Return how an FPGA layer reads its input: window loop counts, start address and strides."""
     buffer = layer.source.buffer
     (_, height, width, depth) = layer.weights.shape
     start = places[buffer]
-    if layer.kind is Kind.LOAD:
+    if layer.kind is EngineOperation.LOAD:
         return (1, 1, 1), 0, (0,) * 6
     if layer.flat:
         runs = buffer.size // buffer.run
@@ -235,7 +244,11 @@ def _read_pattern(layer: Layer, lanes: int, places: dict[Buffer, int]) -> tuple[
     offsets = buffer.offsets(layer.source.index, lanes)
     row, column, channel = strides(offsets) or ()
     start += int(offsets.flat[0]) - layer.before[0] * row - layer.before[1] * column
-    group = {Kind.ACROSS: 0, Kind.SEND: channel, Kind.COPY: channel}.get(layer.kind, lanes)
+    group = {
+        EngineOperation.ACROSS: 0,
+        EngineOperation.SEND: channel,
+        EngineOperation.COPY: channel,
+    }.get(layer.kind, lanes)
     window = layer.dilation[1] * column, layer.dilation[0] * row
     if layer.other:
         window = 0, places[layer.other.buffer] - places[buffer]

@@ -15,12 +15,12 @@ _TYPES = {code: name.lower() for name, code in vars(schema.TensorType).items() i
 _PLAIN = ("int8", "int32", "int64")
 
 
-class Refusal(Exception):
+class EngineRefusal(Exception):
     """The FPGA engine cannot compute an operator; the message says why."""
 
 
 @dataclass(frozen=True, eq=False)
-class Tensor:
+class FileTensor:
     """A tensor; `data` is set for an integer constant. `scales` are float32 values as float64."""
 
     shape: tuple[int, ...]
@@ -33,7 +33,7 @@ class Tensor:
     def scale(self) -> float:
         """The scale of an int8 activation."""
         if self.dtype != "int8" or len(self.scales) != 1 or not 0 < self.scales[0] < np.inf:
-            raise Refusal("its tensors must be int8, with one positive scale each")
+            raise EngineRefusal("its tensors must be int8, with one positive scale each")
         return float(self.scales[0])
 
     @property
@@ -45,38 +45,38 @@ class Tensor:
     def constant_values(self) -> Array:
         """The values of this constant tensor as int64; raises Refusal if it is not constant."""
         if self.data is None:
-            raise Refusal("its weights and settings must be integer constants")
+            raise EngineRefusal("its weights and settings must be integer constants")
         return self.data.astype(np.int64)
 
 
 @dataclass(frozen=True)
-class Operator:
+class FileOperator:
     """A TFLite operator as the FPGA compiler reads it; an omitted optional input is None."""
 
     index: int
     name: str
-    inputs: tuple[Tensor | None, ...]
-    output: Tensor
+    inputs: tuple[FileTensor | None, ...]
+    output: FileTensor
     options: Any
 
-    def input(self, number: int = 0) -> Tensor:
+    def input(self, number: int = 0) -> FileTensor:
         """Return the operator's input tensor `number`; raises Refusal if it is missing."""
         tensor = self.inputs[number] if number < len(self.inputs) else None
         if tensor is None:
-            raise Refusal(f"the operator's input {number} is missing")
+            raise EngineRefusal(f"the operator's input {number} is missing")
         return tensor
 
 
 @dataclass(frozen=True)
-class Graph:
+class FileGraph:
     """A TFLite graph: its input and output tensors, and its operators in execution order."""
 
-    inputs: tuple[Tensor, ...]
-    outputs: tuple[Tensor, ...]
-    operators: tuple[Operator, ...]
+    inputs: tuple[FileTensor, ...]
+    outputs: tuple[FileTensor, ...]
+    operators: tuple[FileOperator, ...]
 
 
-def read(data: bytes) -> Graph:
+def read(data: bytes) -> FileGraph:
     """Parse the first subgraph of a TFLite file for the FPGA compiler."""
     model = schema.ModelT.InitFromPackedBuf(data, 0)
     graph = model.subgraphs[0]
@@ -86,7 +86,7 @@ def read(data: bytes) -> Graph:
         for code in model.operatorCodes or ()
     ]
     operators = (
-        Operator(
+        FileOperator(
             index,
             names[operator.opcodeIndex],
             tuple(tensors[number] if number >= 0 else None for number in operator.inputs),
@@ -96,10 +96,10 @@ def read(data: bytes) -> Graph:
         for index, operator in enumerate(graph.operators or ())
     )
     inputs, outputs = (tuple(tensors[n] for n in side) for side in (graph.inputs, graph.outputs))
-    return Graph(inputs, outputs, tuple(operators))
+    return FileGraph(inputs, outputs, tuple(operators))
 
 
-def _parse_tensor(tensor: Any, content: Any) -> Tensor:
+def _parse_tensor(tensor: Any, content: Any) -> FileTensor:
     shape = () if tensor.shape is None else tuple(map(int, tensor.shape))
     dtype = _TYPES[tensor.type]
     data = None
@@ -107,4 +107,4 @@ def _parse_tensor(tensor: Any, content: Any) -> Tensor:
         data = np.frombuffer(bytes(content), dtype).reshape(shape)
     scales, zeros = (getattr(tensor.quantization, name, None) for name in ("scale", "zeroPoint"))
     scales, zeros = (() if numbers is None else numbers for numbers in (scales, zeros))
-    return Tensor(shape, dtype, np.array(scales, np.float64), np.array(zeros, np.int64), data)
+    return FileTensor(shape, dtype, np.array(scales, np.float64), np.array(zeros, np.int64), data)

@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.exit_status import pass_on_outside_signal
 from tinymlaas.contract.module.compiler import Resource
 from tinymlaas.workers.compilers.fpga import yosys_path
-from tinymlaas.workers.compilers.fpga.board import Board
+from tinymlaas.workers.compilers.fpga.board import FpgaChip
 
 NETLIST = "netlist.json"
 _ROUTED = "routed.txt"
@@ -81,7 +81,7 @@ def run_tool(command: Sequence[str], folder: Path, **variables: str) -> str:
 class BitstreamFlow:
     """The FPGA tool flow from Verilog to a bitstream: synthesis, place and route, packing."""
 
-    def __init__(self, name: str, board: Board, verilog: Sequence[str], clock_hz: int) -> None:
+    def __init__(self, name: str, board: FpgaChip, verilog: Sequence[str], clock_hz: int) -> None:
         """Assemble the yosys, nextpnr and packer command lines for an FPGA `board`."""
         self._board = board
         family = board.has.family

@@ -10,7 +10,7 @@ from tvm import tirx
 from tinymlaas.compiler.layers import DequantizeLayer, QuantizeLayer
 from tinymlaas.compiler.layers import float32 as layers
 from tinymlaas.compiler.layers.scales import RANGES
-from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
+from tinymlaas.workers.compilers.gpu.kernel import Expr, GpuKernel, GpuTensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import emit_convolution_loops, emit_pool, emit_sum
 
 _BINARY: dict[str, Callable[[Expr, Expr], Expr]] = {
@@ -33,20 +33,22 @@ _ACTIVATIONS: dict[str, Callable[..., Expr]] = {
 }
 
 
-def _clamp(k: Kernel, value: Expr, bounds: layers.Bounds) -> Expr:
+def _clamp(k: GpuKernel, value: Expr, bounds: layers.Bounds) -> Expr:
     for kind, bound in zip(("maximum", "minimum"), bounds, strict=True):
         if isfinite(bound):
             value = _BINARY[kind](k.let(value), k.float_constant(bound))
     return k.let(value)
 
 
-def _round_half_away(k: Kernel, value: Expr) -> Expr:
+def _round_half_away(k: GpuKernel, value: Expr) -> Expr:
     """Return a GPU expression that rounds a float to an integer, halves away from zero."""
     twice = k.let((value * 2.0).astype("int32"))
     return k.let(twice + 1 + (twice >> 31) >> 1)
 
 
-def convolution(k: Kernel, layer: layers.ConvolutionF32, x: Tensor, *other_tensors: Tensor) -> None:
+def convolution(
+    k: GpuKernel, layer: layers.ConvolutionF32, x: GpuTensor, *other_tensors: GpuTensor
+) -> None:
     """Generate the GPU kernel for a float convolution or dense layer.
 
     `other_tensors` are the input's scales and a residual, where the layer has them, and then the
@@ -69,7 +71,7 @@ def convolution(k: Kernel, layer: layers.ConvolutionF32, x: Tensor, *other_tenso
     other_tensors[-1][item] = _clamp(k, value, layer.bounds)
 
 
-def pool(k: Kernel, layer: layers.PoolF32Layer, x: Tensor, y: Tensor) -> None:
+def pool(k: GpuKernel, layer: layers.PoolF32Layer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for a float max or average pooling layer."""
     item = k.set_thread_count(prod(layer.output_shape))
     value, pixels = emit_pool(k, layer, x, item)
@@ -78,7 +80,9 @@ def pool(k: Kernel, layer: layers.PoolF32Layer, x: Tensor, y: Tensor) -> None:
     y[item] = _clamp(k, value, layer.bounds)
 
 
-def binary(k: Kernel, layer: layers.BinaryF32Layer, one: Tensor, two: Tensor, y: Tensor) -> None:
+def binary(
+    k: GpuKernel, layer: layers.BinaryF32Layer, one: GpuTensor, two: GpuTensor, y: GpuTensor
+) -> None:
     """Generate the GPU kernel for an element-wise operation on two float tensors."""
     item = k.set_thread_count(prod(layer.shape))
     place = k.unravel_index(item, layer.shape)
@@ -86,20 +90,20 @@ def binary(k: Kernel, layer: layers.BinaryF32Layer, one: Tensor, two: Tensor, y:
     y[item] = _clamp(k, _BINARY[layer.kind](a, b), layer.bounds)
 
 
-def activation(k: Kernel, layer: layers.ActivationF32Layer, x: Tensor, y: Tensor) -> None:
+def activation(k: GpuKernel, layer: layers.ActivationF32Layer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an element-wise float activation function."""
     item = k.set_thread_count(layer.size)
     value = _ACTIVATIONS[layer.kind](k, k.let(x[item]), *map(k.float_constant, layer.parameters))
     y[item] = _clamp(k, value, layer.bounds)
 
 
-def reduce(k: Kernel, layer: layers.ReduceF32Layer, x: Tensor, y: Tensor) -> None:
+def reduce(k: GpuKernel, layer: layers.ReduceF32Layer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for a float mean or sum reduction."""
     item, total, count = emit_sum(k, layer, x)
     y[item] = total / k.float_constant(count) if layer.mean else total
 
 
-def softmax(k: Kernel, layer: layers.SoftmaxF32Layer, x: Tensor, y: Tensor) -> None:
+def softmax(k: GpuKernel, layer: layers.SoftmaxF32Layer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for a float softmax, with one thread per row."""
     first = k.set_thread_count(layer.rows) * layer.size
     maximum = k.declare(x[first])
@@ -114,7 +118,7 @@ def softmax(k: Kernel, layer: layers.SoftmaxF32Layer, x: Tensor, y: Tensor) -> N
         y[first + i] /= total.value
 
 
-def quantize(k: Kernel, layer: QuantizeLayer, x: Tensor, y: Tensor) -> None:
+def quantize(k: GpuKernel, layer: QuantizeLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel that quantises a float tensor to integers."""
     item = k.set_thread_count(layer.size)
     exact = _clamp(k, x[item] / k.float_constant(layer.scale), (-(1 << 17), 1 << 17))
@@ -126,14 +130,14 @@ def quantize(k: Kernel, layer: QuantizeLayer, x: Tensor, y: Tensor) -> None:
     y[item] = clamp(value + layer.zero_point, *RANGES[layer.target])
 
 
-def dequantize(k: Kernel, layer: DequantizeLayer, x: Tensor, y: Tensor) -> None:
+def dequantize(k: GpuKernel, layer: DequantizeLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel that dequantises an integer tensor to floats."""
     item = k.set_thread_count(layer.size)
     y[item] = (x[item] - layer.zero_point).astype("float32") * k.float_constant(layer.scale)
 
 
 def quantize_rows(
-    k: Kernel, layer: layers.QuantizeRowsLayer, x: Tensor, steps: Tensor, scales: Tensor
+    k: GpuKernel, layer: layers.QuantizeRowsLayer, x: GpuTensor, steps: GpuTensor, scales: GpuTensor
 ) -> None:
     """Generate the GPU kernel for dynamic-range quantisation, with one thread per row.
 

@@ -12,7 +12,7 @@ from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, clamp, offset, select
+from tinymlaas.workers.compilers.gpu.kernel import Expr, GpuKernel, GpuTensor, clamp, offset, select
 from tinymlaas.workers.compilers.gpu.windows import emit_convolution_loops, emit_pool, emit_sum
 
 _LOW_16_BITS = 0xFFFF
@@ -22,7 +22,7 @@ _48_OVER_17 = 1515870810
 _MINUS_32_OVER_17 = -1010580540
 
 
-def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
+def _high_mul(k: GpuKernel, a: Expr, b: Expr) -> Expr:
     """Return a × b / 2^31 with halves rounded up, from four products of 16 bits."""
     a = k.let(a)
     b = k.let(b)
@@ -35,7 +35,7 @@ def _high_mul(k: Kernel, a: Expr, b: Expr) -> Expr:
     return k.let(high * 2 + ((two & _LOW_16_BITS) + 0x4000 >> 15))
 
 
-def _rounding_shift(k: Kernel, value: Expr, bits: Expr) -> Expr:
+def _rounding_shift(k: GpuKernel, value: Expr, bits: Expr) -> Expr:
     """Return `value` / 2^`bits`, with halves rounded away from zero."""
     value = k.let(value)
     bits = k.let(bits)
@@ -43,7 +43,7 @@ def _rounding_shift(k: Kernel, value: Expr, bits: Expr) -> Expr:
     return (value >> bits) + select((value & mask) > (mask >> 1) - (value >> 31), 1, 0)
 
 
-def _rescale(k: Kernel, value: Expr, multiplier: Expr, shift: Expr) -> Expr:
+def _rescale(k: GpuKernel, value: Expr, multiplier: Expr, shift: Expr) -> Expr:
     """Return `value` × `multiplier` / 2^31 × 2^`shift`, rounded twice as in TFLite."""
     shift = k.let(shift)
     product = _high_mul(k, value << tirx.max(shift, 0), multiplier)
@@ -51,7 +51,7 @@ def _rescale(k: Kernel, value: Expr, multiplier: Expr, shift: Expr) -> Expr:
 
 
 def _requantise_accumulator(
-    k: Kernel, layer: layers.Convolution | layers.DenseLayer, total: Expr, channel: Expr
+    k: GpuKernel, layer: layers.Convolution | layers.DenseLayer, total: Expr, channel: Expr
 ) -> Expr:
     quant = layer.quant
     bias, multiplier, shift = (
@@ -62,7 +62,7 @@ def _requantise_accumulator(
     return clamp(value, quant.activation_min, quant.activation_max)
 
 
-def convolution(k: Kernel, layer: layers.Convolution, x: Tensor, y: Tensor) -> None:
+def convolution(k: GpuKernel, layer: layers.Convolution, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an int8 convolution, plain or depthwise."""
     item = k.set_thread_count(prod(layer.output_shape))
     place = k.unravel_index(item, layer.output_shape)
@@ -70,7 +70,7 @@ def convolution(k: Kernel, layer: layers.Convolution, x: Tensor, y: Tensor) -> N
     y[item] = _requantise_accumulator(k, layer, total, place[3])
 
 
-def dense(k: Kernel, layer: layers.DenseLayer, x: Tensor, y: Tensor) -> None:
+def dense(k: GpuKernel, layer: layers.DenseLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an int8 dense (fully connected) layer."""
     channels, depth = layer.weights.shape
     item = k.set_thread_count(layer.batch * channels)
@@ -83,7 +83,7 @@ def dense(k: Kernel, layer: layers.DenseLayer, x: Tensor, y: Tensor) -> None:
     y[item] = _requantise_accumulator(k, layer, total.value, channel)
 
 
-def pool(k: Kernel, layer: layers.PoolLayer, x: Tensor, y: Tensor) -> None:
+def pool(k: GpuKernel, layer: layers.PoolLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for integer pooling; an average rounds halves away from zero."""
     item = k.set_thread_count(prod(layer.output_shape))
     value, pixels = emit_pool(k, layer, x, item)
@@ -94,11 +94,11 @@ def pool(k: Kernel, layer: layers.PoolLayer, x: Tensor, y: Tensor) -> None:
 
 
 def elementwise(
-    k: Kernel,
+    k: GpuKernel,
     layer: layers.AddLayer | layers.ElementwiseLayer,
-    first: Tensor,
-    two: Tensor,
-    y: Tensor,
+    first: GpuTensor,
+    two: GpuTensor,
+    y: GpuTensor,
 ) -> None:
     """Generate the GPU kernel for an element-wise operation on two quantised tensors."""
     if isinstance(layer, layers.AddLayer):
@@ -127,28 +127,28 @@ def elementwise(
     y[item] = clamp(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
 
 
-def table(k: Kernel, layer: layers.LutLayer, x: Tensor, y: Tensor) -> None:
+def table(k: GpuKernel, layer: layers.LutLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an 8-bit lookup table, also used between int8 and uint8."""
     item = k.set_thread_count(layer.size)
     entries = layer.table.view(np.uint8) if y.dtype.kind == "u" else layer.table
     y[item] = k.constant(entries)[x[item] + 128 & 255]
 
 
-def requantize(k: Kernel, layer: layers.RequantizeLayer, x: Tensor, y: Tensor) -> None:
+def requantize(k: GpuKernel, layer: layers.RequantizeLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel that converts a quantised tensor to another scale."""
     item = k.set_thread_count(layer.size)
     value = _rescale(k, x[item] - layer.input_zero_point, layer.multiplier, layer.shift)
     y[item] = clamp(value + layer.output_zero_point, *RANGES[layer.target])
 
 
-def reduce(k: Kernel, layer: layers.ReduceLayer, x: Tensor, y: Tensor) -> None:
+def reduce(k: GpuKernel, layer: layers.ReduceLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for a quantised mean or sum reduction."""
     item, total, count = emit_sum(k, layer, x)
     value = _rescale(k, total - layer.input_zero_point * count, layer.multiplier, layer.shift)
     y[item] = clamp(value + layer.output_zero_point, *RANGES[layer.dtype])
 
 
-def softmax(k: Kernel, layer: layers.SoftmaxLayer, x: Tensor, y: Tensor) -> None:
+def softmax(k: GpuKernel, layer: layers.SoftmaxLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an int8 softmax, with one thread per row.
 
     It matches ``nn_softmax.h``, but takes the exponentials from a table.
@@ -174,7 +174,7 @@ def softmax(k: Kernel, layer: layers.SoftmaxLayer, x: Tensor, y: Tensor) -> None
         y[first + i] = clamp(share - 128, -128, 127)
 
 
-def _reciprocal(k: Kernel, half: Expr) -> Expr:
+def _reciprocal(k: GpuKernel, half: Expr) -> Expr:
     """Return 1 / (2 × `half`) for `half` in [1/2, 1), both Q0.31, by Newton's iteration."""
     estimate = k.declare(_high_mul(k, half, _MINUS_32_OVER_17) + _48_OVER_17)
     with k.loop(3):

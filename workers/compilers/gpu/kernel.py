@@ -41,10 +41,10 @@ class ConstantBuffer:
 
 
 @dataclass(frozen=True, eq=False)
-class Tensor:
+class GpuTensor:
     """A tensor in a GPU buffer, from word `start`; elements under 32 bits are packed in words."""
 
-    kernel: Kernel
+    kernel: GpuKernel
     buffer: Any
     start: int
     dtype: np.dtype[Any]
@@ -70,7 +70,7 @@ class Tensor:
 class Variable:
     """A mutable thread-local scalar in a GPU kernel."""
 
-    kernel: Kernel
+    kernel: GpuKernel
     buffer: Any
 
     @property
@@ -83,7 +83,7 @@ class Variable:
         self.kernel.store(self.buffer, 0, value)
 
 
-class Kernel:
+class GpuKernel:
     """Builds the statements of one GPU kernel; `iterations` counts a thread's loop iterations."""
 
     def __init__(self, name: str, constants: ConstantBuffer) -> None:
@@ -108,13 +108,13 @@ class Kernel:
         self._threads = number
         return self._thread
 
-    def tensor_at(self, start: int, dtype: str) -> Tensor:
+    def tensor_at(self, start: int, dtype: str) -> GpuTensor:
         """Return the tensor that begins at word `start` of the GPU's working memory."""
-        return Tensor(self, self._buffers[0], start, np.dtype(dtype))
+        return GpuTensor(self, self._buffers[0], start, np.dtype(dtype))
 
-    def constant(self, array: Array) -> Tensor:
+    def constant(self, array: Array) -> GpuTensor:
         """Store `array` in the GPU's constant buffer, and return it as a tensor."""
-        return Tensor(self, self._buffers[1], self._constants.add(array), array.dtype)
+        return GpuTensor(self, self._buffers[1], self._constants.add(array), array.dtype)
 
     def float_constant(self, value: float) -> Expr:
         """Load an exact float from the GPU's constants, as TVM's WGSL literals are inexact."""

@@ -25,7 +25,13 @@ from tinymlaas.compiler.memory.taps import TensorDebugCopy
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu import float_kernels, integer_kernels
-from tinymlaas.workers.compilers.gpu.kernel import BLOCK, ConstantBuffer, Kernel, Tensor, offset
+from tinymlaas.workers.compilers.gpu.kernel import (
+    BLOCK,
+    ConstantBuffer,
+    GpuKernel,
+    GpuTensor,
+    offset,
+)
 
 _WRITERS: dict[type, Callable[..., None]] = {
     layers.AddLayer: integer_kernels.elementwise,
@@ -67,7 +73,7 @@ class LaunchPlan:
         """
         _check_program_supported(program)
         check_steps(program)
-        self.kernels: list[Kernel] = []
+        self.kernels: list[GpuKernel] = []
         self.kept: list[TensorDebugCopy] = []
         self.constants = ConstantBuffer()
         self._values = program.values
@@ -86,11 +92,11 @@ class LaunchPlan:
         for number, start in zip(program.outputs, self.ends[len(program.inputs) :], strict=False):
             self._add_output_pack_kernel(number, start)
 
-    def _new_kernel(self, kind: str) -> Kernel:
-        self.kernels.append(Kernel(f"k{len(self.kernels)}_{kind}", self.constants))
+    def _new_kernel(self, kind: str) -> GpuKernel:
+        self.kernels.append(GpuKernel(f"k{len(self.kernels)}_{kind}", self.constants))
         return self.kernels[-1]
 
-    def _get_tensor(self, k: Kernel, number: int) -> Tensor:
+    def _get_tensor(self, k: GpuKernel, number: int) -> GpuTensor:
         value = self._values[number]
         if value.data is not None:
             return k.constant(value.data)

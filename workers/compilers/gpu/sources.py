@@ -14,7 +14,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.verify import gpu_runner
-from tinymlaas.workers.compilers.gpu.kernel import BLOCK, Kernel
+from tinymlaas.workers.compilers.gpu.kernel import BLOCK, GpuKernel
 from tinymlaas.workers.compilers.gpu.launches import LaunchPlan
 
 _CUDA_HEAD = re.compile(r'extern "C" __global__ void (?:__launch_bounds__\(\d+\) )?')
@@ -65,7 +65,7 @@ def generate_files(
     return {path: text.encode() for path, text in texts.items()} | {"gpu/constants.bin": constants}
 
 
-def _generate_kernel_source(kernel: Kernel, **kind: str) -> str:
+def _generate_kernel_source(kernel: GpuKernel, **kind: str) -> str:
     target = tvm.target.Target(kind)
     module = tvm.IRModule({kernel.name: kernel.to_prim_func().with_attr("target", target)})
     module = tvm.tirx.transform.LowerIntrin()(module)
@@ -73,7 +73,7 @@ def _generate_kernel_source(kernel: Kernel, **kind: str) -> str:
     return str(generator(module, target).inspect_source())
 
 
-def _generate_cuda(kernels: Sequence[Kernel]) -> str:
+def _generate_cuda(kernels: Sequence[GpuKernel]) -> str:
     """Generate the GPU kernels' CUDA source as bare functions that also compile as plain C."""
     os.environ["TVM_COMPILE_FORCE_FALLBACK"] = "1"  # source only, whether nvcc is here or not
     sources = (_generate_kernel_source(kernel, kind="cuda", arch="sm_75") for kernel in kernels)
@@ -82,7 +82,7 @@ def _generate_cuda(kernels: Sequence[Kernel]) -> str:
     return head + "".join(f"KERNEL {function}" for function in functions)
 
 
-def _generate_wgsl(kernels: Sequence[Kernel]) -> str:
+def _generate_wgsl(kernels: Sequence[GpuKernel]) -> str:
     """Generate one WGSL shader with all GPU kernels, by merging TVM's per-kernel shaders."""
     parts = [
         _generate_kernel_source(kernel, kind="webgpu").partition("@compute") for kernel in kernels

@@ -15,12 +15,12 @@ from tinymlaas.compiler.layers.float32 import (
     PoolF32Layer,
     ReduceF32Layer,
 )
-from tinymlaas.workers.compilers.gpu.kernel import Expr, Kernel, Tensor, offset
+from tinymlaas.workers.compilers.gpu.kernel import Expr, GpuKernel, GpuTensor, offset
 
 
 @contextmanager
 def loop_over_window(
-    k: Kernel,
+    k: GpuKernel,
     layer: Convolution | ConvolutionF32 | PoolLayer | PoolF32Layer,
     place: Sequence[Expr],
     size: Sequence[int],
@@ -41,7 +41,11 @@ def loop_over_window(
 
 
 def emit_convolution_loops(
-    k: Kernel, layer: Convolution | ConvolutionF32, x: Tensor, place: Sequence[Expr], zero: int = 0
+    k: GpuKernel,
+    layer: Convolution | ConvolutionF32,
+    x: GpuTensor,
+    place: Sequence[Expr],
+    zero: int = 0,
 ) -> Expr:
     """Generate the GPU loops that accumulate one convolution output; return the accumulator."""
     _, rows, columns, depth = layer.weights.shape
@@ -62,7 +66,7 @@ def emit_convolution_loops(
 
 
 def emit_pool(
-    k: Kernel, layer: PoolLayer | PoolF32Layer, x: Tensor, item: Expr
+    k: GpuKernel, layer: PoolLayer | PoolF32Layer, x: GpuTensor, item: Expr
 ) -> tuple[Expr, Expr]:
     """Generate the GPU loops over a pooling window; return its maximum or sum, and pixel count."""
     place = k.unravel_index(item, layer.output_shape)
@@ -79,7 +83,9 @@ def emit_pool(
     return total.value, pixels.value
 
 
-def emit_sum(k: Kernel, layer: ReduceLayer | ReduceF32Layer, x: Tensor) -> tuple[Expr, Expr, int]:
+def emit_sum(
+    k: GpuKernel, layer: ReduceLayer | ReduceF32Layer, x: GpuTensor
+) -> tuple[Expr, Expr, int]:
     """Generate a GPU reduction; return a thread's output index, its sum, and the term count."""
     output_shape, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
     item = k.set_thread_count(prod(output_shape))

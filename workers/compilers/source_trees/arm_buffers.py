@@ -17,7 +17,7 @@ _TIMEOUT = 120.0
 
 
 @dataclass(frozen=True)
-class Buffer:
+class ScratchBuffer:
     """A CMSIS-NN scratch buffer's `size` as a C expression, and the `structs` that it uses."""
 
     size: str
@@ -43,7 +43,7 @@ def pad_for_helium(size: str) -> str:
     return f"({size} + 63) / 64 * 64"
 
 
-def compute_sizes(buffers: Sequence[Buffer], tree: CmsisNnTree) -> list[int]:
+def compute_sizes(buffers: Sequence[ScratchBuffer], tree: CmsisNnTree) -> list[int]:
     """Compute CMSIS-NN buffer sizes in bytes, by compiling and running Arm's size functions.
 
     Raises:

@@ -12,7 +12,7 @@ from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Operator, from_tflite
 from tinymlaas.workers.compilers.source_trees.arm_buffers import (
-    Buffer,
+    ScratchBuffer,
     compute_sizes,
     pad_for_helium,
     size_function_suffix,
@@ -60,7 +60,9 @@ def _persistent_bytes(operator: Operator, target: CapabilityClass) -> int:
     return 4 * rows if target.mve is not Mve.NONE and not wide else 0
 
 
-def _plan_scratch(operator: Operator, target: CapabilityClass, tree: CmsisNnTree) -> Buffer | None:
+def _plan_scratch(
+    operator: Operator, target: CapabilityClass, tree: CmsisNnTree
+) -> ScratchBuffer | None:
     """Return the scratch buffer that an operator's CMSIS-NN kernel requests, if any."""
     result = operator.outputs[0]
     suffix = size_function_suffix(target)
@@ -69,17 +71,19 @@ def _plan_scratch(operator: Operator, target: CapabilityClass, tree: CmsisNnTree
     match operator.name, bits:
         case "CONV_2D", _:
             size = f"arm_convolve_wrapper_s{bits}_get_buffer_size{suffix}{_SIZE_ARGUMENTS}"
-            return Buffer(size, _convolution_structs(operator, "conv"))
+            return ScratchBuffer(size, _convolution_structs(operator, "conv"))
         case "DEPTHWISE_CONV_2D", 8:
             bits = 4 if operator.inputs[1].type_name == "INT4" else 8
             size = f"arm_depthwise_conv_wrapper_s{bits}_get_buffer_size{suffix}{_SIZE_ARGUMENTS}"
-            return Buffer(size, _convolution_structs(operator, "dw_conv"))
+            return ScratchBuffer(size, _convolution_structs(operator, "dw_conv"))
         case "TRANSPOSE_CONV", 8 if tree.defines("arm_transpose_conv_s8"):
-            return Buffer(_transposed_size(tree), _convolution_structs(operator, "transpose_conv"))
+            return ScratchBuffer(
+                _transposed_size(tree), _convolution_structs(operator, "transpose_conv")
+            )
         case "AVERAGE_POOL_2D" | "BATCH_MATMUL", _:  # a sum for each channel
-            return Buffer(str(4 * depth))
+            return ScratchBuffer(str(4 * depth))
         case "FULLY_CONNECTED", 8:  # sums; or a multiplier and a shift, if it is a convolution
-            return Buffer(str(8 * depth if len(result.shape) > 2 else 0))
+            return ScratchBuffer(str(8 * depth if len(result.shape) > 2 else 0))
     return None
 
 

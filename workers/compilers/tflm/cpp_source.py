@@ -31,7 +31,7 @@ class FiniteChecks:
 
 
 @dataclass(frozen=True)
-class Module:
+class TflmModule:
     """The data for a TFLite Micro module's C++ source: model, operators and arena layout.
 
     The arena holds the inputs and outputs, then TFLM's resolver and interpreter, then its tensors.
@@ -213,7 +213,7 @@ endif()
 """
 
 
-def generate_source(module: Module) -> str:
+def generate_source(module: TflmModule) -> str:
     """Return the C++17 source with ``<name>_start(arena)`` and ``<name>_run(arena)``.
 
     Their status is 1 if an operator could not be registered, 2 if TFLM could not place the tensors,
@@ -274,7 +274,7 @@ def _size_checks(side: str, tensors: Sequence[ArenaTensor]) -> str:
     )
 
 
-def _finite_helpers_code(module: Module) -> str:
+def _finite_helpers_code(module: TflmModule) -> str:
     checks = module.finite_checks
     if not (checks.inputs or checks.states):
         return ""

@@ -35,7 +35,7 @@ from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
 from tinymlaas.workers.compilers.tflm import source_tree
-from tinymlaas.workers.compilers.tflm.cpp_source import Module, generate_cmake, generate_source
+from tinymlaas.workers.compilers.tflm.cpp_source import TflmModule, generate_cmake, generate_source
 from tinymlaas.workers.compilers.tflm.source_tree import TflmTree
 
 NAME = "tflm"
@@ -163,12 +163,12 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     return _copy_sources_and_describe(task, module, out, tree, arm)
 
 
-def _plan_module(task: CompileTask, data: bytes) -> Module:
+def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
     methods = _resolver_methods(data)
     inputs, end = _lay_out(task.summary.inputs, 0)
     outputs, end = _lay_out(task.summary.outputs, end)
     runtime = _align_up(_INTERPRETER_BYTES + _OPERATOR_BYTES * len(methods))
-    return Module(
+    return TflmModule(
         name=task.name,
         model=data,
         methods=methods,
@@ -203,7 +203,7 @@ def _resolver_methods(data: bytes) -> list[str]:
 
 
 def _copy_sources_and_describe(
-    task: CompileTask, module: Module, out: Path, tree: TflmTree | None, arm: CmsisNnTree | None
+    task: CompileTask, module: TflmModule, out: Path, tree: TflmTree | None, arm: CmsisNnTree | None
 ) -> Compiled:
     sources, includes = tree.copy_sources(out, module.methods, arm) if tree else ((), ())
     return Compiled(

@@ -23,8 +23,8 @@ from tinymlaas.workers.compilers.tvm.c_expression import (
 )
 from tinymlaas.workers.compilers.tvm.loop_lowering import flatten
 from tinymlaas.workers.compilers.tvm.memory_accesses import (
-    Access,
-    Line,
+    BufferElement,
+    CLine,
     drop_dead_stores,
     may_share_memory,
 )
@@ -33,7 +33,7 @@ _MAX_ELEMENT_BYTES = 8  # bytes of an element
 
 
 @dataclass(frozen=True)
-class Kernel:
+class LoopFunction:
     """A TVM loop function, and the layer that calls its C with the `used` parameters only."""
 
     func: Any
@@ -51,7 +51,7 @@ class FunctionWriter:
     def __init__(self, func: Any, *, avr: bool) -> None:
         self._func = func
         self._taken: set[str] = set(_RESERVED)
-        self._lines: list[Line] = []
+        self._lines: list[CLine] = []
         # How often the current line runs; None inside a loop of unknown length.
         self._repetitions: int | None = 1
         self._roots: dict[str, str] = {}  # the buffers that others are views of
@@ -59,7 +59,7 @@ class FunctionWriter:
         self._buffers = {self._declare_parameter(buffer): buffer for buffer in func.params}
         self._emit_statements(func.body, 1)
 
-    def to_kernel(self, function: str, inputs: int, outputs: int) -> Kernel:
+    def to_kernel(self, function: str, inputs: int, outputs: int) -> LoopFunction:
         """Return the translated TVM function as a C kernel called `function`.
 
         Pointer parameters are ``restrict`` unless they may overlap.
@@ -99,9 +99,9 @@ class FunctionWriter:
             alignment=max(nbytes((), buffer.ty.dtype) for buffer in self._func.params),
             preserved=tuple(position for position, name in enumerate(read) if name not in shared),
         )
-        return Kernel(self._func, tuple(name in used for name in names), layer)
+        return LoopFunction(self._func, tuple(name in used for name in names), layer)
 
-    def _can_alias(self, lines: Sequence[Line], source: str, result: str) -> bool:
+    def _can_alias(self, lines: Sequence[CLine], source: str, result: str) -> bool:
         source_buffer = self._buffers[source]
         other = self._buffers[result]
         alike = _length(source_buffer) == _length(other) and str(source_buffer.ty.dtype) == str(
@@ -131,13 +131,14 @@ class FunctionWriter:
 
     def _emit(self, depth: int, text: str, target: str = "", index: str = "") -> None:
         root = self._roots.get(target, target)
-        store = Access(root, index) if index else None
+        store = BufferElement(root, index) if index else None
         loads = frozenset(
-            Access(self._roots.get(name, name), load_index) for name, load_index in self._expr.loads
+            BufferElement(self._roots.get(name, name), load_index)
+            for name, load_index in self._expr.loads
         )
         self._expr.loads.clear()
         self._lines.append(
-            Line(f"{'  ' * depth}{text}\n", root or None, store, loads, self._repetitions)
+            CLine(f"{'  ' * depth}{text}\n", root or None, store, loads, self._repetitions)
         )
 
     def _emit_statements(self, stmt: Stmt, depth: int) -> None:

@@ -15,11 +15,11 @@ import tvm
 from tvm import tirx
 from tvm.ir import PointerType, PrimType
 
-from tinymlaas.compiler.emit.source import Module
+from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.kernels.common.code import parameter_names
 from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.models.arrays import Array
-from tinymlaas.workers.compilers.tvm.c_function import Kernel
+from tinymlaas.workers.compilers.tvm.c_function import LoopFunction
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}
 _COPY = "llvm.memmove.p0.p0.i16"
@@ -27,8 +27,8 @@ _LLVM_TYPES = {"float32": "float", "float64": "double", "bool": "i8"}
 
 
 def emit_object(
-    module: Module,
-    kernels: Mapping[str, Kernel],
+    module: ModuleSource,
+    kernels: Mapping[str, LoopFunction],
     machine: Mapping[str, object] = MSP430,
 ) -> bytes:
     """Return an ELF object whose function ``int32_t entry(uint8_t *arena)`` runs `module`.
@@ -62,7 +62,7 @@ def emit_object(
         return path.read_bytes()
 
 
-def _use_pointers(kernel: Kernel) -> tvm.tirx.PrimFunc:
+def _use_pointers(kernel: LoopFunction) -> tvm.tirx.PrimFunc:
     """Rewrite a TVM kernel to take raw pointers; unused parameters become droppable locals."""
     pointers = []
     views = []
@@ -76,7 +76,7 @@ def _use_pointers(kernel: Kernel) -> tvm.tirx.PrimFunc:
     return tirx.PrimFunc(pointers, tirx.SeqStmt([*views, kernel.func.body]))
 
 
-def _llvm_assembly(module: Module, prefix: str) -> Iterator[str]:
+def _llvm_assembly(module: ModuleSource, prefix: str) -> Iterator[str]:
     """Yield LLVM assembly of the constants and of ``<entry>_inner``, which calls the kernels."""
     for constant in module.constants():
         yield f"@{constant.name} = internal constant {_llvm_array_literal(constant.data)}"

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
-class Access:
+class BufferElement:
     """One element of a buffer: the buffer's name and the C text of the index."""
 
     buffer: str
@@ -15,7 +15,7 @@ class Access:
 
 
 @dataclass(frozen=True)
-class Line:
+class CLine:
     """One line of C. `target` is the buffer that it declares or stores to, `store` the element.
 
     `loads` are the elements that it reads. It runs at most `times` times, None if that is unknown.
@@ -23,8 +23,8 @@ class Line:
 
     text: str
     target: str | None = None
-    store: Access | None = None
-    loads: frozenset[Access] = frozenset()
+    store: BufferElement | None = None
+    loads: frozenset[BufferElement] = frozenset()
     times: int | None = 1
 
     @property
@@ -33,7 +33,7 @@ class Line:
         return frozenset(load.buffer for load in self.loads)
 
 
-def drop_dead_stores(lines: Sequence[Line], results: Collection[str]) -> list[Line]:
+def drop_dead_stores(lines: Sequence[CLine], results: Collection[str]) -> list[CLine]:
     """Remove dead stores: lines of C that write buffers which are never read nor `results`.
 
     Fused functions compute all results of a group, even those that the model does not use.
@@ -47,7 +47,7 @@ def drop_dead_stores(lines: Sequence[Line], results: Collection[str]) -> list[Li
         live_lines = fewer
 
 
-def may_share_memory(lines: Sequence[Line], source: str, result: str, elements: int) -> bool:
+def may_share_memory(lines: Sequence[CLine], source: str, result: str, elements: int) -> bool:
     """Return whether `result` may use the memory of `source`; both have `elements` elements.
 
     It may if three things hold. An element of `source` is read only by a line that then stores the

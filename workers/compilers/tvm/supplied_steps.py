@@ -17,7 +17,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.workers.compilers.tvm.c_expression import CodegenError, nbytes
-from tinymlaas.workers.compilers.tvm.c_function import FunctionWriter, Kernel
+from tinymlaas.workers.compilers.tvm.c_function import FunctionWriter, LoopFunction
 from tinymlaas.workers.compilers.tvm.loop_lowering import lower
 from tinymlaas.workers.compilers.tvm.relax_fusion import fuse
 from tinymlaas.workers.compilers.tvm.schedule.machine import cost_model_for
@@ -30,14 +30,14 @@ class TvmPartCompiler:
     def __init__(self, target: CapabilityClass, switches: Switches) -> None:
         self._machine = cost_model_for(target, small=switches.objective == "flash")
         self._avr = family_of(target.core) is CoreFamily.AVR
-        self.kernels: dict[str, Kernel] = {}
+        self.kernels: dict[str, LoopFunction] = {}
 
     def compile_to_program(self, mod: tvm.IRModule) -> Program:
         """Compile a TVM Relax module into a program of C kernel calls. TVM's errors propagate."""
         mod = reschedule(fuse(mod), self._machine)
         main = _RelaxMainReader(mod)
         functions = lower(mod)
-        kernels = dict[str, Kernel]()
+        kernels = dict[str, LoopFunction]()
         steps = []
         for called, inputs, outputs in main.calls:
             if called not in kernels:

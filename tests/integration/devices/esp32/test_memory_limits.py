@@ -23,7 +23,7 @@ from tinymlaas.devices.export import trusted_keys_header
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.esp32_memory import ExportTooLarge, check_memory, find_board
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import TFLM, find_build_systems
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
@@ -125,7 +125,7 @@ def resize(module: Archive, board: str, *, arena: int = 0, weights: int = 0) -> 
 
 def make_package(module: Archive, system: str) -> dict[str, bytes]:
     if system != "component":
-        return make_files(module, find_build_systems([system])[0], Metadata())
+        return make_files(module, find_build_systems([system])[0], PackageMetadata())
     own = {"src/tinymlaas/keys.h": _KEYS.encode(), "application.c": _APPLICATION}
     return make_component(module, Hardware()).files | own
 

@@ -31,7 +31,7 @@ from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import COMPILE_KEY, Names, dead_queue_args, sender_routing_key
 from tinymlaas.contract.job.client_messages import CompileRequested, JobState
 from tinymlaas.contract.job.delivery import Delivery
@@ -87,7 +87,8 @@ class Ends:
 
         body = CompileRequested(id=job_id, source="chaos", data=order).to_json()
         self.publisher.publish(
-            Message(names.requests, sender_routing_key(order.tenant, COMPILE_KEY), body), confirmed
+            OutgoingMessage(names.requests, sender_routing_key(order.tenant, COMPILE_KEY), body),
+            confirmed,
         )
 
     def heard(self, delivery: Delivery) -> None:

@@ -14,7 +14,7 @@ import pika
 
 from tests.support.farm import FarmProcess, RunningFarm
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, Names, sender_routing_key
 from tinymlaas.contract.job.client_messages import (
     CancelRequested,
@@ -110,8 +110,8 @@ class Desk:
     def publish(self, key: str, body: bytes, reply_to: str | None = None) -> None:
         self._publisher.publish_and_wait(self._message(key, body, reply_to), SECONDS)
 
-    def _message(self, key: str, body: bytes, reply_to: str | None = None) -> Message:
-        return Message(self.farm.names.requests, key, body, reply_to=reply_to)
+    def _message(self, key: str, body: bytes, reply_to: str | None = None) -> OutgoingMessage:
+        return OutgoingMessage(self.farm.names.requests, key, body, reply_to=reply_to)
 
     def until(self, true: Callable[[], bool], seconds: float = SECONDS) -> None:
         deadline = time.monotonic() + seconds

@@ -16,7 +16,7 @@ from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.broker.errors import BrokerUnavailable, NotAllowed
 from tinymlaas.broker.finisher_queue import FinisherQueue
-from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import (
     CANCEL_KEY,
@@ -77,7 +77,7 @@ def test_publishing_as_another_tenant_is_refused_with_the_reason(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     publisher = Publisher(broker.server.url_of("tenant-acme"), "test")
-    message = Message(broker.names.requests, "compile.rival", b"")
+    message = OutgoingMessage(broker.names.requests, "compile.rival", b"")
 
     publisher.open()
     try:
@@ -112,7 +112,9 @@ def test_publishing_to_a_forbidden_exchange_is_refused_with_the_reason(broker: B
     publisher.open()
     try:
         with pytest.raises(NotAllowed, match=rf"exchange '{broker.names.requests}'"):
-            publisher.publish_and_wait(Message(broker.names.requests, "compile.acme", b""), 600)
+            publisher.publish_and_wait(
+                OutgoingMessage(broker.names.requests, "compile.acme", b""), 600
+            )
     finally:
         publisher.close()
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.farm.rights.conftest import Broker
 from tinymlaas.broker.connection import connect
-from tinymlaas.broker.rights import Rights
+from tinymlaas.broker.rights import BrokerRights
 from tinymlaas.broker.urls import with_probe_queue
 
 
@@ -28,7 +28,7 @@ def test_probe_queue_is_used_by_those_who_may_read_it(
 
 
 def test_user_with_narrower_rights_connects(broker: Broker) -> None:
-    broker.server.grant_roles({"tenant-narrow": Rights()})
+    broker.server.grant_roles({"tenant-narrow": BrokerRights()})
     with broker.connection("tenant-narrow") as connection:
         assert not connection._impl.watchdog._may_unbind
         assert connection.channel().is_open

@@ -13,7 +13,7 @@ from tests.integration.module.exports.builds import STAND_INS, run
 from tests.integration.module.exports.cross import QUIET, Cross
 from tests.unit.project.project import ROOT
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
@@ -74,7 +74,7 @@ class Firmware:
         """Build the module's export with `flags`, and run it unless the compiler refuses."""
         name = archive.manifest.name
         for path, content in make_files(
-            archive, *find_build_systems(["cmake"]), Metadata()
+            archive, *find_build_systems(["cmake"]), PackageMetadata()
         ).items():
             if path.startswith(("src/", "include/")):
                 (folder / Path(path).name).write_bytes(content)

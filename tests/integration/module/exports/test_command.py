@@ -15,7 +15,7 @@ from tests.integration.module.exports.test_systems import exported
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.outputs.exporting import export
 
@@ -45,7 +45,7 @@ def test_third_party_constants_are_exported_with_their_licence_notice(modules: M
         archive, members={k: v for k, v in archive.members.items() if "NOTICE" not in k}
     )
     for module in (archive, older):
-        files = make_files(module, *find_build_systems(["arduino"]), Metadata())
+        files = make_files(module, *find_build_systems(["arduino"]), PackageMetadata())
         assert files["NOTICE.txt"] == notice
 
 
@@ -65,16 +65,16 @@ def test_malformed_export_requests_are_rejected() -> None:
     with pytest.raises(UsageError, match="choose from arduino"):
         find_build_systems(["mbed"])
     with pytest.raises(UsageError, match="three numbers"):
-        Metadata("1.02.0")
+        PackageMetadata("1.02.0")
     with pytest.raises(UsageError, match="SPDX"):
-        Metadata(license='MIT", "x')
+        PackageMetadata(license='MIT", "x')
 
 
 def test_a_new_export_replaces_the_old_and_nothing_else(modules: Modules, tmp_path: Path) -> None:
     archive = read_archive(modules("digits").read_bytes())
     more = {"src/old.c": b'#include "old.h"\n', "src/old.h": b""}
     older = replace(archive, members={**archive.members, **more})
-    folder = Path(export(older, *find_build_systems(["cmake"]), tmp_path, Metadata()).path)
+    folder = Path(export(older, *find_build_systems(["cmake"]), tmp_path, PackageMetadata()).path)
     assert '"digits_old.h"' in (folder / "src/digits_old.c").read_text()
     (folder / "mine.c").write_text("mine")
     exported(modules("digits"), "cmake", tmp_path)
@@ -102,7 +102,7 @@ def test_module_with_a_kernel_library_tree_is_exported_only_prebuilt(modules: Mo
     tree = replace(archive, members={**archive.members, "src/kernels/conv.cc": b""})
     arduino, cmake = find_build_systems(["arduino", "cmake"])
     with pytest.raises(UsageError, match="export it as cmake"):
-        make_files(tree, arduino, Metadata())
-    files = make_files(tree, cmake, Metadata())
+        make_files(tree, arduino, PackageMetadata())
+    files = make_files(tree, cmake, PackageMetadata())
     assert "lib/libdigits.a" in files
     assert b"src/" not in files["CMakeLists.txt"]

@@ -13,7 +13,7 @@ from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.conftest import KernelModules
 from tests.integration.module.exports.kernel_models import FAMILIES
 from tinymlaas.contract.device import Core
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS
 from tinymlaas.targets import catalog
 
@@ -83,7 +83,7 @@ def sources(kernel_modules: KernelModules, tmp_path_factory: pytest.TempPathFact
         archive, folder = kernel_modules(board, model), tmp_path_factory.mktemp(model)
         different = {}
         for system in (s for s in SYSTEMS if archive.manifest.target.core in s.cores):
-            files = make_files(archive, system, Metadata()).items()
+            files = make_files(archive, system, PackageMetadata()).items()
             places = {Path(system.sources), Path(system.headers)}
             code = {(Path(path).name, text) for path, text in files if Path(path).parent in places}
             different.setdefault(frozenset(code), folder / system.name)

@@ -23,7 +23,7 @@ from tests.integration.module.exports.kernel_models import FAMILIES
 from tests.integration.module.exports.test_systems import exported
 from tests.unit.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 
 M0, M4, M55, RV32 = "rpi-pico", "mps2-an386", "mps3-an547", "esp32-c3-devkitm-1"
@@ -52,7 +52,9 @@ def builds():
 
 
 def write_export(archive: Archive, folder: Path) -> None:
-    for path, content in make_files(archive, *find_build_systems(["cmake"]), Metadata()).items():
+    for path, content in make_files(
+        archive, *find_build_systems(["cmake"]), PackageMetadata()
+    ).items():
         (folder / Path(path).name).write_bytes(content)
 
 
@@ -164,7 +166,9 @@ def test_init_fails_if_the_fast_buffer_is_not_in_the_fast_ram(
     options = ("--board", "nucleo-h743zi", "--option", "memories=two", "--first", "--json")
     ran = user("compile", model, *options, cwd=tmp_path)
     archive = read_archive((tmp_path / ran.json["module"]).read_bytes())
-    readme = make_files(archive, *find_build_systems(["zephyr"]), Metadata())["README.md"].decode()
+    readme = make_files(archive, *find_build_systems(["zephyr"]), PackageMetadata())[
+        "README.md"
+    ].decode()
     assert "*(.bss.tinymlaas_fast)" in readme
     assert "131,072 bytes at 0x20000000" in readme
     assert "> DTCMRAM" in readme
@@ -172,7 +176,9 @@ def test_init_fails_if_the_fast_buffer_is_not_in_the_fast_ram(
     compiler = archive.manifest.compiler
     compiler = compiler.model_copy(update={"options": {"fast-region": "sram_d2"}})
     other = replace(archive, manifest=archive.manifest.model_copy(update={"compiler": compiler}))
-    readme = make_files(other, *find_build_systems(["zephyr"]), Metadata())["README.md"].decode()
+    readme = make_files(other, *find_build_systems(["zephyr"]), PackageMetadata())[
+        "README.md"
+    ].decode()
     assert "bytes at 0x30000000" in readme
     assert "dtcm" not in readme.lower()
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS
 
 _FEATURES = {
@@ -34,7 +34,7 @@ def test_an_updatable_listener_computes_its_golden_outputs(board, kind, user, cr
     archive = read_archive((tmp_path / ran.json["module"]).read_bytes())
     system = next(each for each in SYSTEMS if each.name == "cmake")
     (sources := tmp_path / "sources").mkdir()
-    for path, text in make_files(archive, system, Metadata()).items():
+    for path, text in make_files(archive, system, PackageMetadata()).items():
         if Path(path).parent in (Path(system.sources), Path(system.headers)):
             (sources / Path(path).name).write_bytes(text)
     assert "NN_PASS void" in (sources / "ear_model.c").read_text()

@@ -15,7 +15,7 @@ from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import M4, MODELS, Modules
 from tests.integration.module.exports.test_systems import exported
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.outputs.exporting import export
 from tinymlaas.targets import catalog
@@ -57,7 +57,7 @@ def with_arena(archive: Archive, size: int) -> Archive:
 
 def test_teensy_keeps_weights_and_samples_in_flash(modules: Modules, tmp_path: Path) -> None:
     archive = read_archive(modules("digits", "teensy41").read_bytes())
-    for path, content in make_files(archive, ARDUINO, Metadata()).items():
+    for path, content in make_files(archive, ARDUINO, PackageMetadata()).items():
         (tmp_path / Path(path).name).write_bytes(content)
     model, test = tmp_path / "digits_model.c", tmp_path / "test.c"
     weights = count_section_bytes(model, ".rodata")
@@ -74,9 +74,9 @@ def test_teensy_arena_must_fit_one_of_its_rams(
     modules: Modules, tmp_path: Path, kib: int, fits: bool, note: str
 ) -> None:
     archive = with_arena(read_archive(modules("digits", "teensy41").read_bytes()), kib * KIB)
-    made = export(archive, ARDUINO, tmp_path, Metadata())
+    made = export(archive, ARDUINO, tmp_path, PackageMetadata())
     assert (made.fits, bool(made.note), note in made.note) == (fits, bool(note), True)
-    sketch = make_files(archive, ARDUINO, Metadata())["examples/Golden/Golden.ino"]
+    sketch = make_files(archive, ARDUINO, PackageMetadata())["examples/Golden/Golden.ino"]
     assert (b"] DMAMEM;" in sketch) == bool(note)
 
 
@@ -86,7 +86,7 @@ def test_ram_at_the_address_of_a_teensys_flash_is_no_teensy(
     archive = with_arena(read_archive(modules("digits", "teensy41").read_bytes()), 600 * KIB)
     target = catalog.get("mps2-an500").capability_class()
     archive = replace(archive, manifest=archive.manifest.model_copy(update={"target": target}))
-    assert not export(archive, ARDUINO, tmp_path, Metadata()).note
+    assert not export(archive, ARDUINO, tmp_path, PackageMetadata()).note
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.micropython import check_exportable
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import MICROPYTHON
 from tinymlaas.module.golden_vectors import decode_golden
 
@@ -140,7 +140,7 @@ def test_micropython_takes_and_returns_float16_as_numbers(user: Cli, tmp_path: P
 
 def test_micropython_export_is_refused_where_only_sources_are_packed(modules: Modules) -> None:
     with pytest.raises(UsageError, match="download the module, and run 'tinymlaas export'"):
-        make_files(read_archive(modules("digits").read_bytes()), MICROPYTHON, Metadata())
+        make_files(read_archive(modules("digits").read_bytes()), MICROPYTHON, PackageMetadata())
 
 
 @pytest.mark.parametrize("name", ["network", "machine", "lambda"])

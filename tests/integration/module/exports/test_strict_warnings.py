@@ -11,7 +11,7 @@ from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.kernel_models import FAMILIES
 from tests.unit.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 
 STRICT_WARNINGS = [
@@ -42,7 +42,9 @@ CASES = [
 
 def write_export(archive: Archive, folder: Path) -> list[Path]:
     """Write the export for CMake, and return its C files."""
-    for name, content in make_files(archive, find_build_systems(["cmake"])[0], Metadata()).items():
+    for name, content in make_files(
+        archive, find_build_systems(["cmake"])[0], PackageMetadata()
+    ).items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
     return sorted(folder.glob("src/*.c"))

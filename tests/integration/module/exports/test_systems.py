@@ -19,7 +19,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import AVR, C3, M4, Modules
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata
+from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.outputs.exporting import export
@@ -37,7 +37,7 @@ each_model = pytest.mark.parametrize(
 
 def exported(module: Path, system: str, folder: Path) -> Path:
     archive = read_archive(module.read_bytes())
-    return Path(export(archive, *find_build_systems([system]), folder, Metadata()).path)
+    return Path(export(archive, *find_build_systems([system]), folder, PackageMetadata()).path)
 
 
 def assert_golden(said: str, module: Path) -> None:

@@ -21,7 +21,7 @@ from tests.unit.compiler.stream.test_bad_readings import accumulator
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import Metadata
+from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import TFLM
 from tinymlaas.module.exports.tflm_array import replace_array
 from tinymlaas.outputs.exporting import export
@@ -37,7 +37,9 @@ def c_array(declaration: str, model: bytes) -> str:
 
 
 def export_tflm(module: Path, folder: Path, array: Path | None = None) -> Path:
-    return Path(export(read_archive(module.read_bytes()), TFLM, folder, Metadata(), array).path)
+    return Path(
+        export(read_archive(module.read_bytes()), TFLM, folder, PackageMetadata(), array).path
+    )
 
 
 @pytest.fixture(scope="module")

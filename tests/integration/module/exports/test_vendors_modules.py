@@ -23,7 +23,7 @@ from tests.integration.workers.compilers.plugins.vendor import (
 )
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS, find_build_systems
 from tinymlaas.outputs.exporting import export
 
@@ -65,7 +65,7 @@ def vendors(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Modules:
 
 
 def exported(archive: Archive, system: str, folder: Path) -> Path:
-    return Path(export(archive, *find_build_systems([system]), folder, Metadata()).path)
+    return Path(export(archive, *find_build_systems([system]), folder, PackageMetadata()).path)
 
 
 @pytest.mark.parametrize("style", ["tree", "object"])
@@ -74,7 +74,7 @@ def test_every_export_has_the_licence_or_is_refused(style: str, vendors: Modules
     for system in SYSTEMS:
         archive = vendors(style, board=C3) if system.name == "esp-idf" else vendors(style)
         try:
-            files = make_files(archive, system, Metadata())
+            files = make_files(archive, system, PackageMetadata())
         except UsageError as error:
             refused.append((system.name, "export it as cmake, cmsis-pack" in str(error)))
             continue
@@ -86,7 +86,7 @@ def test_every_export_has_the_licence_or_is_refused(style: str, vendors: Modules
 def test_an_older_module_with_an_object_is_linked_too(vendors: Modules) -> None:
     gone = ("sources.json", "src/terms.txt")
     members = {path: data for path, data in vendors("object").members.items() if path not in gone}
-    files = make_files(replace(vendors("object"), members=members), SYSTEMS[1], Metadata())
+    files = make_files(replace(vendors("object"), members=members), SYSTEMS[1], PackageMetadata())
     assert b"libtwice.a" in files["CMakeLists.txt"]
 
 
@@ -124,7 +124,9 @@ def test_vendor_module_builds_as_a_cmsis_pack(style: str, vendors: Modules, tmp_
 
 def test_two_kernel_libraries_share_a_project(vendors: Modules, tmp_path: Path) -> None:
     for name in ("twice", "thrice"):
-        files = make_files(vendors("tree", name), *find_build_systems(["stm32cubeide"]), Metadata())
+        files = make_files(
+            vendors("tree", name), *find_build_systems(["stm32cubeide"]), PackageMetadata()
+        )
         for path in (path for path in files if path.startswith("Core/")):
             (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
             assert not (tmp_path / path).exists()

@@ -21,7 +21,7 @@ from tests.support.stub_compiler import Stub, install
 from tinymlaas.cli.app import app
 from tinymlaas.signing.own_keyring import add_folder_keys
 from tinymlaas.storage import keys
-from tinymlaas.storage.s3_dialect import Dialect
+from tinymlaas.storage.s3_dialect import S3Dialect
 
 pytestmark = pytest.mark.slow
 TENANT = "acme"
@@ -103,5 +103,5 @@ def test_farm_runs_repeats_cancels_and_collects_jobs(name: str, tmp_path: Path, 
         run_as_tenant("fetch", "plain", "-o", "after")
 
         findings = run_as_tenant("doctor", "--farm-only", "--no-jobs")["findings"]
-        dialect = Dialect.UNQUOTED_TAGS if server.kind == "ceph" else Dialect.QUOTED_TAGS
+        dialect = S3Dialect.UNQUOTED_TAGS if server.kind == "ceph" else S3Dialect.QUOTED_TAGS
         assert [row["detail"] for row in findings if row["name"] == "store"] == [dialect.value]

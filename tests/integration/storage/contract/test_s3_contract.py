@@ -36,7 +36,7 @@ from tinymlaas.storage import keys, rights
 from tinymlaas.storage.attempts import StoreAttempts
 from tinymlaas.storage.port import ObjectInfo, ObjectNotFound
 from tinymlaas.storage.s3 import S3Store
-from tinymlaas.storage.s3_dialect import Dialect
+from tinymlaas.storage.s3_dialect import S3Dialect
 from tinymlaas.storage.s3_probe import AccessProbe, check_record_passes
 
 RECORD = keys.job_result("acme", "job")
@@ -135,7 +135,7 @@ def list_uploads(store: S3Store) -> list[str]:
 def test_dialect_is_learnt_at_the_start_and_leaves_no_probe(
     server: ServerUnderTest, store: S3Store
 ) -> None:
-    expected = Dialect.UNQUOTED_TAGS if server.kind == "ceph" else Dialect.QUOTED_TAGS
+    expected = S3Dialect.UNQUOTED_TAGS if server.kind == "ceph" else S3Dialect.QUOTED_TAGS
     assert server.open_store("scheduler").dialect is expected
     assert not list(store.paths(""))
 

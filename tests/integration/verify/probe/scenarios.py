@@ -15,7 +15,7 @@ from tests.integration.verify.probe.images import COUNT, FAIL, FAULT, HANG, SMAS
 from tests.support.probe.boards import SimulatedBoard
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module.image import Image
-from tinymlaas.verify.probe.board import Board, BoardRun
+from tinymlaas.verify.probe.board import BoardRun, ProbedBoard
 from tinymlaas.verify.probe.connection import ProbeSetup, connect
 from tinymlaas.verify.probe.errors import BoardNeedsReset, ModuleFailed
 
@@ -40,7 +40,7 @@ class Bench:
     image: Image
 
     @contextlib.contextmanager
-    def connected(self, timeout: float = 120) -> Iterator[Board]:
+    def connected(self, timeout: float = 120) -> Iterator[ProbedBoard]:
         profile = self.simulated.profile
         with connect(self.connection, profile.capability_class(), profile) as board:
             board.timeout = timeout

@@ -34,7 +34,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.signing import load_module
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 MODEL = DIGITS / "digits_int8.tflite"
 SAMPLES = DIGITS / "test_digits.npz"
@@ -130,7 +130,7 @@ def test_with_a_farms_module_windows_needs_no_compiler(
     load_module(
         outcome,
         job,
-        BuildTools(Registry({}, {}), store, signer, cache, Silent(), builder, "native"),
+        BuildTools(CompilerRegistry({}, {}), store, signer, cache, Silent(), builder, "native"),
     )
     where = f"tenants/acme/modules/{outcome.archive_digest}/module.zip"
     status = JobStatus(job_id="j", tenant="acme", status="done", module=where, board=M4)

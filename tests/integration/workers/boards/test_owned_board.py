@@ -26,7 +26,7 @@ from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
 from tinymlaas.verify.probe import timing
-from tinymlaas.verify.probe.board import Board
+from tinymlaas.verify.probe.board import ProbedBoard
 from tinymlaas.verify.probe.connection import ProbeSetup
 from tinymlaas.verify.probe.core import HaltedCore, TimedCall
 from tinymlaas.workers.boards.images import Runnable, link_image_locally
@@ -159,8 +159,8 @@ def rig(user: Cli, raced: dict, board, caches: Path):
 def test_a_module_is_timed_once_for_each_clock(rig, monkeypatch: pytest.MonkeyPatch) -> None:
     # Readings as a real clock gives them; that of a QEMU which counts instructions is arbitrary.
     readings = iter([79.4e6, 80.9e6, 16.1e6, 119e6])
-    self_test = Board.self_test
-    monkeypatch.setattr(Board, "self_test", lambda board: self_test(board) and next(readings))
+    self_test = ProbedBoard.self_test
+    monkeypatch.setattr(ProbedBoard, "self_test", lambda board: self_test(board) and next(readings))
     first, later = rig(), rig()
     later.place = dataclasses.replace(later.place, store=first.place.store)
     found = [each.perform(ONE).board_times for each in (first, later, later, later)]

@@ -12,7 +12,7 @@ from tinymlaas.contract.module.compiler import (
     Estimate,
     Support,
 )
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 RIGHT = "sum > 0 ? sum : 0"
 
@@ -49,7 +49,7 @@ class Handmade:
             raise self.said
         return self.said
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         self.asked += 1
         if self.error is not None:
             raise self.error
@@ -66,7 +66,7 @@ class Handmade:
             weight_bytes=256,
             static_data="static" in self.before,  # so that only a run shows what it is for
         )
-        return Output(compiled, {"m.c": _source(self.formula, self.before).encode()})
+        return CompilerOutput(compiled, {"m.c": _source(self.formula, self.before).encode()})
 
 
 def _source(formula: str, before: str) -> str:

@@ -27,7 +27,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 BOARD = "nucleo-l4r5zi"
 
@@ -79,6 +79,6 @@ def build_with(
         service="test",
     )
     store.delete(keys.action_outcome(job.compiler, job.action_digest))
-    registry = Registry({compiler.describe().name: compiler}, {})
+    registry = CompilerRegistry({compiler.describe().name: compiler}, {})
     bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
     return build(job, bench), store, job

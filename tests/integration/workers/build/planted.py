@@ -20,7 +20,7 @@ from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.interface import Compiler, Output
+from tinymlaas.workers.compilers.interface import Compiler, CompilerOutput
 
 FLOAT, INT64 = TensorProto.FLOAT, TensorProto.INT64
 MEAN, SPREAD = np.float32([1008, 21, 450, 30000]), np.float32([5, 2, 100, 40])
@@ -163,16 +163,16 @@ class Misled(BuiltInCompiler):
     def __init__(self, name: str, twin: bytes) -> None:
         super().__init__(f"tinymlaas.workers.compilers.{name}.plugin")
         self._twin = inspect(twin, "twin")
-        self._output: Output | None = None
+        self._output: CompilerOutput | None = None
 
     def describe(self):
         return super().describe().model_copy(update={"taps": False})
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         if self._output is None:
             misled = task.model_copy(update={"summary": self._twin.summary})
             output = super().compile(misled, self._twin.model)
-            self._output = Output(_with_ends(output.compiled, task), output.files)
+            self._output = CompilerOutput(_with_ends(output.compiled, task), output.files)
         return self._output
 
 

@@ -33,7 +33,7 @@ from tinymlaas.verify.replay.archive_run import replay_golden
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.delivery.signing import load_module
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 MODEL = bytes(small_onnx().SerializeToString())
 
@@ -68,7 +68,7 @@ class Bench:
 
     @property
     def workbench(self) -> BuildTools:
-        registry = Registry({"handmade": self.compiler}, {})
+        registry = CompilerRegistry({"handmade": self.compiler}, {})
         return BuildTools(registry, self.store, self.signer, self.cache, Silent())
 
     @property

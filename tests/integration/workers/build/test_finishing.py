@@ -27,7 +27,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery import device_image
 from tinymlaas.workers.build.finishing import plan_finishing
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 from tinymlaas.workers.tasks.execution import execute_task
 
 
@@ -41,7 +41,7 @@ class NativePool:
             compiler, five_layers(), "net.tflite", cache, "portable", board
         )
         self.module = built.archive_digest
-        registry = Registry({"native": compiler}, {})
+        registry = CompilerRegistry({"native": compiler}, {})
         self.bench = BuildTools(
             registry, self.store, LocalSigner.generate(), cache, Silent(), pool="native"
         )

@@ -28,7 +28,7 @@ from tinymlaas.verify.reference.singularities import Singularity, find_singulari
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.build.verification.output_verification import (
     OutputMismatch,
-    Verdict,
+    PassedVerification,
     Verifier,
 )
 from tinymlaas.workers.build.verification.reference_outputs import (
@@ -124,7 +124,9 @@ def make_verifier(files: ModelFiles, folder, *, without_clamps: bool = False) ->
     return Verifier(job, files, None, False, folder, "host", print, without_clamps=without_clamps)
 
 
-def verify(model: bytes, folder, fault=lambda _, y: y, *, without_clamps: bool = False) -> Verdict:
+def verify(
+    model: bytes, folder, fault=lambda _, y: y, *, without_clamps: bool = False
+) -> PassedVerification:
     """Verify the module of a `model`, whose answer y to the input x becomes ``fault(x, y)``."""
     found = inspect(model, "model")
     files = ModelFiles(found.summary, found.model)

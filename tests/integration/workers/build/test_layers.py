@@ -21,7 +21,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage import keys
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 from tinymlaas.workers.compilers.native import plugin
 
 Planting = Callable[[str], None]
@@ -39,10 +39,10 @@ class InThisProcess(BuiltInCompiler):
         operators = tuple(o.model_copy(update={"exact": self.exact}) for o in found.operators)
         return found.model_copy(update={"operators": operators})
 
-    def compile(self, task: CompileTask, model: bytes) -> Output:
+    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         with tempfile.TemporaryDirectory() as name:
             compiled = plugin.compile(task, model, Path(name))
-            return Output(compiled, job_files.read(Path(name)))
+            return CompilerOutput(compiled, job_files.read(Path(name)))
 
 
 @pytest.fixture
@@ -117,7 +117,7 @@ def test_correct_module_skips_the_layer_comparison(cache: Path) -> None:
     asked: list[CompileTask] = []
     honest = compiler.compile
 
-    def counted(task: CompileTask, model: bytes) -> Output:
+    def counted(task: CompileTask, model: bytes) -> CompilerOutput:
         asked.append(task)
         return honest(task, model)
 
@@ -138,7 +138,7 @@ def test_aborted_layer_probe_stores_no_incomplete_archive(
     compiler = InThisProcess(exact=False)
     honest = compiler.compile
 
-    def stopped(task: CompileTask, model: bytes) -> Output:
+    def stopped(task: CompileTask, model: bytes) -> CompilerOutput:
         if task.tapped:
             raise CompilerCrashed("it took too long and was stopped")
         return honest(task, model)

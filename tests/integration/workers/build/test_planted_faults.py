@@ -29,9 +29,12 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
-from tinymlaas.workers.build.verification.verification_stages import Evidence, VerificationStages
+from tinymlaas.workers.build.verification.verification_stages import (
+    LinkAndRunOutcome,
+    VerificationStages,
+)
 from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 FOUND = "gives different results from|this is a bug in the compiler"
 
@@ -49,8 +52,8 @@ def build_case(case: Case, compiler: Compiler, cache: Path, store: MemoryStore |
 def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let builds pass without a run, so that only later checks can find a fault."""
 
-    def prove(stages, files, compiled, library, footprint) -> Evidence:
-        return Evidence(footprint, golden=stages._get_reference_outputs(files).golden)
+    def prove(stages, files, compiled, library, footprint) -> LinkAndRunOutcome:
+        return LinkAndRunOutcome(footprint, golden=stages._get_reference_outputs(files).golden)
 
     monkeypatch.setattr(VerificationStages, "_simulate_and_verify", prove)
 
@@ -59,7 +62,7 @@ def check_on_user_samples(
     case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None
 ) -> SampleCheck:
     outcome, store, job = build_case(case, compiler, cache, store)
-    registry = Registry({job.compiler: compiler}, {})
+    registry = CompilerRegistry({job.compiler: compiler}, {})
     bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
     file = UserFile.of(encode_npz(case.samples), "samples.npz")
     work = plan_sample_check(outcome.archive_digest, job, [file], "test", bench)

@@ -19,7 +19,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 
 def test_a_loser_is_compared_with_the_signature_that_it_was_built_from(cache: Path) -> None:
@@ -38,7 +38,7 @@ def test_a_loser_is_compared_with_the_signature_that_it_was_built_from(cache: Pa
     candidate, chosen = Candidate(compiler.describe(), "portable", {}), inspect("infer")
     target = catalog.get("host").capability_class()
     job = make_job(candidate, chosen, name="net", target=target, shapes={}, service="test")
-    registry = Registry({"native": compiler}, {})
+    registry = CompilerRegistry({"native": compiler}, {})
     build(job, BuildTools(registry, store, LocalSigner.generate(), cache, Silent()))
     first = inspect(None)
     assert check()[0] == "right"

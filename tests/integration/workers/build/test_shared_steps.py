@@ -38,7 +38,7 @@ from tinymlaas.workers.build import shared_steps
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 DIGITS = Path(__file__).parents[4] / "examples" / "digits" / "digits_int8.tflite"
 FIRST, SECOND = (catalog.get(b).capability_class() for b in ("nucleo-l4r5zi", "nucleo-f401re"))
@@ -72,7 +72,7 @@ class Builder:
         described = compiler.describe()
         candidate = Candidate(described, described.kernels[0], options)
         job = make_job(candidate, self._inspection, name=name, target=target, shapes={}, service="")
-        registry = Registry({self.compiler: compiler}, {})
+        registry = CompilerRegistry({self.compiler: compiler}, {})
         store = AuthenticatedStore(self.store, SIGNER)
         return build(job, BuildTools(registry, store, SIGNER, self.cache, Silent(), pool=self.pool))
 

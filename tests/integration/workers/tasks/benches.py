@@ -12,7 +12,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 
 class Described(Handmade):
@@ -25,7 +25,7 @@ class Described(Handmade):
 
 def open_bench(where: str) -> BuildTools:
     folder = Path(where)
-    registry = Registry({"handmade": Described()}, {})
+    registry = CompilerRegistry({"handmade": Described()}, {})
     signer = signing_key(folder / "keys").signer
     store = DirectoryStore(folder / "store")
     return BuildTools(registry, store, signer, folder / "cache", Silent())

@@ -35,7 +35,7 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.verify.replay import accuracy
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 BOARD = "nucleo-l4r5zi"
 MODEL, DATA = b"model", b"labelled"
@@ -65,7 +65,7 @@ class Race:
         self.over, self.guard = threading.Event(), threading.Lock()
         signer = Signer.generate()
         self._keep(signer)
-        found = Registry({name: Described(name) for name in NAMES}, {})  # type: ignore[misc]
+        found = CompilerRegistry({name: Described(name) for name in NAMES}, {})  # type: ignore[misc]
         monkeypatch.setattr(engine, "discover", lambda _: found)
         monkeypatch.setattr(engine, "UserSigner", lambda _: signer)
         monkeypatch.setattr(engine, "service_digest", lambda: "s")

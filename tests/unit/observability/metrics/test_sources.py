@@ -9,7 +9,7 @@ import pytest
 from tinymlaas import sandbox
 from tinymlaas.broker.errors import BrokerUnavailable, NotRouted
 from tinymlaas.broker.farm_publisher import FarmPublisher
-from tinymlaas.broker.publisher import Confirmed, Message
+from tinymlaas.broker.publisher import Confirmed, OutgoingMessage
 from tinymlaas.contract.errors import CompilerCrashed, RetryableFailure
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.progress import Silent
@@ -21,7 +21,7 @@ from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StoreUnavailable
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, instrument_context
 
 
@@ -83,7 +83,7 @@ class Mute:
 
 
 def bench(signer, folder: Path) -> BuildTools:
-    return BuildTools(Registry({}, {}), MemoryStore(), signer, folder, Silent())
+    return BuildTools(CompilerRegistry({}, {}), MemoryStore(), signer, folder, Silent())
 
 
 def test_successful_and_failed_signatures_are_counted(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ class Broker:
     def __init__(self, error: Exception | None) -> None:
         self.error = error
 
-    def publish(self, message: Message, confirmed: Confirmed | None = None) -> None:
+    def publish(self, message: OutgoingMessage, confirmed: Confirmed | None = None) -> None:
         if confirmed is not None:
             confirmed(self.error)
 

@@ -23,7 +23,7 @@ def test_a_generated_set_is_read_rightly_or_refused_with_the_cause(seed, tmp_pat
         ("training_sets.role_rules.Column.holds", lambda *_: False, "wrong inputs"),
         ("training_sets.given_recordings.remove_copies", lambda x: x, "readings occur twice"),
         ("formats.file_formats.divide_by_columns", lambda table, *_: table, "takes are joined"),
-        ("tables.captures.Damage.is_slight", lambda *_: False, "refused"),
+        ("tables.captures.DamagedLines.is_slight", lambda *_: False, "refused"),
         ("tables.log_repairs.spread_packets", lambda *_: None, "wrong rate"),
         ("training_sets.data_set_files.apply_label_lists", lambda *_, **__: None, "wrong takes"),
         ("folders.index_files._parse_row_number", lambda _: 3, "its index is refused"),

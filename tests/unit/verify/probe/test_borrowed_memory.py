@@ -16,7 +16,7 @@ from tinymlaas.verify.probe.firmware_layout import FirmwareLayout, read_firmware
 from tinymlaas.verify.probe.flash import Flash
 from tinymlaas.verify.probe.free_flash import FreeFlash
 from tinymlaas.verify.probe.placement import FreeRam, ram_ranges
-from tinymlaas.verify.probe.servers import Server
+from tinymlaas.verify.probe.servers import DebugServer
 
 PAGE = 4096
 PAGES = [range(at, at + PAGE) for at in range(0, 1 << 20, PAGE)]
@@ -143,7 +143,7 @@ def flash_of(board: str, chip: ChipWithoutCore) -> Flash:
     profile = catalog.get(board)
     target = profile.capability_class()
     erased = find_chip_traits(target, profile).erased
-    return Flash(chip, Server.OPENOCD, target, erased, FreeFlash(), pytest.fail)
+    return Flash(chip, DebugServer.OPENOCD, target, erased, FreeFlash(), pytest.fail)
 
 
 @pytest.mark.parametrize("board", ["nucleo-l073rz", "STM32L151RC"])  # OpenOCD's stm32lx.c

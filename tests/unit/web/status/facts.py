@@ -40,7 +40,7 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.contract.wire import loads
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.web.status.access import AccessSettings, Guard
+from tinymlaas.web.status.access import AccessSettings, VisitorGuard
 from tinymlaas.web.status.http import FORM, HttpResponse
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.reverse_proxy import remove_prefix
@@ -189,7 +189,7 @@ class Farm:
         self.asking = StatusClient(self._send, lambda: "reply.page")
         self.records = Records(self.store)
         self.site = StatusSite(
-            Guard(access or AccessSettings(token=TOKEN)), "sched-1", lambda: self.records
+            VisitorGuard(access or AccessSettings(token=TOKEN)), "sched-1", lambda: self.records
         )
         self.site.set_status_client(self.asking)
 

@@ -14,7 +14,7 @@ from tinymlaas.web.status.access import (
     SESSION_SECONDS,
     TOKEN_VARIABLE,
     AccessSettings,
-    Guard,
+    VisitorGuard,
     from_environment,
 )
 from tinymlaas.web.status.http import HttpResponse
@@ -143,11 +143,11 @@ def test_cross_site_form_posts_have_no_effect(path: str) -> None:
 
 def test_session_ends_on_expiry_or_token_change() -> None:
     now = 1_000_000.0
-    guard = Guard(AccessSettings(token=TOKEN), lambda: now)
+    guard = VisitorGuard(AccessSettings(token=TOKEN), lambda: now)
     cookie = guard.make_session_cookie(make_request("GET", "/")).partition(";")[0]
     asked = make_request("GET", "/", [("cookie", cookie)])
     assert guard.authenticate(asked) is not None
-    assert Guard(AccessSettings(token=TOKEN + "2"), lambda: now).authenticate(asked) is None
+    assert VisitorGuard(AccessSettings(token=TOKEN + "2"), lambda: now).authenticate(asked) is None
     now += SESSION_SECONDS + 1
     assert guard.authenticate(asked) is None
 
@@ -193,7 +193,7 @@ def test_duplicate_user_header_is_refused() -> None:
     once = make_request("GET", "/", headers=headers, peer="10.1.2.3")
     twice = make_request("GET", "/", headers=headers * 2, peer="10.1.2.3")
     assert BY_PROXY is not None
-    guard = Guard(BY_PROXY)
+    guard = VisitorGuard(BY_PROXY)
     assert guard.authenticate(once) is not None
     assert guard.authenticate(twice) is None
 
@@ -203,7 +203,7 @@ def test_duplicate_user_header_is_refused() -> None:
 )
 def test_hostile_cookies_are_parsed_quickly(cookie: str) -> None:
     """What http.cookies makes of the first takes half a minute of processor."""
-    guard = Guard(AccessSettings(token=TOKEN))
+    guard = VisitorGuard(AccessSettings(token=TOKEN))
     before = time.process_time()
     for _ in range(20):
         assert guard.authenticate(make_request("GET", "/", [("cookie", cookie)])) is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tinymlaas.broker.publisher import Message
+from tinymlaas.broker.publisher import OutgoingMessage
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.job.queue_messages import QueueAsked
 from tinymlaas.contract.wire import parse
@@ -15,8 +15,8 @@ def test_query_names_the_reply_queue_of_the_current_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A first try to connect may fail, and each connection has a queue of its own."""
-    sent: list[Message] = []
-    line = asking.BrokerLink("amqp://nowhere.invalid", Names(), sent.append, lambda: True)
+    sent: list[OutgoingMessage] = []
+    line = asking.StatusBrokerLink("amqp://nowhere.invalid", Names(), sent.append, lambda: True)
     listener = line._listener
 
     def connected(_: float) -> bool:

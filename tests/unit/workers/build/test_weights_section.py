@@ -6,12 +6,14 @@ from tests.unit.scheduler.facts import BOARD
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.workers.build.compiling.weights_section import place_weights
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 
 def place(header: bytes, weight_bytes: int) -> bytes:
     task = CompileTask.model_construct(target=BOARD, weights_section=".qspi")
-    output = Output(Compiled.model_construct(weight_bytes=weight_bytes), {"a_weights.h": header})
+    output = CompilerOutput(
+        Compiled.model_construct(weight_bytes=weight_bytes), {"a_weights.h": header}
+    )
     return place_weights(output, task).files["a_weights.h"]
 
 

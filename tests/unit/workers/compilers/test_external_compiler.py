@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageEr
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.workers.compilers import external_compiler
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 from tinymlaas.workers.compilers.registry import discover, get_pool_compiler
 
 GOOD = {
@@ -60,7 +60,7 @@ def test_compiler_configuration_may_have_a_byte_order_mark(tmp_path: Path) -> No
     assert external_compiler.load(tmp_path).name == "good"
 
 
-def compile_with(tmp_path: Path, body: str) -> Output:
+def compile_with(tmp_path: Path, body: str) -> CompilerOutput:
     return plugin(tmp_path / "plugin", body).compile(*task_of(["Relu"]))
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tinymlaas.compiler.kernels.common.code import Constant
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
-from tinymlaas.compiler.packers.registry import DoesNotFit, Packer
+from tinymlaas.compiler.packers.registry import CannotPack, Packer
 from tinymlaas.contract.errors import UnsupportedModel
 
 _KIB = 1024
@@ -56,7 +56,7 @@ def pack_with_capacity(
         constants = packed_constants(
             prefix, packer, layer, context, capacity=capacity, **parameters(capacity)
         )
-    except DoesNotFit as error:
+    except CannotPack as error:
         raise UnsupportedModel(f"{error}: {error.remedy}") from error
     note = (
         f"the model's {key} take {needed:,} B, and those of later models may take {capacity:,} B; "

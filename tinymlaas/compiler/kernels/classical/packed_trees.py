@@ -30,7 +30,7 @@ from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.packers.tree_leaves import to_bits
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
+from tinymlaas.models.trees import Branch, Ensemble, Tree, VotingLeaf
 
 MAX_FIELD_BITS = 25
 """The most bits that ``nn_take`` can read. It loads four bytes and skips up to seven bits."""
@@ -141,7 +141,7 @@ def _make_encoder(
 class _LeafEncoding:
     """One encoding of the leaves: each leaf's bits, and the decoder's variables and constants."""
 
-    codes: Mapping[Leaf, Bits]
+    codes: Mapping[VotingLeaf, Bits]
     values: Mapping[str, object]
     arrays: Mapping[str, Array]
     code_bytes: int = 0
@@ -158,7 +158,7 @@ def _encode_by_weight(ensemble: Ensemble) -> _LeafEncoding:
     weights = [weight for leaf in ensemble.leaves for _, weight in ensemble.leaf_votes(leaf)]
     pool, value = _make_encoder(weights, to_bits(weights))
 
-    def code(leaf: Leaf) -> Bits:
+    def code(leaf: VotingLeaf) -> Bits:
         if single:
             return value(ensemble.leaf_votes(leaf)[0][1])
         width = _index_bits(ensemble.columns)
@@ -210,7 +210,7 @@ def _weight_divisor(ensemble: Ensemble) -> int:
     return 1 if ensemble.aggregate == "average" else len(ensemble.trees)
 
 
-def _leaf_counts(leaf: Leaf, ensemble: Ensemble) -> list[int] | None:
+def _leaf_counts(leaf: VotingLeaf, ensemble: Ensemble) -> list[int] | None:
     """Return the smallest sample counts that reproduce the weights of `leaf`, or None.
 
     The list has a count for each column, followed by the number of samples in no column.
@@ -254,10 +254,10 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     own_columns = ensemble.tree_columns if leaves.values["kind"] == "weight" else None
 
     def subtree(node: Tree) -> Bits:
-        if isinstance(node, Leaf):
+        if isinstance(node, VotingLeaf):
             return leaves.codes[node]
         # Bit 0 says that the left child is a leaf, and bit 1 that the right one is.
-        shape = isinstance(node.left, Leaf) | isinstance(node.right, Leaf) << 1
+        shape = isinstance(node.left, VotingLeaf) | isinstance(node.right, VotingLeaf) << 1
         parts = [Bits(shape, 2), Bits(node.feature, feature_width)]
         if len(sides) > 1:
             parts.append(Bits(node.missing_left, 1))
@@ -276,7 +276,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
         column = (
             Bits(own_columns[index], _index_bits(ensemble.columns)) if own_columns else Bits(0, 0)
         )
-        bits = concat(column, Bits(isinstance(tree, Leaf), 1), subtree(tree))
+        bits = concat(column, Bits(isinstance(tree, VotingLeaf), 1), subtree(tree))
         return concat(exp_golomb_code(bits.length, LENGTH_ORDER), bits)
 
     parts = _into_streams(

@@ -26,7 +26,7 @@ from tinymlaas.compiler.packers.tree_leaves import (
 )
 from tinymlaas.compiler.packers.trees import NANS_PER_SIGN, order_keys
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
+from tinymlaas.models.trees import Branch, Ensemble, Tree, VotingLeaf
 
 _LINK_BITS = (16, 32, 64)
 # Estimates of the code size: on most cores, and on those with 16-bit pointers.
@@ -83,7 +83,8 @@ def _build_table(
                 sets += (feature, len(members), *(member + offset for member in members))
                 feature = (1 << feature_bits) - 1
             left, right = (
-                (~leaves[child] if isinstance(child, Leaf) else places[child]) % (1 << child_bits)
+                (~leaves[child] if isinstance(child, VotingLeaf) else places[child])
+                % (1 << child_bits)
                 for child in (branch.left, branch.right)
             )
             links.append((right << child_bits | left) << (bits - 2 * child_bits) | feature)
@@ -121,7 +122,7 @@ def adds_in_integers(ensemble: Ensemble, traits: CoreTraits) -> bool:
 
 def _list_branches(tree: Tree) -> list[Branch]:
     """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
-    if isinstance(tree, Leaf):
+    if isinstance(tree, VotingLeaf):
         return [Branch(0, 0.0, None, False, tree, tree, 1, 1)]
     branches = dict[Branch, None]()
     pending = list[Tree]([tree])
@@ -134,17 +135,17 @@ def _list_branches(tree: Tree) -> list[Branch]:
 
 def _number_leaves(
     trees: Sequence[Sequence[Branch]], coding: LeafCoding, *, shared: bool
-) -> tuple[list[Mapping[Leaf, int]], Array, list[int]]:
+) -> tuple[list[Mapping[VotingLeaf, int]], Array, list[int]]:
     """Return the numbers of each tree's leaves, all entries, and how many each numbering has."""
     groups = [[branch for tree in trees for branch in tree]] if shared else trees
-    numbered = list[Mapping[Leaf, int]]()
+    numbered = list[Mapping[VotingLeaf, int]]()
     entries = list[Sequence[float]]()
     counts = list[int]()
     for group in groups:
-        numbers = dict[Leaf, int]()
+        numbers = dict[VotingLeaf, int]()
         start = len(entries)
         for child in (node for branch in group for node in (branch.left, branch.right)):
-            if isinstance(child, Leaf) and child not in numbers:
+            if isinstance(child, VotingLeaf) and child not in numbers:
                 numbers[child] = len(entries) - start
                 entries += coding.entries[child]
         numbered.append(numbers)

@@ -25,7 +25,7 @@ from tinymlaas.compiler.packers.features import pack_conversion
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features.arithmetic import ARITHMETICS
-from tinymlaas.samples.features.conversion import Conversion, for_frames
+from tinymlaas.samples.features.conversion import InputConversion, for_frames
 from tinymlaas.samples.features.extraction import Plan, make_plan
 from tinymlaas.samples.features.fourier import Fourier
 from tinymlaas.samples.features.mel import MelPlan
@@ -34,7 +34,7 @@ from tinymlaas.samples.features.motion import MotionPlan
 
 @dataclass(frozen=True)
 class _StoredConversion:
-    """A `Conversion` at `column` of the arrays `name` of an updatable module's constants."""
+    """An `InputConversion` at `column` of the arrays `name` of an updatable module's constants."""
 
     name: str
     dtype: DType
@@ -75,7 +75,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         packed.extend(arrays)
         return _StoredConversion(name, end.feeds.dtype, arrays[0].data.dtype.kind == "i", column)
 
-    def conversions(axis: int) -> Sequence[Conversion | _StoredConversion]:
+    def conversions(axis: int) -> Sequence[InputConversion | _StoredConversion]:
         """Return the conversions of an axis's first three motion features; else an empty list."""
         if not isinstance(plan, MotionPlan):
             return []
@@ -83,7 +83,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         if context.updatable:
             first = stored(f"{prefix}_axis{axis}", units, 0)
             return [replace(first, column=column) for column in range(len(units))]
-        return [Conversion.for_input(definition, unit, end.feeds) for unit in units]
+        return [InputConversion.for_input(definition, unit, end.feeds) for unit in units]
 
     values: dict[str, Any] = {
         "plan": plan,

@@ -4,7 +4,7 @@
  *
  * KEY is the trusted public key, x and y in hexadecimal; LOSS the share of datagrams that are lost each way, in
  * thousandths. They are called sim-FIRST, sim-FIRST+1, …. A line on stdout says when a device's module changes.
- * The switches are the fields of `Devices` in simulation.py. Also an example of a port: all that a firmware needs is here. */
+ * The switches are the fields of `SimulatedFleet` in simulation.py. Also an example of a port: all that a firmware needs is here. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>

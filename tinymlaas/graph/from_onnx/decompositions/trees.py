@@ -23,7 +23,7 @@ from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_fields import Node
 from tinymlaas.models.onnx.tree_reading import MAX_DEPTH, read_ensemble
 from tinymlaas.models.onnx.trees import OPERATORS
-from tinymlaas.models.trees import Ensemble, Leaf, Tree
+from tinymlaas.models.trees import Ensemble, Tree, VotingLeaf
 
 
 class _NodeRow(NamedTuple):
@@ -54,7 +54,7 @@ class _TreeTable:
         self.depth = max(self._depths)
 
     def _row_index(self, node: Tree) -> int:
-        if isinstance(node, Leaf) or node in self._places:
+        if isinstance(node, VotingLeaf) or node in self._places:
             return self._places[node]
         left, right = self._row_index(node.left), self._row_index(node.right)
         bounds = [(-inf, node.threshold)]

@@ -26,7 +26,7 @@ _MAX_EQUAL_CUTS = 2  # a label that occurs more often is a class
 
 
 @dataclass
-class Damage:
+class DamagedLines:
     """The lines of a log that hold no reading, by their numbers from 1.
 
     Attributes:
@@ -71,13 +71,13 @@ class Damage:
         ]
 
 
-def find_broken_lines(body: Sequence[str], form: Dialect) -> Damage:
+def find_broken_lines(body: Sequence[str], form: Dialect) -> DamagedLines:
     """Find the lines that have too many or too few cells, or only text.
 
     Raises:
         NotATable: the headings come again in another order.
     """
-    damage = Damage()
+    damage = DamagedLines()
     for number, line in enumerate(body, form.begin + 1):
         if form.is_skipped_line(line):
             continue

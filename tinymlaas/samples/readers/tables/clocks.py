@@ -29,7 +29,7 @@ _LOOKED_AT = 60  # lines
 
 
 @dataclass(frozen=True)
-class Clock:
+class TimeColumn:
     """A column of time stamps as `seconds`, with NaN for each that is missing or unreadable.
 
     If most cells are no times, `unreadable` is the first of them. With `may_be_hours`, the stamps
@@ -42,7 +42,7 @@ class Clock:
     may_be_hours: bool = False
 
 
-def read_clock(heading: str, cells: Sequence[str]) -> Clock:
+def read_clock(heading: str, cells: Sequence[str]) -> TimeColumn:
     """Read successive time stamps. A time of day counts on after midnight.
 
     Whether 03/04 is in March or in April matters only between days, where the order is taken in
@@ -64,7 +64,7 @@ def read_clock(heading: str, cells: Sequence[str]) -> Clock:
             passed = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
             wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * passed)
     seconds[is_readable] += wrap_seconds
-    return Clock(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
+    return TimeColumn(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
 
 
 def is_stamp(cell: str) -> bool:

@@ -21,7 +21,7 @@ from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.resampling import resample
 from tinymlaas.samples.readers.tables import headings
-from tinymlaas.samples.readers.tables.clocks import Clock
+from tinymlaas.samples.readers.tables.clocks import TimeColumn
 from tinymlaas.samples.readers.tables.column_roles import (
     ColumnRoles,
 )
@@ -159,7 +159,7 @@ def _best_time_column(
     return heading, check_timing(column, table.lines, heading, unit, rate)
 
 
-def _to_seconds(clock: Clock, rate: float | None) -> Array:
+def _to_seconds(clock: TimeColumn, rate: float | None) -> Array:
     """Return a log's time stamps in seconds.
 
     A stamp like 07:30 is read as mm:ss or as hh:mm, whichever better matches the sample `rate`.

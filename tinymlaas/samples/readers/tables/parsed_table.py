@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.tables.clocks import Clock
+from tinymlaas.samples.readers.tables.clocks import TimeColumn
 from tinymlaas.samples.readers.tables.text_columns import TextColumns
 
 
@@ -47,7 +47,7 @@ class Table:
     unlabelled: str = ""
     words: Array | None = None
     places: tuple[int, ...] = ()
-    clock: Clock | None = None
+    clock: TimeColumn | None = None
     groups: Array | None = None
     are_labels_settled: bool = False
     lacking: tuple[str, ...] = ()

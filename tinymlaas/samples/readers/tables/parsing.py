@@ -20,9 +20,9 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.naming import is_label, name_list
 from tinymlaas.samples.readers.tables import captures
-from tinymlaas.samples.readers.tables.captures import Damage
+from tinymlaas.samples.readers.tables.captures import DamagedLines
 from tinymlaas.samples.readers.tables.clocks import (
-    Clock,
+    TimeColumn,
     is_stamp,
     read_clock,
     strip_serial_monitor,
@@ -119,7 +119,7 @@ def read_table(
     first_choice = dialect
     # Leaving out a row that is a sample of its own would shift the answers after it.
     is_capture = log and not _has_row_windows(dialect)
-    damage = Damage()
+    damage = DamagedLines()
     try:
         values, dialect = _parse_body(body, dialect, rows, signal, gaps=gaps, log=log)
     except NotATable as error:
@@ -227,7 +227,7 @@ def _without_odd_columns(
 
 def _find_damage(
     body: Sequence[str], form: Dialect, signal: ColumnSelection, error: NotATable
-) -> Damage:
+) -> DamagedLines:
     """Find the lines of a log that have caused `error`; raise that again if they are many."""
     damage = captures.find_broken_lines(body, form)
     intact_lines = damage.blank_out(body, form)
@@ -295,7 +295,7 @@ def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
     return len(first) <= decimals.pop()
 
 
-def _without_rows(table: Table, odd: Sequence[int], damage: Damage) -> Table:
+def _without_rows(table: Table, odd: Sequence[int], damage: DamagedLines) -> Table:
     """Leave out the `odd` rows if they are few, and record them and the other `damage`."""
     if 0 < len(odd) * captures.ROWS_PER_DAMAGED_LINE <= len(table.values):
         damage = replace(damage, lost=damage.lost | {int(table.lines[row]): 1 for row in odd})
@@ -572,7 +572,7 @@ def _count_decimals(cell: str) -> tuple[int, bool]:
     return (len(match[1]), bool(match[2])) if match else (0, False)
 
 
-def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | None:
+def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> TimeColumn | None:
     """Return the first `rows` of a column of dates or times, found by its heading or its cells.
 
     Returns None if there is no such column, or if another column has the time as numbers.

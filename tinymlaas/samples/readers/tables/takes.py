@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.groups import number_recordings
 from tinymlaas.samples.readers.tables import headings
-from tinymlaas.samples.readers.tables.captures import Damage
+from tinymlaas.samples.readers.tables.captures import DamagedLines
 from tinymlaas.samples.readers.tables.column_patterns import is_ticking
 from tinymlaas.samples.readers.tables.column_roles import ColumnRoles, find_unusual_times
 from tinymlaas.samples.readers.tables.parsed_table import Table
@@ -48,7 +48,7 @@ def _is_mark(line: str) -> bool:
 
 
 def number_takes(
-    lines: Sequence[str], row_lines: Array, marks: Sequence[int], damage: Damage
+    lines: Sequence[str], row_lines: Array, marks: Sequence[int], damage: DamagedLines
 ) -> Array | None:
     """Return which repetition of a gesture each row belongs to; None if the log has only one.
 

@@ -32,7 +32,7 @@ from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.samples.readers.training_sets.role_rules import (
     COUNTED_TAKES,
     SELDOM_CHANGING,
-    Rule,
+    RoleRule,
     judge_columns,
 )
 from tinymlaas.samples.user_files.npz import MAGIC
@@ -228,7 +228,7 @@ def _sort_by_class(logs: Sequence[_PeekedLog], roles: ColumnRoles) -> list[list[
 def _choose_inputs(
     table: Table,
     roles: ColumnRoles,
-    rules: Sequence[Rule],
+    rules: Sequence[RoleRule],
     signal: ColumnSelection,
     kept_columns: Sequence[str],
     name: str,
@@ -258,7 +258,7 @@ def _settle_labels(
     logs: Sequence[_PeekedLog],
     roles: ColumnRoles,
     spare: Sequence[int],
-    rules: Sequence[Rule],
+    rules: Sequence[RoleRule],
     signal: ColumnSelection,
     notes: list[str],
 ) -> ColumnSelection:
@@ -297,7 +297,7 @@ def _settle_labels(
 
 def _list_uses(
     table: Table,
-    rules: Sequence[Rule],
+    rules: Sequence[RoleRule],
     data: Sequence[int],
     chosen_by: str,
     signal: ColumnSelection,
@@ -339,7 +339,7 @@ def _list_uses(
 def _describe_choice(
     table: Table,
     roles: ColumnRoles,
-    rules: Sequence[Rule],
+    rules: Sequence[RoleRule],
     data: Sequence[int],
     signal: ColumnSelection,
 ) -> list[str]:

@@ -75,7 +75,7 @@ class Column:
 
 
 @dataclass(frozen=True)
-class Rule:
+class RoleRule:
     """If a column passes the `test`, it gets the `role`.
 
     Attributes:
@@ -153,31 +153,31 @@ def _is_mostly_empty(column: Column) -> bool:
 
 
 _RISE = "only rise, as times do"
-COUNTED_TAKES = Rule(
+COUNTED_TAKES = RoleRule(
     "take", "count up from take to take", _counts_takes, for_samples=False, may_be_sensor=True
 )
-SELDOM_CHANGING = Rule(
+SELDOM_CHANGING = RoleRule(
     "unused",
     "seldom change",
     lambda x: x.holds(patterns.is_stepwise),
     for_samples=False,
     may_be_sensor=True,
 )
-READING = Rule("input", "vary as readings do", lambda _: True)
+READING = RoleRule("input", "vary as readings do", lambda _: True)
 RULES = (
-    Rule("label", "are headed as labels", lambda x: x.at == x.by_heading.label),
-    Rule("time", "are headed as the time", lambda x: x.at in x.by_heading.times),
-    Rule("unused", "are mostly empty", _is_mostly_empty, for_logs=False, may_be_sensor=True),
-    Rule("input", "are a sensor's x, y and z", lambda x: x.is_axis),
-    Rule("time", "hold time stamps", _is_clock),
-    Rule("take", "number the takes", _numbers_takes, for_samples=False),
+    RoleRule("label", "are headed as labels", lambda x: x.at == x.by_heading.label),
+    RoleRule("time", "are headed as the time", lambda x: x.at in x.by_heading.times),
+    RoleRule("unused", "are mostly empty", _is_mostly_empty, for_logs=False, may_be_sensor=True),
+    RoleRule("input", "are a sensor's x, y and z", lambda x: x.is_axis),
+    RoleRule("time", "hold time stamps", _is_clock),
+    RoleRule("take", "number the takes", _numbers_takes, for_samples=False),
     COUNTED_TAKES,
     SELDOM_CHANGING,
-    Rule("time", "number the rows", _numbers_samples, for_logs=False),
-    Rule("time", _RISE, _counts_steadily, for_samples=False),
-    Rule("time", _RISE, _rises, for_samples=False, may_be_sensor=True),
-    Rule("time", "follow the steps of the clock", _follows_clock, for_samples=False),
-    Rule(
+    RoleRule("time", "number the rows", _numbers_samples, for_logs=False),
+    RoleRule("time", _RISE, _counts_steadily, for_samples=False),
+    RoleRule("time", _RISE, _rises, for_samples=False, may_be_sensor=True),
+    RoleRule("time", "follow the steps of the clock", _follows_clock, for_samples=False),
+    RoleRule(
         "unused",
         "are constant in each file",
         _is_constant_in_each_file,
@@ -191,7 +191,7 @@ RULES = (
 
 def judge_columns(
     classes: Sequence[Sequence[Table]], roles: ColumnRoles, *, has_samples: bool
-) -> list[Rule]:
+) -> list[RoleRule]:
     """Return the rule for each column of tables with one layout, which are given by class."""
     first = classes[0][0]
     lengths = [len(table.values) for tables in classes for table in tables]

@@ -24,7 +24,7 @@ from tinymlaas.verify.reference.float64 import widen, windows
 _Attributes = dict[str, Any]
 
 
-class Interpreter:
+class Float64OnnxInterpreter:
     """Runs a validated ONNX model node by node in float64, as a high-precision reference."""
 
     def __init__(self, data: bytes) -> None:
@@ -111,11 +111,11 @@ def _input_tensor_names(node: Any) -> Iterator[str]:
             yield from _input_tensor_names(inner)
 
 
-def _window_from_attributes(size: Sequence[int], attributes: _Attributes) -> windows.Window:
+def _window_from_attributes(size: Sequence[int], attributes: _Attributes) -> windows.PaddedWindow:
     ones = [1] * len(size)
     pads = attributes.get("pads") or [0] * 2 * len(size)
     sides = list(zip(pads[: len(size)], pads[len(size) :], strict=True))
-    return windows.Window(
+    return windows.PaddedWindow(
         size, attributes.get("strides") or ones, attributes.get("dilations") or ones, sides
     )
 

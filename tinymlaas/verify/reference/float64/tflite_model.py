@@ -37,7 +37,7 @@ class _Node:
     shape: tuple[int, ...]
 
 
-class Interpreter:
+class Float64TfliteInterpreter:
     """Runs a static TFLite model in float64 with NumPy, as a high-precision reference."""
 
     def __init__(self, data: bytes, *, saturates: bool = True) -> None:
@@ -88,7 +88,7 @@ class Interpreter:
         return [values[number] for number in graph.outputs]
 
 
-def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.Window:
+def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.PaddedWindow:
     options = node.options
     strides = options.strideH, options.strideW
     dilations = getattr(options, "dilationHFactor", 1), getattr(options, "dilationWFactor", 1)
@@ -97,7 +97,7 @@ def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.Window:
         reach = (node.shape[1 + axis] - 1) * strides[axis] + (size[axis] - 1) * dilations[axis] + 1
         total = max(reach - x.shape[1 + axis], 0) if options.padding == _SAME else 0
         pads.append((total // 2, total - total // 2))
-    return windows.Window(size, strides, dilations, pads)
+    return windows.PaddedWindow(size, strides, dilations, pads)
 
 
 def _conv(node: _Node, x: Array, weights: Array, bias: Any = 0.0) -> Any:
@@ -106,7 +106,9 @@ def _conv(node: _Node, x: Array, weights: Array, bias: Any = 0.0) -> Any:
     return np.moveaxis(result, 1, 3) + bias
 
 
-def _make_pool_handler(function: Callable[[Array, windows.Window], Array]) -> Callable[..., Any]:
+def _make_pool_handler(
+    function: Callable[[Array, windows.PaddedWindow], Array],
+) -> Callable[..., Any]:
     def pool(node: _Node, x: Array) -> Array:
         window = _read_window(node, x, (node.options.filterHeight, node.options.filterWidth))
         return np.moveaxis(function(np.moveaxis(x, 3, 1), window), 1, 3)

@@ -12,7 +12,7 @@ from tinymlaas.models.arrays import Array
 
 
 @dataclass(frozen=True)
-class Window:
+class PaddedWindow:
     """A sliding window. `pads` has the padding before and after each axis of space."""
 
     size: Sequence[int]
@@ -32,7 +32,7 @@ class Window:
             yield padded[(slice(None), slice(None), *parts)]
 
 
-def convolve(x: Array, weights: Array, window: Window) -> Array:
+def convolve(x: Array, weights: Array, window: PaddedWindow) -> Array:
     """Return the convolution with `weights` of shape (results, channels of a group, *size)."""
     results, depth = weights.shape[:2]
     groups = x.shape[1] // depth
@@ -46,12 +46,12 @@ def convolve(x: Array, weights: Array, window: Window) -> Array:
     return np.asarray(reduce(np.add, products))
 
 
-def max_pool(x: Array, window: Window) -> Array:
+def max_pool(x: Array, window: PaddedWindow) -> Array:
     """Apply max pooling: return the maximum of each sliding window."""
     return np.asarray(reduce(np.maximum, window.taps(x, -np.inf)))
 
 
-def average_pool(x: Array, window: Window, *, count_padding: bool = False) -> Array:
+def average_pool(x: Array, window: PaddedWindow, *, count_padding: bool = False) -> Array:
     """Apply average pooling: return the mean of each sliding window."""
     counts = reduce(np.add, window.taps(np.ones_like(x[:1, :1]), int(count_padding)))
     return np.asarray(reduce(np.add, window.taps(x, 0)) / counts)

@@ -24,8 +24,8 @@ from tinymlaas.verify.reference.stepwise.rules import (
     Expected,
     Precision,
     Quantiser,
-    Rule,
     Samples,
+    ToleranceRule,
 )
 from tinymlaas.verify.reference.streams import StreamReference
 
@@ -72,7 +72,7 @@ class OnnxStretches:
         self._example_tensors = dict(zip(self._fed.values(), uncut.tensors, strict=True))
         self._names: dict[int, str] = {}  # of the compared taps' tensors in the cut model
         self._quantisers: dict[int, tuple[str, Quantiser]] = {}
-        self.rules: dict[int, Rule] = {}
+        self.rules: dict[int, ToleranceRule] = {}
         self._cut_graph(graph)
         self._derive_rules(graph)
         sources = [name for name, _ in self._quantisers.values()]
@@ -108,8 +108,8 @@ class OnnxStretches:
             states = {inputs[state_input] for state_input, _ in pairs}
             loose = _tensors_after_hidden_rounding(graph, set(self._fed), states)
 
-        def make_rule(name: str, allowed: float) -> Rule:
-            return Rule(Precision.LOOSE if name in loose else Precision.CLOSE, allowed)
+        def make_rule(name: str, allowed: float) -> ToleranceRule:
+            return ToleranceRule(Precision.LOOSE if name in loose else Precision.CLOSE, allowed)
 
         approximates = any(node.op_type in _APPROXIMATED for node in graph.node)
         negligible = _APPROXIMATION_ERROR if approximates else 0.0

@@ -52,7 +52,7 @@ class Quantiser:
 
 
 @dataclass(frozen=True)
-class Rule:
+class ToleranceRule:
     """How far a module's tensor may be from the reference's.
 
     `allowed` is in the tensor's own units. A float tensor also has the usual float tolerance.
@@ -85,7 +85,7 @@ class Stretches(Protocol):
         ties_persist: Whether the state carries the effect of a tie into later calls.
     """
 
-    rules: dict[int, Rule]
+    rules: dict[int, ToleranceRule]
     ties_persist: bool
 
     def run(

@@ -21,8 +21,8 @@ from tinymlaas.verify.reference.stepwise.rules import (
     Expected,
     Precision,
     Quantiser,
-    Rule,
     Samples,
+    ToleranceRule,
 )
 from tinymlaas.verify.reference.streams import StreamReference, find_state_limit
 
@@ -92,12 +92,15 @@ class TfliteStretches:
             rules, state = self._derive_rules(before)
         self.ties_persist = state >= Precision.UNLESS_TIED
         for index in float_ends.keys() & rules.keys():
-            rules[index] = Rule(rules[index].precision, NEGLIGIBLE_STEPS * float_ends[index].scale)
+            rules[index] = ToleranceRule(
+                rules[index].precision, NEGLIGIBLE_STEPS * float_ends[index].scale
+            )
         self.rules = {
-            position: rules.get(index, Rule(state)) for position, index in self._indices.items()
+            position: rules.get(index, ToleranceRule(state))
+            for position, index in self._indices.items()
         }
 
-    def _derive_rules(self, state: Precision) -> tuple[dict[int, Rule], Precision]:
+    def _derive_rules(self, state: Precision) -> tuple[dict[int, ToleranceRule], Precision]:
         """Return each tensor's tolerance rule, and the precision of the state after one call.
 
         `state` is the state's precision before that call.
@@ -105,7 +108,7 @@ class TfliteStretches:
         graph = self._graph
         pairs = self._summary.stream.state if self._summary.stream else ()
         as_read = {graph.inputs[state_input]: state for state_input, _ in pairs}
-        rules: dict[int, Rule] = {}
+        rules: dict[int, ToleranceRule] = {}
         stored = [state]
         for layer, operator in enumerate(graph.operators):
             read = [as_read.get(index, Precision.EXACT) for index in operator.inputs]
@@ -123,7 +126,7 @@ class TfliteStretches:
         stored += [as_read.get(graph.outputs[computed], state) for _, computed in pairs]
         return rules, max(stored)
 
-    def _rate_layer(self, layer: int, before: Precision) -> tuple[Rule, Precision]:
+    def _rate_layer(self, layer: int, before: Precision) -> tuple[ToleranceRule, Precision]:
         """Return the tolerance for a layer's outputs, and the precision that later layers inherit.
 
         They inherit it only if the module does not expose these outputs. `before` is the worst
@@ -133,29 +136,29 @@ class TfliteStretches:
         operator = graph.operators[layer]
         exact = layer not in self._interpreter.delegated and self._is_promised(operator, graph)
         close = max(before, Precision.CLOSE)
-        loose = Rule(Precision.LOOSE), Precision.LOOSE
+        loose = ToleranceRule(Precision.LOOSE), Precision.LOOSE
         quantises = not self._quantisers.keys().isdisjoint(operator.outputs)
         if before > Precision.EXACT and (quantises or self._calls(operator, "FLOAT32")):
             exact = False
         if exact or _keeps_values(operator, graph):
-            return Rule(before), before
+            return ToleranceRule(before), before
         if quantises:
             _, quantiser = self._quantisers[operator.outputs[0]]
             # A compiler that promises nothing may not round here at all.
             if_hidden = Precision.UNLESS_TIED if self._promises else Precision.LOOSE
-            return Rule(close, quantiser.max_error_steps), max(before, if_hidden)
+            return ToleranceRule(close, quantiser.max_error_steps), max(before, if_hidden)
         reads_integers = self._calls(operator, *_UNPROMISED_STEPS) or any(
             _is_quantised(graph.tensors[index]) for index in operator.inputs if index >= 0
         )
         if operator.name == "DEQUANTIZE" or not reads_integers:
-            return Rule(close), close
+            return ToleranceRule(close), close
         if operator.subgraphs or _keeps_state(operator, graph):  # it rounds many times
             return loose
         if _is_quantised(result := graph.tensors[operator.outputs[0]]):
-            return Rule(before, _UNPROMISED_STEPS[result.type]), Precision.LOOSE
+            return ToleranceRule(before, _UNPROMISED_STEPS[result.type]), Precision.LOOSE
         # What remains decides on integers, or is a dynamic-range layer, which rounds its input.
         rounds_floats = result.type == "FLOAT32" and before > Precision.EXACT
-        return loose if rounds_floats or not self._promises else (Rule(close), close)
+        return loose if rounds_floats or not self._promises else (ToleranceRule(close), close)
 
     def _calls(self, operator: TfliteOperator, *types: str) -> bool:
         """Return whether an `operator` like WHILE calls a subgraph that uses any of `types`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tinymlaas.contract.device import CapabilityClass, Mve
-from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer
+from tinymlaas.workers.compilers.source_trees.arm_buffers import ScratchBuffer
 
 SCRATCH_TOO_SMALL = -3
 """What a module's init returns if CMSIS-NN asks for more scratch memory than the arena has."""
@@ -64,7 +64,7 @@ def generate_init(
     *,
     function: str,
     header: str,
-    reserved_buffers: Sequence[tuple[Buffer, int]],
+    reserved_buffers: Sequence[tuple[ScratchBuffer, int]],
     setup: str | None,
 ) -> str:
     """Return the source of `function`, which checks each buffer's size and then calls `setup`."""
@@ -84,7 +84,7 @@ def generate_init(
     )
 
 
-def _check_buffer(buffer: Buffer, reserved_bytes: int) -> str:
+def _check_buffer(buffer: ScratchBuffer, reserved_bytes: int) -> str:
     lines = [
         *buffer.needed_structs,
         f"if ({buffer.size} > {reserved_bytes}) return {SCRATCH_TOO_SMALL};",

@@ -8,7 +8,7 @@ from pathlib import Path
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unlinked
 from tinymlaas.workers.compilers.cmsis_nn.source import guards
 from tinymlaas.workers.compilers.cmsis_nn.source.stand_ins import write_stand_ins
-from tinymlaas.workers.compilers.source_trees.arm_buffers import Buffer
+from tinymlaas.workers.compilers.source_trees.arm_buffers import ScratchBuffer
 
 _INIT_FILE = "scratch_check.c"
 _UNLINKED = (
@@ -26,7 +26,7 @@ def header_name(entry: str) -> str:
 def complete_module(
     compiled: Compiled,
     task: CompileTask,
-    reserved_buffers: Sequence[tuple[Buffer, int]],
+    reserved_buffers: Sequence[tuple[ScratchBuffer, int]],
     out: Path,
 ) -> Compiled:
     """Write the guards and the stand-ins into `out`, and return `compiled` with them."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from tvm import tirx
 
-from tinymlaas.workers.compilers.tvm.schedule.nest import LoopNest
+from tinymlaas.workers.compilers.tvm.schedule.nest import ReductionNest
 from tinymlaas.workers.compilers.tvm.schedule.terms import (
     AffineForm,
     Axis,
@@ -29,7 +29,7 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
 _MAX_SPLITS = 4
 
 
-def split_and_merge_axes(nest: LoopNest) -> LoopNest:
+def split_and_merge_axes(nest: ReductionNest) -> ReductionNest:
     """Split a loop nest's axes where an index divides them, then merge contiguous axes."""
     for _ in range(_MAX_SPLITS):
         divided = _find_divided_axis(nest)
@@ -39,19 +39,19 @@ def split_and_merge_axes(nest: LoopNest) -> LoopNest:
     return _merge_all(_merge_all(nest, "spatial"), "reduce")
 
 
-def access_offsets(nest: LoopNest) -> list[AffineForm | None]:
+def access_offsets(nest: ReductionNest) -> list[AffineForm | None]:
     """Return the element offset of each load and of the store; None where it is not affine."""
     simplify = make_analyzer((*nest.spatial, *nest.reduce)).simplify
     loads = [(x.source, x.indices) for e in (nest.update, nest.result) for x in find_loads(e)]
     return [element_offset(*access, simplify) for access in (*loads, (nest.out, nest.indices))]
 
 
-def _nest_expressions(nest: LoopNest) -> list[Expr]:
+def _nest_expressions(nest: ReductionNest) -> list[Expr]:
     conditions = [guard.condition for guard in nest.guards]
     return [nest.init, nest.update, nest.result, *nest.indices, *conditions]
 
 
-def _find_divided_axis(nest: LoopNest) -> tuple[Axis, int] | None:
+def _find_divided_axis(nest: ReductionNest) -> tuple[Axis, int] | None:
     """Return an axis whose quotient or remainder is part of an index, and the divisor."""
     by_var = {axis.var: axis for axis in (*nest.spatial, *nest.reduce)}
     for expr in _nest_expressions(nest):
@@ -63,7 +63,7 @@ def _find_divided_axis(nest: LoopNest) -> tuple[Axis, int] | None:
     return None
 
 
-def _split(nest: LoopNest, axis: Axis, inner_extent: int) -> LoopNest:
+def _split(nest: ReductionNest, axis: Axis, inner_extent: int) -> ReductionNest:
     """Split a loop `axis` into an outer loop and an inner loop of `inner_extent` iterations."""
     outer = Axis.like(f"{axis.var.name}_o", axis.extent // inner_extent, axis.var)
     inner = Axis.like(f"{axis.var.name}_i", inner_extent, axis.var)
@@ -76,7 +76,7 @@ def _split(nest: LoopNest, axis: Axis, inner_extent: int) -> LoopNest:
     return widened.rewrite({axis.var: value})
 
 
-def _merge_all(nest: LoopNest, kind: str) -> LoopNest:
+def _merge_all(nest: ReductionNest, kind: str) -> ReductionNest:
     position = 0
     while position + 1 < len(getattr(nest, kind)):
         merged = _merge(nest, kind, position)
@@ -87,7 +87,7 @@ def _merge_all(nest: LoopNest, kind: str) -> LoopNest:
     return nest
 
 
-def _merge(nest: LoopNest, kind: str, position: int) -> LoopNest | None:
+def _merge(nest: ReductionNest, kind: str, position: int) -> ReductionNest | None:
     """Fuse the loop axis at `position` with the next one; None if they are not contiguous."""
     axes: tuple[Axis, ...] = getattr(nest, kind)
     outer, inner = axes[position : position + 2]
@@ -106,7 +106,7 @@ def _merge(nest: LoopNest, kind: str, position: int) -> LoopNest | None:
     return joined.rewrite(parts)
 
 
-def _can_merge_axes(nest: LoopNest, outer: Axis, inner: Axis) -> bool:
+def _can_merge_axes(nest: ReductionNest, outer: Axis, inner: Axis) -> bool:
     for form in access_offsets(nest):
         if form is None:
             return False

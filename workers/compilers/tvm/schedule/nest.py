@@ -10,7 +10,7 @@ import tvm_ffi
 from tvm import tirx
 from tvm.ir import Call, TensorLoad
 
-from tinymlaas.workers.compilers.tvm.schedule.stages import Stage
+from tinymlaas.workers.compilers.tvm.schedule.stages import LoopStage
 from tinymlaas.workers.compilers.tvm.schedule.terms import (
     AffineForm,
     Axis,
@@ -26,7 +26,7 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
 
 
 @dataclass(frozen=True, eq=False)
-class Guard:
+class LoopGuard:
     """A condition, such as "not in the padding", under which a loop updates its accumulator.
 
     If it is affine, it means `form` ≥ 0. Guards compare by identity.
@@ -45,7 +45,7 @@ class Guard:
 
 
 @dataclass(frozen=True)
-class LoopNest:
+class ReductionNest:
     """A reduction, such as a convolution, as a loop nest that can be tiled.
 
     For each point of `spatial`: acc = `init`; for each point of `reduce`, in order, where the
@@ -68,7 +68,7 @@ class LoopNest:
     acc: Any
     init: Expr
     update: Expr
-    guards: tuple[Guard, ...]
+    guards: tuple[LoopGuard, ...]
     out: Any
     indices: tuple[Expr, ...]
     result: Expr
@@ -78,7 +78,7 @@ class LoopNest:
         """The iteration count of every loop in the nest, by loop variable."""
         return {axis.var: axis.extent for axis in (*self.spatial, *self.reduce)}
 
-    def rewrite(self, mapping: dict[Any, Expr]) -> LoopNest:
+    def rewrite(self, mapping: dict[Any, Expr]) -> ReductionNest:
         """Return the loop nest with variables substituted by `mapping`, and indices simplified."""
         simplify = make_analyzer((*self.spatial, *self.reduce)).simplify
 
@@ -105,11 +105,11 @@ def simplify_indices(expr: Expr, simplify: Any) -> Expr:
     return tvm_ffi.structural_map(expr, [(TensorLoad, load), (conditions, simplify)])
 
 
-def make_nest(reduction: Stage, epilogue: Stage | None) -> LoopNest:
+def make_nest(reduction: LoopStage, epilogue: LoopStage | None) -> ReductionNest:
     """Build the loop nest of a `reduction`, fusing an element-wise `epilogue` into its store."""
     acc = tirx.Var("acc", str(reduction.out.ty.dtype))
     update = _replace_loads(reduction.value, reduction.out, acc)
-    nest = LoopNest(
+    nest = ReductionNest(
         spatial=reduction.axes,
         reduce=reduction.reduce,
         acc=acc,
@@ -125,7 +125,7 @@ def make_nest(reduction: Stage, epilogue: Stage | None) -> LoopNest:
     return _hoist_guards(nest)
 
 
-def can_fuse_epilogue(epilogue: Stage, reduction: Stage) -> bool:
+def can_fuse_epilogue(epilogue: LoopStage, reduction: LoopStage) -> bool:
     """Return whether an element-wise `epilogue` can be fused into the end of a `reduction`.
 
     It must read one element of the result for each of its own, within bounds, and have no more
@@ -150,7 +150,7 @@ def can_fuse_epilogue(epilogue: Stage, reduction: Stage) -> bool:
     return _has_plain_store_indices(reduction)
 
 
-def _has_plain_store_indices(reduction: Stage) -> bool:
+def _has_plain_store_indices(reduction: LoopStage) -> bool:
     """Return whether each index of the store is an axis of its own or the constant 0."""
     index_variables: set[Any] = set()
     for index in reduction.indices:
@@ -162,7 +162,7 @@ def _has_plain_store_indices(reduction: Stage) -> bool:
     return index_variables == {axis.var for axis in reduction.axes}
 
 
-def _with_epilogue(nest: LoopNest, epilogue: Stage) -> LoopNest:
+def _with_epilogue(nest: ReductionNest, epilogue: LoopStage) -> ReductionNest:
     """Fuse an element-wise `epilogue` into a loop nest, which then iterates over its outputs."""
     source = next(load for load in find_loads(epilogue.value) if load.source.same_as(nest.out))
     place = {
@@ -186,20 +186,20 @@ def _replace_loads(expr: Expr, buffer: Any, by: Expr) -> Expr:
     )
 
 
-def make_guards(conditions: list[Expr], extents: dict[Any, int]) -> tuple[Guard, ...]:
+def make_guards(conditions: list[Expr], extents: dict[Any, int]) -> tuple[LoopGuard, ...]:
     """Split loop `conditions` into distinct guards, dropping those that are always true."""
-    guards: list[Guard] = []
+    guards: list[LoopGuard] = []
     for condition in (atom for conjunction in conditions for atom in conjuncts(conjunction)):
         form = to_affine_inequality(condition)
         always = form is not None and form.min_value(extents) >= 0
         if always or (isinstance(condition, tirx.IntImm) and int(condition.value)):
             continue
         if not any(tvm_ffi.structural_equal(g.condition, condition) for g in guards):
-            guards.append(Guard(condition, form, frozenset(find_variables(condition))))
+            guards.append(LoopGuard(condition, form, frozenset(find_variables(condition))))
     return tuple(guards)
 
 
-def _hoist_guards(nest: LoopNest) -> LoopNest:
+def _hoist_guards(nest: ReductionNest) -> ReductionNest:
     """Turn ``acc + (c ? x : 0) * w`` into: where c holds, ``acc + x * w``."""
     conditions: list[Expr] = []
 
@@ -222,7 +222,7 @@ def _is_constant(expr: Expr) -> bool:
     return isinstance(expr, tirx.IntImm | tirx.FloatImm)
 
 
-def _is_neutral_padding(nest: LoopNest, call: Expr, outside: Expr) -> bool:
+def _is_neutral_padding(nest: ReductionNest, call: Expr, outside: Expr) -> bool:
     """Return whether a padding value `outside` leaves the reduction's accumulator unchanged."""
     update = nest.update
     if isinstance(update, tirx.Max | tirx.Min):

@@ -11,7 +11,7 @@ from tvm import tirx
 from tvm.ir import Call
 
 from tinymlaas.workers.compilers.tvm.schedule.machine import CpuModel
-from tinymlaas.workers.compilers.tvm.schedule.nest import LoopNest
+from tinymlaas.workers.compilers.tvm.schedule.nest import ReductionNest
 from tinymlaas.workers.compilers.tvm.schedule.segments import Segment
 from tinymlaas.workers.compilers.tvm.schedule.terms import (
     Axis,
@@ -54,7 +54,7 @@ class NestProfile:
         _shares: The cached results of `unpadded_fraction`.
     """
 
-    nest: LoopNest
+    nest: ReductionNest
     guards: GuardMap
     axes: tuple[Axis, ...]
     operands: tuple[Access, ...]
@@ -74,7 +74,7 @@ class NestProfile:
         return self._shares[key]
 
 
-def profile_nest(nest: LoopNest, guards: GuardMap, machine: CpuModel) -> NestProfile:
+def profile_nest(nest: ReductionNest, guards: GuardMap, machine: CpuModel) -> NestProfile:
     """Collect a loop nest's loads and instruction counts on `machine`, for the cost model."""
     is_float = str(nest.acc.ty.dtype).startswith("float")
     on_fpu = is_float and machine.float_registers > 0

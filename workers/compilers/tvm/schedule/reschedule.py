@@ -14,7 +14,7 @@ from tinymlaas.workers.compilers.tvm.schedule.inline import inline
 from tinymlaas.workers.compilers.tvm.schedule.machine import CpuModel
 from tinymlaas.workers.compilers.tvm.schedule.nest import can_fuse_epilogue, make_nest
 from tinymlaas.workers.compilers.tvm.schedule.search import best_tiling
-from tinymlaas.workers.compilers.tvm.schedule.stages import Stage, read_stages
+from tinymlaas.workers.compilers.tvm.schedule.stages import LoopStage, read_stages
 from tinymlaas.workers.compilers.tvm.schedule.tir_loops import emit
 
 _LOG = logging.getLogger(__name__)
@@ -64,9 +64,11 @@ def _has_root_block(func: Any) -> bool:
     return isinstance(body, s_tir.SBlockRealize) and not body.block.iter_vars
 
 
-def _reschedule_stages(stages: list[Stage], scratch: set[Any], machine: CpuModel) -> Iterator[Any]:
+def _reschedule_stages(
+    stages: list[LoopStage], scratch: set[Any], machine: CpuModel
+) -> Iterator[Any]:
     """Yield a function's rescheduled statements, fusing each reduction with its only consumer."""
-    joined: dict[int, Stage] = {}
+    joined: dict[int, LoopStage] = {}
     for stage in stages:
         if stage.is_reduction and stage.out in scratch:
             follower = _only_reader(stage, stages)
@@ -86,6 +88,6 @@ def _reschedule_stages(stages: list[Stage], scratch: set[Any], machine: CpuModel
         yield emit(nest, best_tiling(nest, machine))
 
 
-def _only_reader(stage: Stage, stages: list[Stage]) -> Stage | None:
+def _only_reader(stage: LoopStage, stages: list[LoopStage]) -> LoopStage | None:
     readers = [s for s in stages if s is not stage and stage.out in s.reads]
     return readers[0] if len(readers) == 1 else None

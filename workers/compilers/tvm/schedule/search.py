@@ -9,7 +9,7 @@ from math import prod
 
 from tinymlaas.workers.compilers.tvm.schedule.cost import estimate_tiling_cost
 from tinymlaas.workers.compilers.tvm.schedule.machine import CpuModel
-from tinymlaas.workers.compilers.tvm.schedule.nest import LoopNest
+from tinymlaas.workers.compilers.tvm.schedule.nest import ReductionNest
 from tinymlaas.workers.compilers.tvm.schedule.profile import NestProfile, profile_nest
 from tinymlaas.workers.compilers.tvm.schedule.terms import Axis
 from tinymlaas.workers.compilers.tvm.schedule.tiling import (
@@ -27,7 +27,7 @@ _MAX_BORDER_TILES = 2  # with code of their own
 _FINALISTS = 6  # the cheapest tilings, which also try the unroll factors
 
 
-def best_tiling(nest: LoopNest, machine: CpuModel) -> Tiling:
+def best_tiling(nest: ReductionNest, machine: CpuModel) -> Tiling:
     """Return the cheapest tiling of `nest` for `machine`.
 
     Larger steps of the innermost loop only save loop overhead, so only the best tilings try them.
@@ -82,7 +82,7 @@ def _candidate_tile_shapes(
                     yield ((a, n), (b, m))
 
 
-def _candidate_unrolled_axes(nest: LoopNest) -> Iterator[tuple[Axis, ...]]:
+def _candidate_unrolled_axes(nest: ReductionNest) -> Iterator[tuple[Axis, ...]]:
     """Yield the sets of short reduction axes to unroll."""
     yield ()
     short = [axis for axis in nest.reduce if axis.extent <= _MAX_UNROLLED]
@@ -92,7 +92,7 @@ def _candidate_unrolled_axes(nest: LoopNest) -> Iterator[tuple[Axis, ...]]:
                 yield axes
 
 
-def _candidate_unroll_factors(nest: LoopNest, tiling: Tiling) -> Iterator[int]:
+def _candidate_unroll_factors(nest: ReductionNest, tiling: Tiling) -> Iterator[int]:
     """Yield the unroll factors to try for the innermost loop; only 1 if it tests for padding."""
     looped = tiling.looped_reduction_axes(nest)
     if not looped:
@@ -103,7 +103,7 @@ def _candidate_unroll_factors(nest: LoopNest, tiling: Tiling) -> Iterator[int]:
     yield from (n for n in _UNROLL_FACTORS if n == 1 or (not guarded and inner.extent % n == 0))
 
 
-def _border_code_options(nest: LoopNest, tiling: Tiling, guards: GuardMap) -> Iterator[bool]:
+def _border_code_options(nest: ReductionNest, tiling: Tiling, guards: GuardMap) -> Iterator[bool]:
     """Yield whether border tiles may have code of their own, in which guards are constants.
 
     That is possible if the reduction axes of these guards are unrolled. Otherwise they must be

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tinymlaas.workers.compilers.tvm.schedule.nest import Guard
+from tinymlaas.workers.compilers.tvm.schedule.nest import LoopGuard
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,9 @@ class Segment:
     free: bool
 
 
-def safe_range(var: Any, extent: int, guards: Sequence[Guard], extents: dict[Any, int]) -> range:
+def safe_range(
+    var: Any, extent: int, guards: Sequence[LoopGuard], extents: dict[Any, int]
+) -> range:
     """Return the values of `var` for which none of `guards` can fail, for any other variables.
 
     Each guard is affine, so the values are consecutive.

@@ -12,7 +12,7 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import Axis, Expr, const, fi
 
 
 @dataclass(frozen=True)
-class Stage:
+class LoopStage:
     """One top-level loop nest of a TVM function.
 
     Only a stage that stores one value into one buffer has `out` and the attributes after it.
@@ -43,19 +43,19 @@ class Stage:
         return self.init is not None
 
 
-def read_stages(func: Any) -> tuple[Any, list[Stage]]:
+def read_stages(func: Any) -> tuple[Any, list[LoopStage]]:
     """Split a TVM function into its top-level loop nests; return its root block and these."""
     root = func.body.block
     seq = root.body.seq if isinstance(root.body, tirx.SeqStmt) else [root.body]
     return root, [_read_stage(stmt) for stmt in seq]
 
 
-def _read_stage(stmt: Any) -> Stage:
+def _read_stage(stmt: Any) -> LoopStage:
     reads = frozenset(load.source for load in find_loads(stmt))
-    return _parse(stmt, reads) or Stage(stmt, reads)
+    return _parse(stmt, reads) or LoopStage(stmt, reads)
 
 
-def _parse(stmt: Any, reads: frozenset[Any]) -> Stage | None:
+def _parse(stmt: Any, reads: frozenset[Any]) -> LoopStage | None:
     """Parse a TIR loop nest that has a single store; return None for any other kind."""
     realize = stmt
     loop_vars: set[Any] = set()
@@ -76,7 +76,7 @@ def _parse(stmt: Any, reads: frozenset[Any]) -> Stage | None:
         if v.var not in zeros:
             axes[v.iter_type].append(Axis(v.var, int(v.dom.extent.value)))
     store = block.body
-    return Stage(
+    return LoopStage(
         stmt,
         reads,
         out=store.buffer,

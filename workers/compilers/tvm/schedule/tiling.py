@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.workers.compilers.tvm.schedule.nest import Guard, LoopNest
+from tinymlaas.workers.compilers.tvm.schedule.nest import LoopGuard, ReductionNest
 from tinymlaas.workers.compilers.tvm.schedule.segments import Segment, safe_range, split_loop
 from tinymlaas.workers.compilers.tvm.schedule.terms import Axis
 
@@ -23,7 +23,7 @@ class Tiling:
     step: int = 1
     fixed_borders: bool = False
 
-    def looped_reduction_axes(self, nest: LoopNest) -> tuple[Axis, ...]:
+    def looped_reduction_axes(self, nest: ReductionNest) -> tuple[Axis, ...]:
         """Return the reduction axes that have a loop, outermost first."""
         return tuple(axis for axis in nest.reduce if axis not in self.unrolled)
 
@@ -35,17 +35,17 @@ class GuardMap:
     `free` has, for each such axis, the range in which none of its conditions can fail.
     """
 
-    by_axis: dict[Axis, tuple[Guard, ...]]
+    by_axis: dict[Axis, tuple[LoopGuard, ...]]
     tileable: tuple[Axis, ...]
     free: dict[Axis, range]
 
 
-def group_guards_by_axis(nest: LoopNest) -> GuardMap:
+def group_guards_by_axis(nest: ReductionNest) -> GuardMap:
     """Group a loop nest's padding conditions (guards) by spatial axis.
 
     An axis may be tiled if every guard on it is affine and has no other spatial axis in it.
     """
-    by_axis: dict[Axis, tuple[Guard, ...]] = {}
+    by_axis: dict[Axis, tuple[LoopGuard, ...]] = {}
     tileable: list[Axis] = []
     free: dict[Axis, range] = {}
     reduced = {axis.var for axis in nest.reduce}
@@ -64,7 +64,7 @@ def split_axis(axis: Axis, size: int, tiling: Tiling, guards: GuardMap) -> list[
     return split_loop(axis.extent, size, guards.free[axis], fixed_borders=fixed)
 
 
-def can_become_loop_bounds(guard: Guard, axis: Axis, nest: LoopNest) -> bool:
+def can_become_loop_bounds(guard: LoopGuard, axis: Axis, nest: ReductionNest) -> bool:
     """Return whether a padding test (`guard`) can become the bounds of the loop over `axis`.
 
     It may contain no other reduction axis, and this one only with a slope of ±1. Otherwise a

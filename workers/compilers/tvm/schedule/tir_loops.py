@@ -10,7 +10,7 @@ from typing import Any
 import tvm_ffi
 from tvm import tirx
 
-from tinymlaas.workers.compilers.tvm.schedule.nest import Guard, LoopNest
+from tinymlaas.workers.compilers.tvm.schedule.nest import LoopGuard, ReductionNest
 from tinymlaas.workers.compilers.tvm.schedule.segments import Segment
 from tinymlaas.workers.compilers.tvm.schedule.terms import Axis, Expr, const, substitute
 from tinymlaas.workers.compilers.tvm.schedule.tiling import (
@@ -24,7 +24,7 @@ from tinymlaas.workers.compilers.tvm.schedule.tiling import (
 Statements = list[Any]
 
 
-def emit(nest: LoopNest, tiling: Tiling) -> Any:
+def emit(nest: ReductionNest, tiling: Tiling) -> Any:
     """Generate the TIR loops that compute a loop `nest` with the given `tiling`."""
     guards = group_guards_by_axis(nest)
     tiled = {axis for axis, _ in tiling.tile}
@@ -37,7 +37,7 @@ def emit(nest: LoopNest, tiling: Tiling) -> Any:
 
 
 def _tile_loops(
-    nest: LoopNest,
+    nest: ReductionNest,
     tiling: Tiling,
     guards: GuardMap,
     place: dict[Any, Expr],
@@ -68,7 +68,7 @@ def _tile_loops(
 class _TileEmitter:
     """Generates the TIR for one loop tile; `place` is its first point on each spatial axis."""
 
-    nest: LoopNest
+    nest: ReductionNest
     tiling: Tiling
     place: dict[Any, Expr]
     segments: tuple[Segment, ...]
@@ -101,7 +101,7 @@ class _TileEmitter:
                 point[axis.var] = _add_constant(point[axis.var], step)
             yield point
 
-    def _remaining_guards(self) -> list[Guard]:
+    def _remaining_guards(self) -> list[LoopGuard]:
         """Return the padding conditions that this loop tile still has to test."""
         closed = {
             axis.var
@@ -115,8 +115,8 @@ class _TileEmitter:
         looped = self.tiling.looped_reduction_axes(self.nest)
         # A guard is tested once in the innermost loop that it depends on, or under None before all
         # loops. Those in `tested` differ among the unrolled updates, so each update tests them.
-        levels: dict[Axis | None, list[Guard]] = {axis: [] for axis in (None, *looped)}
-        tested: list[Guard] = []
+        levels: dict[Axis | None, list[LoopGuard]] = {axis: [] for axis in (None, *looped)}
+        tested: list[LoopGuard] = []
         for guard in self._remaining_guards():
             level = tested if self._guard_varies(guard) else levels[_innermost_axis(guard, looped)]
             level.append(guard)
@@ -133,7 +133,7 @@ class _TileEmitter:
             body = [self._emit_loop(axis, step if axis is looped[-1] else 1, levels[axis], body)]
         return _wrap_in_if([substitute(g.condition, self.place) for g in levels[None]], body)
 
-    def _emit_loop(self, axis: Axis, step: int, guards: list[Guard], body: Statements) -> Any:
+    def _emit_loop(self, axis: Axis, step: int, guards: list[LoopGuard], body: Statements) -> Any:
         """Return the loop over `axis`. Guards become its bounds if possible, else tests."""
         bounding = [guard for guard in guards if can_become_loop_bounds(guard, axis, self.nest)]
         tested_guards = [guard for guard in guards if guard not in bounding]
@@ -152,7 +152,7 @@ class _TileEmitter:
             fresh.var, low, count, substitute(_make_sequence(body), {axis.var: axis_value})
         )
 
-    def _guard_varies(self, guard: Guard) -> bool:
+    def _guard_varies(self, guard: LoopGuard) -> bool:
         """Return whether a padding test differs among the innermost loop's unrolled updates."""
         if any(axis.var in guard.variables for axis in self.tiling.unrolled):
             return True
@@ -165,7 +165,7 @@ class _TileEmitter:
         points: list[dict[Any, Expr]],
         inner: Any,
         step: int,
-        tested: list[Guard],
+        tested: list[LoopGuard],
     ) -> list[tuple[list[Expr], Any]]:
         """Return each unrolled accumulator update of a tile, with the conditions that guard it."""
         nest = self.nest
@@ -186,7 +186,7 @@ class _TileEmitter:
                 result.append(([c for c in conditions if c is not True], _store(cell, value)))
         return result
 
-    def _loop_bounds_from_guards(self, axis: Axis, guards: list[Guard]) -> tuple[Expr, Expr]:
+    def _loop_bounds_from_guards(self, axis: Axis, guards: list[LoopGuard]) -> tuple[Expr, Expr]:
         """Return the range of `axis` in which `guards`, all of slope ±1, hold for this tile."""
         low, high = const(0, axis.var), const(axis.extent, axis.var)
         for guard in guards:
@@ -204,13 +204,13 @@ class _TileEmitter:
         return low, high
 
 
-def _innermost_axis(guard: Guard, looped: tuple[Axis, ...]) -> Axis | None:
+def _innermost_axis(guard: LoopGuard, looped: tuple[Axis, ...]) -> Axis | None:
     """Return the innermost of the `looped` axes that `guard` depends on."""
     guard_axes = [axis for axis in looped if axis.var in guard.variables]
     return guard_axes[-1] if guard_axes else None
 
 
-def _evaluate_guard(guard: Guard, point: dict[Any, Expr]) -> Expr | bool:
+def _evaluate_guard(guard: LoopGuard, point: dict[Any, Expr]) -> Expr | bool:
     """Evaluate a padding `guard` at a point: a bool if it is constant, else a TIR condition."""
     form = guard.form
     if form is not None and all(isinstance(point.get(v), tirx.IntImm) for v in form.coefs):

@@ -13,7 +13,7 @@ from tinymlaas.contract.models.model import ModelFormat, OperatorUse
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.sandbox import job_files
-from tinymlaas.workers.compilers.interface import Output
+from tinymlaas.workers.compilers.interface import CompilerOutput
 
 SHAPE = (2, 3, 4)
 
@@ -55,7 +55,7 @@ def task_of(operators: list[str], core: Core = Core.HOST, dtype: DType = DType.F
     return task, data
 
 
-def run_on_host(folder: Path, made: Output, inputs: list[np.ndarray]) -> list[np.ndarray]:
+def run_on_host(folder: Path, made: CompilerOutput, inputs: list[np.ndarray]) -> list[np.ndarray]:
     """Build the compiler's output with the host's gcc in `folder`, and run its entry once."""
     compiled, out, library = made.compiled, folder / "out", folder / "lib.so"
     job_files.write(out, made.files)

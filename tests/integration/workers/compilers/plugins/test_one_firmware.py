@@ -20,7 +20,7 @@ from tinymlaas.checks.conformance.models import MODELS
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
 from tinymlaas.scheduler.rules.rejections import find_rejection
@@ -64,7 +64,7 @@ def test_modules_of_all_compilers_share_a_firmware(tmp_path: Path, caches: Path)
     names = [archive.manifest.name for archive in modules]
     for name, archive in zip(names, modules, strict=True):
         write_to_new_folder(
-            make_files(archive, *find_build_systems(["cmake"]), Metadata()), tmp_path / name
+            make_files(archive, *find_build_systems(["cmake"]), PackageMetadata()), tmp_path / name
         )
     libraries = [f"{name}/lib/lib{name}.a" for name in names]
     for name, library in zip(names, libraries, strict=True):

@@ -20,7 +20,7 @@ from tinymlaas.models.summary import summarise
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain.c_interface import generate_header
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
-from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, Module, generate_source
+from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, TflmModule, generate_source
 from tinymlaas.workers.compilers.tflm.finite_checks import find_finite_checks
 
 needs("tflite_micro", "tflm")
@@ -117,7 +117,7 @@ def test_bad_input_does_not_reach_the_interpreter(tmp_path):
     spec = TensorSpec(name="x", shape=(fake_tree.BYTES // 4,), dtype=DType.FLOAT32)
     given, result = ([ArenaTensor(spec=spec, offset=offset)] for offset in (0, 32))
     checks = FiniteChecks(inputs=(0,))
-    module = Module("net", b"TFL3", ["AddReshape"], given, result, 0, 64, 800, 512, checks)
+    module = TflmModule("net", b"TFL3", ["AddReshape"], given, result, 0, 64, 800, 512, checks)
     (fake_tree.make(tmp_path) / "model.cc").write_text(generate_source(module))
     flags = ("-O2", "-Wall", "-Wextra", "-Werror", "-I.", "-Ithird_party/flatbuffers/include")
     sources = ("model.cc", "tensorflow/lite/micro/micro_interpreter.cc")

@@ -22,7 +22,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.compiling.shared_objects import share_kernel_objects
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.compilers.registry import CompilerRegistry
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
 
 TFLM = BuiltInCompiler(plugin.__name__)
@@ -60,7 +60,7 @@ def test_a_module_from_shared_objects_equals_a_laptops(tmp_path, cache, caplog, 
     monkeypatch.setenv(source_tree.VARIABLE, str(fake_tree.make(tmp_path / "tree")))
     expected, store, job = build_with(TFLM, model(), "m.tflite", cache, "reference")
     assert expected.archive_digest is not None
-    registry = Registry({"tflm": TFLM}, {})
+    registry = CompilerRegistry({"tflm": TFLM}, {})
     for worker in ("first", "second"):
         for info in [*store.list("actions/"), *store.list(f"references/tflm/{sha256(model())}/")]:
             store.delete(info.key)

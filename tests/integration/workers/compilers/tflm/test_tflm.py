@@ -14,7 +14,7 @@ from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.workers.compilers.tflm import source_tree
-from tinymlaas.workers.compilers.tflm.cpp_source import Module, generate_source
+from tinymlaas.workers.compilers.tflm.cpp_source import TflmModule, generate_source
 
 needs("tflite_micro", "tflm")
 
@@ -194,7 +194,7 @@ def test_tflm_arena_is_planned_for_per_channel_scales():
 def test_tflm_source_with_resource_variables_compiles(tmp_path):
     """The source of a module with variables compiles against TFLM's declarations."""
     tensor = ArenaTensor(spec=TensorSpec(name="x", shape=(8,), dtype=DType.INT8), offset=0)
-    module = Module("tiny", b"TFL3" * 4, ["AddReshape"], [tensor], [tensor], 3, 16, 800, 512)
+    module = TflmModule("tiny", b"TFL3" * 4, ["AddReshape"], [tensor], [tensor], 3, 16, 800, 512)
     text = generate_source(module)
     assert "MicroResourceVariables::Create(allocator, 3)" in text
     root = fake_tree.make(tmp_path / "tree", "tflite::micro")

@@ -14,7 +14,7 @@ from tests.unit.workers.compilers.ethos_u.running import network
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shift_right
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.verify.ethos_u.bridge import emulate_npu
-from tinymlaas.verify.ethos_u.commands import BadStream, Unsupported, decode
+from tinymlaas.verify.ethos_u.commands import BadStream, UnsupportedCommand, decode
 from tinymlaas.verify.ethos_u.interpreter import execute
 from tinymlaas.verify.ethos_u.output import scale_and_shift
 from tinymlaas.verify.run_job import RunFailed
@@ -52,8 +52,8 @@ def test_npu_payload_is_validated_like_the_driver_does(stream: Stream) -> None:
 @pytest.mark.parametrize(
     ("register", "value", "error", "said"),
     [
-        ("ACTIVATION", 3, Unsupported, "built-in activation 3"),
-        ("ACC_FORMAT", 2, Unsupported, "16-bit floats"),
+        ("ACTIVATION", 3, UnsupportedCommand, "built-in activation 3"),
+        ("ACC_FORMAT", 2, UnsupportedCommand, "16-bit floats"),
         ("ACTIVATION", 23, BadStream, "a table that it has not loaded"),
         ("OFM_REGION", 0, BadStream, "region 0"),
         ("IFM_BASE0", 1 << 20, BadStream, "not in region 1"),

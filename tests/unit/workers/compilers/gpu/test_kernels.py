@@ -113,9 +113,9 @@ def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
 
 def test_iterations_add_up_in_sequence_and_multiply_when_nested() -> None:
     """A loop also counts the iteration that ends it, as llvmpipe's limit does."""
-    from tinymlaas.workers.compilers.gpu.kernel import ConstantBuffer, Kernel
+    from tinymlaas.workers.compilers.gpu.kernel import ConstantBuffer, GpuKernel
 
-    kernel = Kernel("k", ConstantBuffer())
+    kernel = GpuKernel("k", ConstantBuffer())
     total = kernel.declare(0)
     with kernel.loop(10) as i:
         total.value += i

@@ -1,20 +1,20 @@
 """Conclusions from the memory accesses of a kernel's lines."""
 
 from tinymlaas.workers.compilers.tvm.memory_accesses import (
-    Access,
-    Line,
+    BufferElement,
+    CLine,
     drop_dead_stores,
     may_share_memory,
 )
 
 
 def line(store=None, loads=(), times=1, target=None):
-    written = None if store is None else Access(*store)
-    return Line(
+    written = None if store is None else BufferElement(*store)
+    return CLine(
         "…\n",
         target or (written.buffer if written else None),
         written,
-        frozenset(Access(*load) for load in loads),
+        frozenset(BufferElement(*load) for load in loads),
         times,
     )
 
