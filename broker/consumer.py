@@ -53,7 +53,7 @@ class Consumer(Reconnector):
     delivery it removes all waiting messages from the queues `purge`, and reads those of the queue
     `peek` into `peeked_bodies` without removing them.
 
-    With `beside`, it is connected only while that other link is ready; call
+    With a `sibling`, it is connected only while that other link is ready; call
     `disconnect_if_companion_lost` when the other link loses its connection.
     """
 
@@ -66,11 +66,11 @@ class Consumer(Reconnector):
         lock: LockQueues | None = None,
         purge: Sequence[str] = (),
         peek: str | None = None,
-        beside: Reconnector | None = None,
+        sibling: Reconnector | None = None,
     ) -> None:
         """Check the URL; see `start` for consuming. Raises BrokerError for a malformed URL."""
         super().__init__(url, name)
-        self._beside = beside
+        self._sibling = sibling
         self._purge = tuple(purge)
         self._peek = peek
         self.peeked_bodies: Sequence[bytes] = ()
@@ -124,7 +124,7 @@ class Consumer(Reconnector):
         self._inbox.put(None)
 
     def disconnect_if_companion_lost(self) -> None:
-        """Disconnect from RabbitMQ if the companion connection (`beside`) has been lost."""
+        """Disconnect from RabbitMQ if the sibling connection has been lost."""
         if not self._may_connect():
             self.call_on_io_thread(self._close_connection)
 
@@ -193,7 +193,7 @@ class Consumer(Reconnector):
         return steps
 
     def _may_connect(self) -> bool:
-        return super()._may_connect() and (self._beside is None or self._beside.is_ready)
+        return super()._may_connect() and (self._sibling is None or self._sibling.is_ready)
 
     def _check_companion_connection(self, channel: Any, go_on: Callable[..., None]) -> None:
         """Continue the channel's setup, unless the companion connection was lost meanwhile."""

@@ -86,7 +86,7 @@ class SchedulerSource:
         )
         # Requests come last: RabbitMQ's answers to a later subscription would wait behind them.
         self._requests = Consumer(
-            url, "scheduler requests", [dead, compile_requests], beside=self._control
+            url, "scheduler requests", [dead, compile_requests], sibling=self._control
         )
 
     @property

@@ -27,14 +27,14 @@ from tinymlaas.scheduler.phases.job_status import progress_of, short_wait_reason
 def farm_overview(
     core: Core,
     of: str | None = None,
-    most: int = 0,
+    max_jobs: int = 0,
     name: str = "",
     job_filter: JobFilter | None = None,
 ) -> FarmView:
     """Return the farm's status. `of` limits it to one tenant, and `name` is this scheduler's name.
 
-    Up to `most` unfinished and as many finished jobs are listed one by one. Takes O(planned jobs),
-    which are a few thousand at most, as all jobs are counted only once a second.
+    Up to `max_jobs` unfinished and as many finished jobs are listed one by one. Takes O(planned
+    jobs), which are a few thousand at most, as all jobs are counted only once a second.
     """
     jobs: dict[str, dict[JobState, int]] = {}
     for (tenant, state), load in core.unfinished.cached_counts().items():
@@ -47,11 +47,11 @@ def farm_overview(
         pools=tuple(_pool_queue_statuses(core)),
         scheduler=name,
         jobs=tuple(
-            _job_summary_line(core, job) for job in _select_jobs(core, of, most, job_filter)
+            _job_summary_line(core, job) for job in _select_jobs(core, of, max_jobs, job_filter)
         ),
-        ended=tuple(core.finished_jobs.latest_summaries(most, of, job_filter)),
-        without_store=() if of else tuple(islice(_list_processes_without_store(core), most)),
-        silent=() if of else tuple(islice(_list_silent_processes(core), most)),
+        ended=tuple(core.finished_jobs.latest_summaries(max_jobs, of, job_filter)),
+        without_store=() if of else tuple(islice(_list_processes_without_store(core), max_jobs)),
+        silent=() if of else tuple(islice(_list_silent_processes(core), max_jobs)),
     )
 
 
@@ -173,7 +173,9 @@ def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str
 def answer_query(core: Core, query: QueueAsked, tenant: str | None = None, name: str = "") -> bytes:
     """Return the answer to `query`. A tenant sees only its own jobs."""
     job_filter = (
-        parse(query.jobfilter.encode(), JobFilter, known=False) if query.jobfilter else None
+        parse(query.jobfilter.encode(), JobFilter, refuse_unknown=False)
+        if query.jobfilter
+        else None
     )
     overview = farm_overview(core, tenant or query.data.tenant, query.data.jobs, name, job_filter)
     event = QueueStatusReply(

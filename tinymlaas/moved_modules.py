@@ -139,7 +139,7 @@ def find_present_names(name: str) -> list[str]:
     """Return the current names of the modules that replace module `name`; empty if not moved."""
     name = name.removeprefix("tinymlaas.")
     moved = _find_name_after_move(name)
-    return [f"tinymlaas.{each}" for each in _SPLIT.get(moved or name, moved).split()]
+    return [f"tinymlaas.{part}" for part in _SPLIT.get(moved or name, moved).split()]
 
 
 def _find_name_after_move(name: str) -> str:

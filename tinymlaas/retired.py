@@ -62,7 +62,9 @@ def _render() -> _Names:
 def _render_result() -> _Names:
     from tinymlaas.reports.summary import brief
 
-    return {"brief": lambda *given: "\n".join(f"{k:<12}{text}" for k, text in brief(*given))}
+    return {
+        "brief": lambda *arguments: "\n".join(f"{k:<12}{text}" for k, text in brief(*arguments))
+    }
 
 
 def _words() -> _Names:

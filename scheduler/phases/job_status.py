@@ -220,7 +220,7 @@ def _candidate_name_for_row(row: CandidateRow) -> str:
         quantised=quantised,
         mixed=row.quantisation is not None and row.quantisation.mixed,
         int8_weights=row.quantisation is not None and row.quantisation.int8_weights,
-        whole=bool(job.task.target.vendor_chip),
+        all_options=bool(job.task.target.vendor_chip),
         compression=row.compression,
     )
 

@@ -27,23 +27,25 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
 
-def board_options(device: DeviceProfile, asked: Mapping[str, str]) -> dict[str, str]:
-    """Return the compiler options that the board implies, except those the user set (`asked`).
+def board_options(device: DeviceProfile, user_options: Mapping[str, str]) -> dict[str, str]:
+    """Return the compiler options that the board implies, except those in `user_options`.
 
     Raises:
         UsageError: the order asks for a fast RAM that the board does not have.
     """
     implied_options = (
-        _fast_ram_flags(device, fast_ram_options(asked)) if asked.get(MEMORIES) == "two" else {}
+        _fast_ram_flags(device, fast_ram_options(user_options))
+        if user_options.get(MEMORIES) == "two"
+        else {}
     )
-    if MEMORIES not in asked and _has_external_ram(device):
+    if MEMORIES not in user_options and _has_external_ram(device):
         implied_options = {MEMORIES: "two", **_fast_ram_flags(device, {})}
     msp430 = family_of(device.core) is CoreFamily.MSP430
     has_multiplier = msp430 and msp430_multiplier.PERIPHERAL in device.peripherals
     if has_multiplier and msp430_multiplier.multiplier_address(device.cpu) is not None:
         implied_options[MULTIPLIER] = "hardware"
     implied_options |= _flash_cache_option(device)
-    return {name: value for name, value in implied_options.items() if name not in asked}
+    return {name: value for name, value in implied_options.items() if name not in user_options}
 
 
 def _flash_cache_option(device: DeviceProfile) -> dict[str, str]:

@@ -90,7 +90,7 @@ def make_build_work_items(
         flash_matters=_flash_size_matters(order, inspection.summary, device),
         ram_matters=_ram_size_matters(order, inspection.summary, device),
         ram=order.race.limits.ram_bytes,
-        board_options=board_options(device, asked=order.options),
+        board_options=board_options(device, user_options=order.options),
         calibration=order.calibration.samples.digest if order.calibration else None,
         capable_compilers=_name_capable_compilers(descriptions, inspection.summary, device),
     )

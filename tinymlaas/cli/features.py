@@ -39,7 +39,7 @@ def features() -> None:
 
 @app.command("check")
 def check(
-    described: _Features,
+    features_file: _Features,
     clip: Annotated[
         Path, typer.Argument(metavar="CLIP", readable=False, help="A WAV file or a sensor's log.")
     ],
@@ -62,11 +62,11 @@ def check(
     from tinymlaas.features.comparison import check_features
 
     console = Output(as_json)
-    report = with_cli_flags(check_features)(described, clip, expected, columns=columns)
+    report = with_cli_flags(check_features)(features_file, clip, expected, columns=columns)
     if as_json:
         console.json(report)
     else:
-        console.facts(_check_report_rows(report, described.name))
+        console.facts(_check_report_rows(report, features_file.name))
         for change in report.changes:
             console.line(_as_toml(change))
     console.notices(report.notes)
@@ -77,7 +77,7 @@ def check(
 @app.command("write")
 @job_options(*READING)
 def write(
-    described: _Features,
+    features_file: _Features,
     folder: Annotated[
         Path,
         typer.Argument(
@@ -99,7 +99,7 @@ def write(
     target = output or Path(f"{folder.resolve().name}.npz")
     with console.progress() as progress:
         report = with_cli_flags(write_features)(
-            described,
+            features_file,
             folder,
             target,
             **{name: options[name] for name in READING},

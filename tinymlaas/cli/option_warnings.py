@@ -31,9 +31,9 @@ class RequiresOptionRule:
     flag: str
     others: Sequence[str]
 
-    def __call__(self, given: Given) -> Iterator[str]:
+    def __call__(self, given_flags: Given) -> Iterator[str]:
         """Yield a warning if the option is given without any of the options that it needs."""
-        if self.flag in given and not any(other in given for other in self.others):
+        if self.flag in given_flags and not any(other in given_flags for other in self.others):
             *first, last = self.others
             alternatives = f"{', '.join(first)} or {last}" if first else last
             yield no_effect_warning(self.flag, f"without {alternatives}")
@@ -46,9 +46,9 @@ class ConflictRule:
     flag: str
     other: str
 
-    def __call__(self, given: Given) -> Iterator[str]:
+    def __call__(self, given_flags: Given) -> Iterator[str]:
         """Yield a warning if the option is given together with the one that disables it."""
-        if self.flag in given and self.other in given:
+        if self.flag in given_flags and self.other in given_flags:
             yield no_effect_warning(self.flag, f"with {self.other}")
 
 
@@ -58,9 +58,9 @@ class LastValueWinsRule:
 
     flag: str
 
-    def __call__(self, given: Given) -> Iterator[str]:
+    def __call__(self, given_flags: Given) -> Iterator[str]:
         """Yield a warning for each name that the option sets more than once."""
-        names = Counter(name for name, _ in _name_pairs(given.get(self.flag, ())))
+        names = Counter(name for name, _ in _name_pairs(given_flags.get(self.flag, ())))
         for name, count in names.items():
             if count > 1:
                 yield f"{self.flag} sets {name[:80]} {_n_times(count)}; only the last value is used"
@@ -76,9 +76,9 @@ class PercentSignRule:
     flag: str
     check: Callable[[str, object], Iterator[str]]
 
-    def __call__(self, given: Given) -> Iterator[str]:
+    def __call__(self, given_flags: Given) -> Iterator[str]:
         """Yield a warning if the option's percentage seems to be mistyped."""
-        return self.check(f"{self.flag} ", given.get(self.flag))
+        return self.check(f"{self.flag} ", given_flags.get(self.flag))
 
 
 def _name_pairs(texts: Sequence[str]) -> list[tuple[str, str]]:

@@ -108,7 +108,7 @@ def _make_figure(result: CompileResult, title: str) -> Any:
         axes.text(0.5, 0.5, "no candidate was run", ha="center", transform=axes.transAxes)
         return figure
     for number, (index, report) in enumerate(drawable):
-        _draw_dot(axes, report, speed, f"C{number}", chosen=index == result.chosen)
+        _draw_dot(axes, report, speed, f"C{number}", is_winner=index == result.chosen)
     axes.set_xlim(left=0)
     axes.set_ylim(bottom=0)
     # RAM counts for the Pareto front but is not drawn, so a filled mark may look worse.
@@ -146,15 +146,17 @@ def _draw_time_against_loss(axes: Any, report: CandidateReport) -> None:
         axes.figure.legend(*axes.get_legend_handles_labels(), **style)
 
 
-def _draw_dot(axes: Any, report: CandidateReport, speed: str, colour: str, *, chosen: bool) -> None:
+def _draw_dot(
+    axes: Any, report: CandidateReport, speed: str, colour: str, *, is_winner: bool
+) -> None:
     from tinymlaas.contract.results.report import name_of
 
     axes.plot(
         getattr(report, speed),
         report.flash_bytes,
         linestyle="none",
-        marker="*" if chosen else "o",
-        markersize=14 if chosen else 7,
+        marker="*" if is_winner else "o",
+        markersize=14 if is_winner else 7,
         color=colour,
         fillstyle="full" if report.pareto else "none",
         label=name_of(report).replace("$", r"\$"),  # else it begins a formula

@@ -413,7 +413,7 @@ class Client(JobClient):
         job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
 
         def view(count: int, only: JobFilter) -> FarmView:
-            farm_view = self._query_farm_view(timeout, jobs=count, wanted=only)
+            farm_view = self._query_farm_view(timeout, jobs=count, job_filter=only)
             if farm_view is None:
                 raise self._access.no_scheduler_error("jobs cannot be listed without one")
             return farm_view
@@ -454,11 +454,11 @@ class Client(JobClient):
         *,
         jobs: int = 0,
         everybody: bool = False,
-        wanted: JobFilter | None = None,
+        job_filter: JobFilter | None = None,
     ) -> FarmView | None:
         """Ask the scheduler which jobs wait; return None if it does not answer."""
         connection = self._access.connection
-        only = wanted.model_dump_json() if wanted and wanted != JobFilter() else None
+        only = job_filter.model_dump_json() if job_filter and job_filter != JobFilter() else None
         name = uuid.uuid4().hex
 
         def ask() -> None:

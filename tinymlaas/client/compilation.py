@@ -378,7 +378,9 @@ class _CompileSteps:
         self.output: OutputGuard | None = None
         if file is not None:  # refuse to overwrite another model's module before any work is done
             module = directory / f"{self._name}-{device.name}.zip"
-            self.output = OutputGuard(settings.store, module, file, named=options.name is not None)
+            self.output = OutputGuard(
+                settings.store, module, file, has_given_name=options.name is not None
+            )
             self.output.check()
         shipped = board_match.shipped
         self.options = (

@@ -240,7 +240,7 @@ class ImageMaker:
             )
         ]
         expectations = check_before_start(
-            fleet, candidates, devices, plan, samples, asked=data is not None
+            fleet, candidates, devices, plan, samples, is_requested=data is not None
         )
         return plan.model_copy(update={"expected": expectations})
 

@@ -354,7 +354,7 @@ def _min_ram_variant(
     # A chain of rows cannot pause, since its state is on the stack, and it has its scales in its C.
     if not switches.in_steps and not switches.updatable:
         pairs = fuse_into_row_chains(
-            program, [*zip(program.steps, best[1], strict=True)], far=is_avr
+            program, [*zip(program.steps, best[1], strict=True)], in_far_flash=is_avr
         )
         steps, joined = zip(*pairs, strict=True)
         best = min(best, (replace(program, steps=steps), joined), key=ram)

@@ -59,13 +59,13 @@ def with_integer_io(
                 value,
                 affine,
                 [reader.rewriter.fresh_name() for _ in range(3)],
-                given=is_input,
+                is_input=is_input,
             )
     del graph.value_info[:]
     return inspect(model.SerializeToString(), name)
 
 
-def _to_int8(graph: Any, value: Any, affine: Affine, fresh: list[str], *, given: bool) -> None:
+def _to_int8(graph: Any, value: Any, affine: Affine, fresh: list[str], *, is_input: bool) -> None:
     """Make one float input or output of an ONNX graph int8.
 
     This inserts the inverse of the model's own (de)quantisation, so the two cancel and need no
@@ -76,7 +76,7 @@ def _to_int8(graph: Any, value: Any, affine: Affine, fresh: list[str], *, given:
         names[:] = [real if name == value.name else name for name in names]
     graph.initializer.append(numpy_helper.from_array(np.array(affine.scale), scale))
     graph.initializer.append(numpy_helper.from_array(np.array(affine.zero_point, np.int8), zero))
-    if given:
+    if is_input:
         graph.node.insert(
             0, helper.make_node("DequantizeLinear", [value.name, scale, zero], [real])
         )

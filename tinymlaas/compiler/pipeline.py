@@ -132,7 +132,7 @@ def to_program(
         raise UnsupportedModel(
             "the layers of a uint8 model depend on its weights: convert it to int8, or " + WAY_ON
         )
-    program = lower(graph, fold=fold, foreign=foreign, more=lowerings)
+    program = lower(graph, fold=fold, foreign=foreign, extra_lowerings=lowerings)
     program = drop_unread(program) if placed else optimise(program, switches).with_outputs_copied()
     # A sliding window is planned on the whole layers, and computes only new columns anyway.
     may_slide = summary is None or bool(summary.stream and summary.stream.window)

@@ -34,9 +34,9 @@ def compress(
     log: Path,
     progress: Progress,
     seconds: float | None = None,
-    found: Callable[[CompressedVariant], None] | None = None,
+    on_best_variant: Callable[[CompressedVariant], None] | None = None,
 ) -> CompressionResult:
-    """Compress a model in the sandbox; `found` is called with each new best variant.
+    """Compress a model in the sandbox; `on_best_variant` is called with each new best variant.
 
     Raises:
         Rejection: a model or the samples are not accepted, or do not go together.
@@ -45,13 +45,13 @@ def compress(
     return sandbox.call(
         compress_in_process,
         request,
-        found is not None,
+        on_best_variant is not None,
         step=sandbox.WorkKind.COMPRESS,
         seconds=seconds,
         log=log,
         what="compressing",
         preload=_modules_to_preload(request),
-        hears=_ProgressParser(progress, found).feed_output,
+        hears=_ProgressParser(progress, on_best_variant).feed_output,
     )
 
 

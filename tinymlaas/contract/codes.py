@@ -610,8 +610,10 @@ def code_of(message: str) -> str | None:
     """
     if isinstance(message, Message):
         return message.code
-    known = (kind for start, kind in _RELEASED_BEGINNINGS.items() if message.startswith(start))
-    return next((kind.code for kind in known), None)
+    matching_kinds = (
+        kind for start, kind in _RELEASED_BEGINNINGS.items() if message.startswith(start)
+    )
+    return next((kind.code for kind in matching_kinds), None)
 
 
 def fields_of(message: str) -> Mapping[str, FieldValue]:
@@ -633,4 +635,6 @@ def about_file(name: str, message: str) -> str:
 
 def with_default_code(messages: Iterable[str], code: str) -> tuple[str, ...]:
     """Return `messages`, of which those without a code get `code`."""
-    return tuple(each if isinstance(each, Message) else Message(each, code) for each in messages)
+    return tuple(
+        message if isinstance(message, Message) else Message(message, code) for message in messages
+    )

@@ -175,12 +175,12 @@ def parse_time_limit(value: object) -> float:
     return parse_positive_seconds(value)
 
 
-def parse_count(value: object, most: int) -> int:
-    """Read a whole number from 0 to `most`."""
-    advice = f"write a whole number from 0 to {most:,}"
+def parse_count(value: object, maximum: int) -> int:
+    """Read a whole number from 0 to `maximum`."""
+    advice = f"write a whole number from 0 to {maximum:,}"
     text = str(value).strip()
     number = _parse_with_unit(text, {"": 1}, advice)
-    if number > most or number != int(number):
+    if number > maximum or number != int(number):
         raise ValueError(advice)
     return int(text if text.lstrip("+").isdecimal() else number)  # a float has only 53 bits
 

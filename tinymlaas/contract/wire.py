@@ -69,12 +69,13 @@ def measure(value: Any) -> JsonSize:
     return JsonSize(values, objects, characters)
 
 
-def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, known: bool = True) -> M:
+def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, refuse_unknown: bool = True) -> M:
     """Parse `data`: UTF-8 JSON of at most `limit` bytes and `MAX_DEPTH` levels.
 
     Types are strict (a number is not accepted in a string), and keys may not repeat. Unknown fields
-    are refused in requests, as the sender would get less than it asked for. With `known=False` they
-    are treated as in `parse_stored`: messages between parts of the farm may be of a newer version.
+    are refused in requests, as the sender would get less than it asked for. With
+    `refuse_unknown=False` they are treated as in `parse_stored`: messages between parts of the farm
+    may be of a newer version.
 
     Raises:
         MalformedMessage: `data` is not a valid message of this kind.
@@ -84,13 +85,13 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, known: bool = T
         raise MalformedMessage(
             f"the message has more than {MAX_VALUES:,} values, or more than {MAX_OBJECTS} objects"
         )
-    return validate_checked_json(data, kind, known=known)
+    return validate_checked_json(data, kind, refuse_unknown=refuse_unknown)
 
 
-def validate_checked_json(data: bytes, kind: type[M], *, known: bool = True) -> M:
+def validate_checked_json(data: bytes, kind: type[M], *, refuse_unknown: bool = True) -> M:
     """Validate JSON as the model `kind` like `parse`, after `loads` has checked its syntax."""
     try:
-        if known:
+        if refuse_unknown:
             return kind.model_validate_json(data, strict=True)
         return parse_stored(data, kind, strict=True)
     except ValidationError as error:

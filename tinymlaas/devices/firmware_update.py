@@ -80,7 +80,7 @@ class FirmwareUpdate(Update):
             try:
                 if not activated:
                     await self._transfer_package(package, sent)
-                if await self._apply_and_await_result(former, whole=not activated):
+                if await self._apply_and_await_result(former, is_just_sent=not activated):
                     return
                 problem = "it lost the firmware"
             except NoAnswer:
@@ -126,15 +126,15 @@ class FirmwareUpdate(Update):
             with contextlib.suppress(CoapError):  # if it matters, the package is refused too
                 await self.server.put(self.device, _PACKAGE, b"\0", OPAQUE)
 
-    async def _apply_and_await_result(self, former: str, *, whole: bool) -> bool:
+    async def _apply_and_await_result(self, former: str, *, is_just_sent: bool) -> bool:
         """Start the firmware update once the device has checked it; return whether it succeeded.
 
-        `whole` is True if the complete package has just been sent.
+        `is_just_sent` is True if the complete package has just been sent.
         """
         # A device that restarts before the request may report an earlier update's result again.
         seconds = _FIRST_POLL_SECONDS
         started = False
-        is_requested = not whole
+        is_requested = not is_just_sent
         restart_seconds_left = _RESTART_SECONDS
         while True:
             state, result = await self._read_state()
@@ -155,7 +155,7 @@ class FirmwareUpdate(Update):
             elif state == _DOWNLOADED and result != _DEFERRED and not started:
                 started = await self._execute_update()
                 is_requested = True
-            elif state == _DOWNLOADING and not whole:
+            elif state == _DOWNLOADING and not is_just_sent:
                 return False
             elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
                 # Wakaama's example stays in this state. One that still checks the package refuses.

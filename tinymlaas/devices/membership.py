@@ -335,10 +335,12 @@ class Membership:
             self.roster.update_fields(name, **changes)
             self.changed = True
 
-    def on_update_ended(self, name: str, now: float, fault: str = "", *, own: bool = False) -> None:
+    def on_update_ended(
+        self, name: str, now: float, fault: str = "", *, is_device_fault: bool = False
+    ) -> None:
         """Record that a device's update or rollback has ended; `fault` is the reason if it failed.
 
-        A failure counts against the module, unless `own` marks it as the device's own problem.
+        A failure counts against the module, unless it is the device's own (`is_device_fault`).
         """
         if name in self.at[Step.RETURNING]:
             self._set_step(name, Step.DONE if fault else Step.BACK, now, fault)
@@ -347,8 +349,8 @@ class Membership:
             self._record_success(name, now)
         elif name in self.at[Step.UPDATING]:
             tries = self.progress[name].tries + 1
-            self._end_update(name, Step.FAILED, now, fault, excluded=own, tries=tries)
-            if own:
+            self._end_update(name, Step.FAILED, now, fault, excluded=is_device_fault, tries=tries)
+            if is_device_fault:
                 self._retry_at[name] = self._retry_time(name)
 
     def _record_success(self, name: str, now: float) -> None:

@@ -226,12 +226,14 @@ class Rollout:
         """Note how far a package has been pushed, so that another server can go on from there."""
         self._members.amend_active_update(name, pushed=position)
 
-    def on_update_ended(self, name: str, now: float, fault: str = "", *, own: bool = False) -> None:
+    def on_update_ended(
+        self, name: str, now: float, fault: str = "", *, is_device_fault: bool = False
+    ) -> None:
         """Record that a device's update or rollback has ended; `fault` is the reason if it failed.
 
-        A failure counts against the module, unless `own` marks it as the device's own problem.
+        A failure counts against the module, unless it is the device's own (`is_device_fault`).
         """
-        self._members.on_update_ended(name, now, fault, own=own)
+        self._members.on_update_ended(name, now, fault, is_device_fault=is_device_fault)
 
     def postpone_update(self, name: str, now: float, reason: str = "") -> None:
         """Put off the update of a silent or blocked device, without blaming the module."""

@@ -517,7 +517,9 @@ class DeviceService:
                 self._schedule_device_read(device)
         self._notify_rollouts_of_device(name)
         is_local_fault = isinstance(fault, DeviceSideFailure | StoreError)
-        return rollout.on_update_ended(name, time.time(), str(fault or ""), own=is_local_fault)
+        return rollout.on_update_ended(
+            name, time.time(), str(fault or ""), is_device_fault=is_local_fault
+        )
 
     async def _install_or_roll_back(
         self, rollout: Rollout, device: Device, progress: DeviceProgress, stall: StallWatchdog

@@ -169,42 +169,42 @@ def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(valid_tenant(name, "--tenant") for name in tenant_names))
 
 
-def run(wanted: FarmSpec, say: Say) -> None:
+def run(spec: FarmSpec, say: Say) -> None:
     """Run the farm until told to stop, then drain it; `say` gets lines for a person.
 
     Raises:
         Failure: something cannot be started, or another farm runs on this state.
         UsageError: the environment names no broker or store, or the tenants contradict each other.
     """
-    _check_tenants(wanted)
-    state = wanted.state.absolute()
+    _check_tenants(spec)
+    state = spec.state.absolute()
     with contextlib.ExitStack() as stack:
         stack.enter_context(_lock_state_folder(state))
-        for line in unknown_tenant_warnings(wanted.without, known_tenants(state)):
+        for line in unknown_tenant_warnings(spec.without, known_tenants(state)):
             say(line)
-        record = update_tenants(state, wanted.tenants, wanted.without, wanted.renew)
+        record = update_tenants(state, spec.tenants, spec.without, spec.renew)
         private = None
-        if wanted.private:
+        if spec.private:
             strip_aws()
             say(f"starting RabbitMQ and S3 below {state}")
             salts = {tenant_role(tenant): salt for tenant, salt in record.salts.items()}
-            unnamed = sorted(tenants_with_tokens(state) - {*wanted.tenants})
+            unnamed = sorted(tenants_with_tokens(state) - {*spec.tenants})
             former = [*map(tenant_role, (*unnamed, *record.removed))]
-            private = stack.enter_context(run_private_servers(state, _roles(wanted), salts, former))
+            private = stack.enter_context(run_private_servers(state, _roles(spec), salts, former))
             # With such a prefix, the farm's own queues would be among those deleted.
-            if wanted.without and not settings.prefix_from_environment().startswith(TENANT_QUEUES):
-                private.broker.delete_queues(tuple(map(tenant_queue_prefix, wanted.without)))
-            for line in _describe_tenant_changes(wanted, unnamed):
+            if spec.without and not settings.prefix_from_environment().startswith(TENANT_QUEUES):
+                private.broker.delete_queues(tuple(map(tenant_queue_prefix, spec.without)))
+            for line in _describe_tenant_changes(spec, unnamed):
                 say(line)
-        environment = _child_environment(wanted, private, record.removed)
+        environment = _child_environment(spec, private, record.removed)
         from_environment(environment)  # reports all missing and malformed variables
         for name, reason in sorted(registry.discover().unavailable.items()):
             say(f"compiler {name} is left out: {reason}")
         opened = _status_page_variables(state, environment) if private is not None else {}
-        farm = _Farm(wanted, environment, private, say, opened)
+        farm = _Farm(spec, environment, private, say, opened)
         farm.start()
         with contextlib.ExitStack() as written:
-            for path, variables in _list_env_files(wanted, environment, private, farm.keyring()):
+            for path, variables in _list_env_files(spec, environment, private, farm.keyring()):
                 all_variables = {**variables, **farm.device_server_variables(variables)}
                 written.enter_context(_temporary_env_file(path, all_variables, farm.members))
             farm.run()

@@ -60,7 +60,7 @@ class SavedModel:
         self._tf = libraries.import_tensorflow()
         self.reference = f"TensorFlow {libraries.version('tensorflow')}"
         _reject_external_access(
-            _read_operator_types(folder / GRAPH, name), name, own=_CHECKPOINT_OPERATORS
+            _read_operator_types(folder / GRAPH, name), name, allowed_kinds=_CHECKPOINT_OPERATORS
         )
         try:
             self._loaded = self._tf.saved_model.load(str(folder))  # keeps its variables alive
@@ -136,9 +136,11 @@ def _iter_node_types(graph: Any) -> Iterator[str]:
         yield from (node.op for node in function.node_def)
 
 
-def _reject_external_access(kinds: Any, name: str, own: frozenset[str] = frozenset()) -> None:
+def _reject_external_access(
+    kinds: Any, name: str, allowed_kinds: frozenset[str] = frozenset()
+) -> None:
     forbidden_kinds = sorted(
-        {kind for kind in kinds if _EXTERNAL_ACCESS_OPERATORS.search(kind)} - own
+        {kind for kind in kinds if _EXTERNAL_ACCESS_OPERATORS.search(kind)} - allowed_kinds
     )
     if forbidden_kinds:
         raise UnsupportedModel(

@@ -248,9 +248,9 @@ def _reduce_prod(graph: Graph, operator: Operator) -> Tensor | None:
         return None
     for axis in sorted(set((axes.ravel() % len(x.shape)).tolist())):
 
-        def part(whole: Tensor, span: range, axis: int = axis) -> Tensor:
-            sizes = enumerate(whole.shape)
-            return graph.slice(whole, [span if dim == axis else range(n) for dim, n in sizes])
+        def part(tensor: Tensor, span: range, axis: int = axis) -> Tensor:
+            sizes = enumerate(tensor.shape)
+            return graph.slice(tensor, [span if dim == axis else range(n) for dim, n in sizes])
 
         while (size := x.shape[axis]) > 1:
             half = size // 2

@@ -50,7 +50,7 @@ def read_samples_each_way(
     for (takes_all, classes), (grouped, as_in_0_5) in attempts:
         try:
             yield open_packed(
-                whole=takes_all, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
+                read_all=takes_all, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
             )
         except UsageError as error:
             errors.append(error)
@@ -135,7 +135,7 @@ def open_job_samples(
         return open_job_path(
             Path(source),
             is_data=file_role == DATA,
-            whole=takes_all,
+            read_all=takes_all,
             classes=None
             if class_source is None
             else classes_of(class_source, options.classes_encoding),

@@ -142,25 +142,32 @@ def _inspect_module(
 
 
 def run(
-    asked: CompressionRequest, progress: Progress, found: Callable[[CompressedVariant], None]
+    request: CompressionRequest,
+    progress: Progress,
+    on_best_variant: Callable[[CompressedVariant], None],
 ) -> CompressionResult:
-    """Compress a model in the sandbox; `found` receives each variant that is the best so far.
+    """Compress a model in the sandbox; `on_best_variant` is called with each new best variant.
 
     Raises:
         TinymlaasError: see `sandboxed.compress`.
     """
     configure_sandbox()
-    result = sandboxed.compress(asked, Path(os.devnull), progress, found=found)
+    result = sandboxed.compress(
+        request, Path(os.devnull), progress, on_best_variant=on_best_variant
+    )
     progress.end(sandboxed.WHO, "done")
     return result
 
 
 def report(
-    asked: CompressionRequest, result: CompressionResult, board: DeviceProfile, path: Path
+    request: CompressionRequest, result: CompressionResult, board: DeviceProfile, path: Path
 ) -> CompressionReport:
     """Return the report on a compression, whose best variant was written to `path`."""
     written, *other_forms = (variant.form for variant in result.forms)
-    reasons = (*_size_limit_violations(written, asked), *_loss_errors(written, asked, result.plain))
+    reasons = (
+        *_size_limit_violations(written, request),
+        *_loss_errors(written, request, result.plain),
+    )
     return CompressionReport(
         model=path_text(path),
         board=board.name,
@@ -173,7 +180,7 @@ def report(
         notes=(
             *result.notes,
             *describe_student(written.student, written.feature_share),
-            *_accuracy_warnings(written, asked),
+            *_accuracy_warnings(written, request),
         ),
     )
 

@@ -37,18 +37,18 @@ class _WrittenModuleRecord(Model):
 class OutputGuard:
     """Guards the output file `module` against overwriting the module of another model.
 
-    `model` is the model's path; for a model `on_farm`, only its file name is known. `named` says
-    that the user chose the module's name.
+    `model` is the model's path; for a model `on_farm`, only its file name is known. With
+    `has_given_name`, the user chose the module's name.
     """
 
     def __init__(
-        self, store: Path, module: Path, model: Path, *, named: bool, on_farm: bool = False
+        self, store: Path, module: Path, model: Path, *, has_given_name: bool, on_farm: bool = False
     ) -> None:
         """Keep the records of which model each module file came from in the folder `store`."""
         self._folder = store / _FOLDER
         self._module = module
         self._model = Path(path_text(model if on_farm else os.path.abspath(model)))
-        self._named = named
+        self._has_given_name = has_given_name
 
     def check(self) -> tuple[str, ...]:
         """Return a note if writing the module would replace that of another model.
@@ -63,7 +63,7 @@ class OutputGuard:
         gone = other.is_absolute() and not other.exists()
         if other.stem == self._model.stem and gone:  # it was moved, or was a temporary file
             return ()
-        if self._named or gone or other.stem == self._model.stem:
+        if self._has_given_name or gone or other.stem == self._model.stem:
             return (f"{self._module} was the module of {other} before, and is replaced",)
         raise UsageError(
             f"{self._module} is the module of {other}: give this one another name with --name "
@@ -104,5 +104,9 @@ def farm_overwrite_guard(module: Path, order: CompileOrder) -> OutputGuard | Non
         return None
     model = Path(order.model.filename)
     return OutputGuard(
-        store_folder, module, model, named=order.name != module_name(model.stem), on_farm=True
+        store_folder,
+        module,
+        model,
+        has_given_name=order.name != module_name(model.stem),
+        on_farm=True,
     )

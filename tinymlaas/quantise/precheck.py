@@ -157,7 +157,7 @@ def inspect_samples(
     file: UserFile,
     log: Path,
     *,
-    judged: bool = False,
+    is_evaluated: bool = False,
     need_labels: bool = False,
 ) -> Excerpt:
     """Check a sample file against a model in the sandbox; return the part of the file that was
@@ -173,7 +173,7 @@ def inspect_samples(
             model_input,
             part,
             file.name,
-            judged,
+            is_evaluated,
             need_labels,
             step=sandbox.WorkKind.INSPECT,
             log=log,

@@ -61,12 +61,15 @@ _SILENT = Silent()
 
 
 def rebuild(
-    archive: Archive, asked: ExternalParameters, given: GivenFiles, progress: Progress = _SILENT
+    archive: Archive,
+    parameters: ExternalParameters,
+    source_files: GivenFiles,
+    progress: Progress = _SILENT,
 ) -> RebuildReport:
     """Rebuild a module from its model, without cached results, and report the differences.
 
-    `asked` are the build parameters from its provenance. See `find_built_model` for the `given`
-    files. The job's facts in the module's record are taken over.
+    `parameters` are those of the build, from its provenance. See `find_built_model` for the
+    `source_files`. The job's facts in the module's record are taken over.
 
     Raises:
         UsageError: a file is missing or is another one, or the compiler is missing.
@@ -74,10 +77,12 @@ def rebuild(
         Failure: a step of ours broke.
     """
     tools = _make_scratch_workbench(progress)
-    model = find_built_model(archive, given, tools)
-    job = make_rebuild_job(archive, asked, model, tools)
+    model = find_built_model(archive, source_files, tools)
+    job = make_rebuild_job(archive, parameters, model, tools)
     if job.calibration is not None:  # the compiler quantises for itself
-        samples = open_given_file("calibration", given, job.calibration, read_record(archive))
+        samples = open_given_file(
+            "calibration", source_files, job.calibration, read_record(archive)
+        )
         tools = replace(tools, given={job.calibration: samples})
     _, digest = _run_build_job(job, tools)
     built = tools.store.get(keys.module_archive(digest))

@@ -504,7 +504,7 @@ def run_samples(
         on_board is not None,
         reading.file_pattern,
     )
-    pack = partial(pack_samples, name="data", known=tensors.column_order)
+    pack = partial(pack_samples, name="data", model_headings=tensors.column_order)
     sample_source = Path(data) if isinstance(data, str | PathLike) else pack(data)
     outcome = runner.run_on_data(sample_source, limit)
     loaded = outcome.loaded

@@ -73,7 +73,7 @@ def predict(
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
-    pack = partial(pack_samples, name=_SAMPLES, known=tensors.column_order)
+    pack = partial(pack_samples, name=_SAMPLES, model_headings=tensors.column_order)
     cuts: Sequence[str] = ()
     if is_iterable_source(sample_source):
         shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]

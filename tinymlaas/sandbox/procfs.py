@@ -68,11 +68,11 @@ class _ProcStatus:
 class ResourceMonitor:
     """Reads the resource use of a sandbox job's processes, except PID 1, from an open /proc."""
 
-    def __init__(self, descriptor: int, *, own: bool) -> None:
-        """Use the open /proc folder `descriptor`; `own` means that it shows only this job."""
+    def __init__(self, descriptor: int, *, is_private: bool) -> None:
+        """Use the open /proc folder `descriptor`, which `is_private` if it shows only this job."""
         self._proc = descriptor
-        self._own = own
-        self._depth = 1 if own else len(self._read_status("self/status").inside)
+        self._is_private = is_private
+        self._depth = 1 if is_private else len(self._read_status("self/status").inside)
 
     def usages(self) -> Iterator[ProcessUsage]:
         """Yield what each process uses; processes that end meanwhile are left out.
@@ -96,7 +96,7 @@ class ResourceMonitor:
         Raises:
             OSError: the kernel refuses.
         """
-        if self._own:
+        if self._is_private:
             return
         pid = os.readlink("self", dir_fd=self._proc)
         os.mkdir(f"{PROC}/{pid}")
@@ -107,7 +107,7 @@ class ResourceMonitor:
 
     def _belongs_to_job(self, pid: int, status: _ProcStatus) -> bool:
         """Return whether `pid` is a process in our own pid namespace."""
-        if self._own:
+        if self._is_private:
             return True
         if len(status.inside) != self._depth:
             return False
@@ -178,7 +178,7 @@ def mount_job_proc(staging: str, threads: int) -> ResourceMonitor:
         linux.mount("proc", PROC, _MOUNT_FLAGS)
     except PermissionError:
         _mount_substitute_proc(staging)
-        return ResourceMonitor(outer, own=False)
+        return ResourceMonitor(outer, is_private=False)
     os.close(outer)
     if linux.has_per_namespace_pid_max():
         with contextlib.suppress(OSError):  # only a second limit: we count them as well
@@ -190,7 +190,9 @@ def mount_job_proc(staging: str, threads: int) -> ResourceMonitor:
 
 def open_job_proc() -> ResourceMonitor:
     """Open a /proc that was mounted for this sandbox job alone, to monitor it. Raises OSError."""
-    return ResourceMonitor(os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), own=True)
+    return ResourceMonitor(
+        os.open(PROC, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), is_private=True
+    )
 
 
 def _mount_substitute_proc(staging: str) -> None:

@@ -62,15 +62,15 @@ def run(
     timeout: float,
     *,
     output: Path | None = None,
-    until: Callable[[], bool] | None = None,
+    is_finished: Callable[[], bool] | None = None,
     progress: Callable[[], int] | None = None,
 ) -> CompletedTool:
     """Run `command` in `cwd` in a process group of its own, and return its result.
 
     Its temporary files and caches are in `cwd` too, and so are removed with it.
     If `output` is given, all output goes there instead of `CompletedTool.stdout` and `.stderr`.
-    `until` is for a command that does not end by itself: it is killed, with `returncode` 0, once
-    `until()` is true. The `timeout` begins anew whenever `progress()` has grown.
+    `is_finished` is for a command that does not end by itself: it is killed, with `returncode` 0,
+    once `is_finished()` is true. The `timeout` begins anew whenever `progress()` has grown.
 
     Raises:
         TimedOut: it ran longer than `timeout` seconds and was killed.
@@ -91,7 +91,7 @@ def run(
         )
     with guardian.guard_process_group(child.pid):
         try:
-            return _wait_for_child(child, Path(command[0]).name, timeout, until, progress)
+            return _wait_for_child(child, Path(command[0]).name, timeout, is_finished, progress)
         finally:
             _kill_process_group(child)
 

@@ -95,7 +95,7 @@ def run_module(
     arena: bytes | None = None,
     slow_arena: bool = False,
     trace_all: bool = False,
-    shown: Collection[int] = (),
+    arena_samples: Collection[int] = (),
     skip_repeats: bool = False,
     bound_stack: bool = False,
 ) -> RunResult:
@@ -115,8 +115,8 @@ def run_module(
     A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
     `instructions` and `stack_bytes` are those of the first five samples.
     With `skip_repeats`, only a module with state repeats any; the caller must check all outputs.
-    The result has the arena after each sample whose index is in `shown`; see `can_show_arena`.
-    With `bound_stack`, the result's `stack` has a bound where the code gives one.
+    The result has the arena after each sample whose index is in `arena_samples`; see
+    `can_show_arena`. With `bound_stack`, the result's `stack` has a bound where the code gives one.
 
     Raises:
         CannotSimulate: no simulator here runs code for the target, or no machine has enough memory.
@@ -153,9 +153,12 @@ def run_module(
             len(samples), stateful=stateful, sequence=sequence, brief=slow
         )
     script = None
-    if thorough or stateful or shown or arena is not None:
+    if thorough or stateful or arena_samples or arena is not None:
         reset_indices = () if not stateful else resets if sequence else range(len(samples))
-        orders = (*_make_orders(fills, reset_indices, shown), *(r.order for r in planned_repeats))
+        orders = (
+            *_make_orders(fills, reset_indices, arena_samples),
+            *(r.order for r in planned_repeats),
+        )
         script = Commands(orders, _guard_bytes(target.core) if thorough else 0)
         if arena is not None:
             script = replace(script, arena=arena, saved=True)

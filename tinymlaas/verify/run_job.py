@@ -221,7 +221,7 @@ class RunFolder:
         command: Sequence[str],
         machine_name: str,
         output: Path | None = None,
-        until: Callable[[], bool] | None = None,
+        is_finished: Callable[[], bool] | None = None,
         *,
         simulated: bool = False,
     ) -> tools.CompletedTool:
@@ -234,7 +234,12 @@ class RunFolder:
         progress = make_size_printer(self.folder / OUTPUTS) if simulated else None
         try:
             done = tools.run(
-                command, self.folder, timeout, output=output, until=until, progress=progress
+                command,
+                self.folder,
+                timeout,
+                output=output,
+                is_finished=is_finished,
+                progress=progress,
             )
         except tools.TimedOut:
             raise RunTimedOut(

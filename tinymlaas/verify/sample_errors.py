@@ -67,7 +67,7 @@ def sample_errors(
         _sample_scales(
             reference,
             value_range([reference, other_samples]),
-            whole=stepped or reference.dtype.kind != "f",
+            use_overall_range=stepped or reference.dtype.kind != "f",
         )
         for reference, other_samples in zip(expected, other_outputs, strict=True)
     ]
@@ -138,9 +138,9 @@ def _hide_huge_values(expected: Array, actual: Array) -> tuple[Array, Array]:
     return np.where(hidden, np.inf, expected), np.where(hidden, np.inf, actual)
 
 
-def _sample_scales(values: Array, overall_range: float, *, whole: bool) -> Array:
+def _sample_scales(values: Array, overall_range: float, *, use_overall_range: bool) -> Array:
     """Return the range that each sample's error is relative to; see `sample_errors`."""
-    if whole or not values.size:
+    if use_overall_range or not values.size:
         return np.full(len(values), overall_range)
     rows = np.nan_to_num(_flatten_rows(values), posinf=0.0, neginf=0.0)
     peaks = np.abs(rows).max(axis=1)

@@ -25,13 +25,13 @@ def to_webhook_event(tenant: str, body: bytes) -> tuple[str, WebhookEvent] | Non
     """
     value = loads(body, MAX_TRUSTED_BYTES)
     if isinstance(value, dict) and value.get("type") == RolloutChanged.TYPE:
-        changed = parse(body, RolloutChanged, _MAX_TENANT_EVENT_BYTES, known=False)
+        changed = parse(body, RolloutChanged, _MAX_TENANT_EVENT_BYTES, refuse_unknown=False)
         if not changed.id.startswith(ROLLOUT_END):  # only its counts have changed
             return None
         kind = WebhookType.ROLLOUT_ENDED
         when = changed.time or datetime.now(UTC)
         return changed.id, WebhookEvent(type=kind, timestamp=when, tenant=tenant, data=changed.data)
-    ended = parse(body, JobEnded, MAX_TRUSTED_BYTES, known=False)
+    ended = parse(body, JobEnded, MAX_TRUSTED_BYTES, refuse_unknown=False)
     if ended.time is None or ended.retryafter is not None:  # a request that became no job
         return None
     kind = WebhookType.JOB_ENDED

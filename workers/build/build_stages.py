@@ -437,7 +437,7 @@ class Stages:
             self._job.compiler,
             self._task.kernels,
             self._task.options,
-            whole=bool(self._task.target.vendor_chip),
+            all_options=bool(self._task.target.vendor_chip),
         )
         self._progress.stage(name, stage)
 

@@ -50,7 +50,7 @@ def test_dependent_consumer_connects_only_while_its_link_is_ready(
 
     monkeypatch.setattr("tinymlaas.broker.nodes.Nodes.open", none)
     other = Plain("amqp://localhost", "test")
-    link = Consumer("amqp://localhost", "test", [Subscription("q", 1)], beside=other)
+    link = Consumer("amqp://localhost", "test", [Subscription("q", 1)], sibling=other)
     link.start(lambda _: None)
     assert not begun.wait(0.5)
     other._ready.set()

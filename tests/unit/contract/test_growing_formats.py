@@ -90,8 +90,11 @@ FORMATS: dict[str, tuple[bytes, Callable[[bytes], object]]] = {
     "provenance": (STATEMENT, decode_statement),
     "golden index": (json.dumps(GOLDEN).encode(), read_golden),
     "job record": (example(JobEnded), lambda data: parse_stored(data, JobEnded)),
-    "final event": (example(JobEnded), lambda data: parse(data, JobEnded, known=False)),
-    "state event": (example(JobChanged), lambda data: parse(data, JobChanged, known=False)),
+    "final event": (example(JobEnded), lambda data: parse(data, JobEnded, refuse_unknown=False)),
+    "state event": (
+        example(JobChanged),
+        lambda data: parse(data, JobChanged, refuse_unknown=False),
+    ),
 }
 
 

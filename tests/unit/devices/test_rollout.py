@@ -104,7 +104,7 @@ class World:
             self.change(name)
             if not fault:
                 self.change(name, version=version, newest=version, on_trial=self.trial)
-            rollout.on_update_ended(name, self.now, fault, own=fault == OWN)
+            rollout.on_update_ended(name, self.now, fault, is_device_fault=fault == OWN)
         elif not progress.answered:
             rollout.on_update_progress(name, self.now)
 

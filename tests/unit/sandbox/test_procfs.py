@@ -18,7 +18,7 @@ SIZES = "RssAnon:\t{} kB\nVmPTE:\t4 kB\nVmSwap:\t0 kB\n"
 def shown(tmp_path: Path) -> Iterator[tuple[Path, ResourceMonitor]]:
     """A folder that stands for a /proc of the job's own."""
     descriptor = os.open(tmp_path, os.O_RDONLY | os.O_DIRECTORY)
-    yield tmp_path, ResourceMonitor(descriptor, own=True)
+    yield tmp_path, ResourceMonitor(descriptor, is_private=True)
     os.close(descriptor)
 
 

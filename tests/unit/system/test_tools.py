@@ -33,7 +33,7 @@ def test_endless_command_is_stopped_when_its_condition_is_met(tmp_path):
         tmp_path,
         10,
         output=out,
-        until=lambda: "hello" in out.read_text(),
+        is_finished=lambda: "hello" in out.read_text(),
     )
     assert done.returncode == 0
     assert _gone(int(out.read_text().split()[0]))

@@ -164,7 +164,7 @@ def _recheck_archive(
         cache,
         thorough=True,
         runners=installed_compiler,
-        shown=arena_samples,
+        arena_samples=arena_samples,
     )
     exact = recorded is not None and recorded.numerics.tolerance == 0
     verifier = Verifier(

@@ -60,9 +60,9 @@ Result = tuple[Mark, tuple[str, ...]]
 
 
 def check(
-    named: str, boards: Sequence[str], models: Sequence[Path], progress: Progress
+    folder_or_name: str, boards: Sequence[str], models: Sequence[Path], progress: Progress
 ) -> CompilerCheck:
-    """Test the compiler plugin in the folder `named`, or the installed plugin of that name.
+    """Test the compiler plugin in a folder, or the installed plugin of that name.
 
     `boards` and `models` replace the defaults, which are chosen from the plugin's description.
 
@@ -70,13 +70,13 @@ def check(
         Rejection: there is no such compiler, board or model.
     """
     configure_sandbox()
-    folder = Path(named)
+    folder = Path(folder_or_name)
     settings = from_environment()
     outside = (folder / external_compiler.CONFIG_FILE).is_file()
-    if outside or (not re.fullmatch("[a-z][a-z0-9-]*", named)):
+    if outside or (not re.fullmatch("[a-z][a-z0-9-]*", folder_or_name)):
         compiler: Compiler = external_compiler.load(folder.resolve())
     else:
-        compiler = registry.load_single_compiler(named, settings.compilers)
+        compiler = registry.load_single_compiler(folder_or_name, settings.compilers)
     board_profiles = [catalog.get(board) for board in boards]
     user_models = [
         (path.name, read_input(path, "model", DEFAULT_LIMITS.file_bytes)) for path in models
@@ -85,7 +85,7 @@ def check(
         tests = _ConformanceSuite(compiler, settings.toolchain_cache, scratch / "log", progress)
         if tests.run_test("describe", tests.test_description):
             tests.run(board_profiles or _boards_for(compiler, tests.described), user_models)
-    return CompilerCheck(compiler=named, tests=tuple(tests.done))
+    return CompilerCheck(compiler=folder_or_name, tests=tuple(tests.done))
 
 
 def _boards_for(compiler: Compiler, description: CompilerDescription) -> list[DeviceProfile]:
@@ -200,7 +200,7 @@ class _ConformanceSuite:
         self._run_and_record_build(test_name, replace(case, model=twin, name="second_2"))
         for other in variants:
             differing = dict(other.options.items() - default_candidate.options.items())
-            name = candidate_name(description.name, other.kernels, differing, whole=True)
+            name = candidate_name(description.name, other.kernels, differing, all_options=True)
             self._run_and_record_build(f"variant {name}", replace(case, candidate=other))
         for board in boards[1:]:
             self._run_and_record_build(f"{case.file} on {board.name}", replace(case, board=board))

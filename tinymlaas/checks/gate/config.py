@@ -107,11 +107,11 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
 
     @model_validator(mode="before")
     @classmethod
-    def _classes_as_labels(cls, given: object) -> object:
+    def _classes_as_labels(cls, raw_fields: object) -> object:
         # `labels` may hold class names, which then count as `classes` unless that is given.
-        if isinstance(given, dict) and is_class_name_list(given.get("labels")):
-            return {"classes": given["labels"]} | given | {"labels": None}
-        return given
+        if isinstance(raw_fields, dict) and is_class_name_list(raw_fields.get("labels")):
+            return {"classes": raw_fields["labels"]} | raw_fields | {"labels": None}
+        return raw_fields
 
     @model_validator(mode="after")
     def _check_required_data(self) -> ModelEntry:

@@ -56,7 +56,7 @@ class BuildProgressReporter(NullJobObserver):
             quantised=place.quantisation is not None,
             mixed=place.quantisation is not None and place.quantisation.mixed,
             int8_weights=place.quantisation is not None and place.quantisation.int8_weights,
-            whole=bool(task.target.vendor_chip),
+            all_options=bool(task.target.vendor_chip),
             compression=place.compression,
         )
         self._open.add(name)

@@ -88,7 +88,7 @@ def _collect_notes(
             sensor=order.sensor,
         )
         inspect_samples(
-            model_input, data, Path(os.devnull), judged=True, need_labels=order.needs_labels
+            model_input, data, Path(os.devnull), is_evaluated=True, need_labels=order.needs_labels
         )
         if not order.float_races:
             return ()

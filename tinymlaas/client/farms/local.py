@@ -181,4 +181,4 @@ class LocalFarm:
         if origin is None:  # a model that came from memory
             return None
         has_explicit_name = order.name != module_name(origin.stem)
-        return OutputGuard(self._settings.store, module, origin, named=has_explicit_name)
+        return OutputGuard(self._settings.store, module, origin, has_given_name=has_explicit_name)

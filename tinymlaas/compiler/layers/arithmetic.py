@@ -32,13 +32,13 @@ def round_half_away(values: Any) -> Any:
     return integer_part + np.trunc(2 * fraction)  # exact, where adding 0.5 first could round
 
 
-def quantize_multiplier(real: float, most: int = MAX_SHIFT) -> tuple[int, int]:
+def quantize_multiplier(real: float, max_shift: int = MAX_SHIFT) -> tuple[int, int]:
     """Return (multiplier, shift) with real ≈ multiplier / 2^31 × 2^shift.
 
     The multiplier lies in [2^30, 2^31) or is 0. Values below 2^-32 become (0, 0).
 
     Raises:
-        UnusableScale: `real` is negative, not a number, or needs a shift of more than `most`.
+        UnusableScale: `real` is negative, not a number, or needs a shift of more than `max_shift`.
     """
     if real == 0.0:
         return 0, 0
@@ -51,8 +51,8 @@ def quantize_multiplier(real: float, most: int = MAX_SHIFT) -> tuple[int, int]:
         shift += 1
     if shift < -31:
         return 0, 0
-    if shift > most:
-        raise UnusableScale(f"the ratio of its scales is {real:g}, so 2^{most} or more")
+    if shift > max_shift:
+        raise UnusableScale(f"the ratio of its scales is {real:g}, so 2^{max_shift} or more")
     return fixed, shift
 
 

@@ -41,7 +41,9 @@ def logistic_or_tanh_table(kind: str, source: Affine, target: Affine) -> Table:
     scale 1/128).
     """
     function, bits = (fixed_point.tanh, 24) if kind == "tanh" else (fixed_point.logistic, 23)
-    multiplier, shift = quantize_multiplier(float(source.scale) * 2 ** (31 - _INPUT_BITS), most=31)
+    multiplier, shift = quantize_multiplier(
+        float(source.scale) * 2 ** (31 - _INPUT_BITS), max_shift=31
+    )
     steps = EVERY_INT8 - source.zero_point
     results = [function(raw, _INPUT_BITS) for raw in requantize(steps, multiplier, shift).tolist()]
     inside = np.clip(rounding_shift_right(np.array(results), bits) + target.zero_point, -128, 127)

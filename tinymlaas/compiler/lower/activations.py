@@ -194,7 +194,9 @@ def softmax_s8(rows: int, size: int, beta: float, scale: float) -> SoftmaxLayer:
     if size > _MAX_SOFTMAX_CLASSES:
         raise CannotLower(f"rows of {size} elements are not supported: the sum has 12 integer bits")
     # A limited scale needs a shift of 31. Then only a difference of 0 counts.
-    multiplier, shift = quantize_multiplier(min(beta * scale * (1 << 26), 2.0**31 - 1), most=31)
+    multiplier, shift = quantize_multiplier(
+        min(beta * scale * (1 << 26), 2.0**31 - 1), max_shift=31
+    )
     return SoftmaxLayer(rows, size, multiplier, shift, -input_radius(5, shift))
 
 

@@ -95,7 +95,7 @@ def divide(context: Context) -> None:
     first, second = (require_affine(x, DType.INT8) for x in context.operator.inputs)
     target = require_affine(context.output(), DType.INT8)
     factor = division_factor(first, second, target)
-    multiplier, shift = quantize_multiplier(factor, most=_MAX_DIVISION_SHIFT)
+    multiplier, shift = quantize_multiplier(factor, max_shift=_MAX_DIVISION_SHIFT)
     low, high = context.int_bounds()
     layer = ElementwiseLayer(
         "div",

@@ -48,7 +48,7 @@ def lower_int8_function(context: Context) -> None:
 def lower_int16_abs(context: Context) -> None:
     """Lower ABS of int16 as a ReLU whose factor for negative inputs is negative."""
     source, target = context.input_output_quantisation()
-    multiplier, shift = quantize_multiplier(float(source.scale / target.scale), most=15)
+    multiplier, shift = quantize_multiplier(float(source.scale / target.scale), max_shift=15)
     layer = ReluS16Layer(
         checked_element_count(context),
         positive=(multiplier, shift),

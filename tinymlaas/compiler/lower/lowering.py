@@ -29,19 +29,20 @@ def lower(
     *,
     fold: bool = True,
     foreign: Mapping[int, str] | None = None,
-    more: Mapping[str, Lowering] | None = None,
+    extra_lowerings: Mapping[str, Lowering] | None = None,
 ) -> Program:
     """Lower the operators of `graph` to a program of layers, without changing `graph`.
 
     With `fold`, operators on constants are computed now. So weights may come from such an operator.
     With `foreign`, an operator that cannot be lowered becomes a `DelegatedLayer`, and so do those
-    whose place in the file it gives a reason for. `more` has lowerings for the caller's kernels.
+    whose place in the file it gives a reason for. `extra_lowerings` has lowerings for the caller's
+    kernels.
 
     Raises:
         UnsupportedModel: one reason for each operator that cannot be lowered.
     """
     rewritten = unsigned.convert_uint8_to_int8(replace_complex_operators(graph))
-    program = _build_program(rewritten, fold, foreign, more or {})
+    program = _build_program(rewritten, fold, foreign, extra_lowerings or {})
     if rewritten is graph:
         return program
     # Whoever computes a foreign layer reads the file, which lacks the tensors that were added.
@@ -49,7 +50,7 @@ def lower(
     layers = (step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer))
     if all(file_tensors.issuperset((*layer.reads, *layer.writes)) for layer in layers):
         return program
-    return _build_program(graph, fold, foreign, more or {})
+    return _build_program(graph, fold, foreign, extra_lowerings or {})
 
 
 def find_refused_operators(graph: Graph, *, fold: bool = True) -> list[Origin]:
@@ -104,7 +105,7 @@ def _lower_operator(context: Context, extra_lowerings: Mapping[str, Lowering]) -
         if name in ("LOOP", "WHILE"):
             lowering = partial(loops.loop, lower=lower)
         if is_composite(context.operator) and name not in extra_lowerings:
-            lowering = partial(_lower_composite, more=extra_lowerings)
+            lowering = partial(_lower_composite, extra_lowerings=extra_lowerings)
         if lowering is None:
             return "not supported"
         context.reject_empty_tensors()
@@ -116,11 +117,11 @@ def _lower_operator(context: Context, extra_lowerings: Mapping[str, Lowering]) -
     return None
 
 
-def _lower_composite(context: Context, more: Mapping[str, Lowering]) -> None:
+def _lower_composite(context: Context, extra_lowerings: Mapping[str, Lowering]) -> None:
     steps: list[Step] = []
     for operator in expand_composite(context.operator):
         part = replace(context, operator=operator, steps=[])
-        if reason := _lower_operator(part, more):
+        if reason := _lower_operator(part, extra_lowerings):
             raise CannotLower(f"its {operator.name}: {reason}")
         steps += _fold_constant_steps(part)
     context.steps += steps

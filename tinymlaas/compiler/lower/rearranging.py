@@ -37,15 +37,15 @@ def mirror_pad(context: Context) -> None:
     padded = tuple(size + sum(both) for size, both in zip(x.shape, pads, strict=True))
     context.check_shapes(padded == target.shape)
 
-    def part(whole: Tensor, axis: int, indices: range) -> Tensor:
+    def part(tensor: Tensor, axis: int, indices: range) -> Tensor:
         ranges = [
             indices if dimension == axis else range(size)
-            for dimension, size in enumerate(whole.shape)
+            for dimension, size in enumerate(tensor.shape)
         ]
-        counts, strides, start = slice_layout(whole.shape, ranges)
+        counts, strides, start = slice_layout(tensor.shape, ranges)
         piece = context.new_tensor(target.name, counts, dtype)
         region = Region(0, counts, strides, contiguous(counts), start)
-        context.add(MoveLayer(prod(counts), itemsize, (region,)), [whole], [piece])
+        context.add(MoveLayer(prod(counts), itemsize, (region,)), [tensor], [piece])
         return piece
 
     axes = [axis for axis, both in enumerate(pads) if any(both)]

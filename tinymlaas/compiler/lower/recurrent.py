@@ -96,19 +96,19 @@ def _time_steps_and_batch(context: Context) -> tuple[int, int]:
 
 
 def _add_lstm(
-    context: Context, layer: Layer, read: Sequence[Tensor], kept: Sequence[Tensor]
+    context: Context, layer: Layer, old_states: Sequence[Tensor], new_states: Sequence[Tensor]
 ) -> None:
-    """Add an LSTM with the states that it `read`s and has `kept`. Its kernel takes time first."""
+    """Add an LSTM that reads `old_states` and writes `new_states`. Its kernel takes time first."""
     x = context.input()
     y = context.output()
     if context.options.time_major or x.shape[0] == 1:
-        context.add(layer, [x, *read], [y, *kept])
+        context.add(layer, [x, *old_states], [y, *new_states])
         return
     dtype = require_type(x, *DType)
     steps = context.new_tensor(x.name, permute_axes(x.shape, _SWAP_BATCH_AND_TIME), dtype)
     results = context.new_tensor(y.name, permute_axes(y.shape, _SWAP_BATCH_AND_TIME), dtype)
     context.add(_swap_batch_and_time(x), [x], [steps])
-    context.add(layer, [steps, *read], [results, *kept])
+    context.add(layer, [steps, *old_states], [results, *new_states])
     context.add(_swap_batch_and_time(results), [results], [y])
 
 
@@ -137,7 +137,7 @@ def lstm_f32(context: Context) -> None:
     arrays = (weights, recurrent), (bias, np.zeros_like(bias))
     layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
     state_tensors = [mark_state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
-    _add_lstm(context, layer, read=state_tensors, kept=state_tensors)
+    _add_lstm(context, layer, old_states=state_tensors, new_states=state_tensors)
 
 
 def lstm(context: Context) -> None:
@@ -176,7 +176,7 @@ def lstm(context: Context) -> None:
         mark_state(context, _HIDDEN, context.dtype),
         mark_state(context, _CELL, DType.INT16),
     )
-    _add_lstm(context, layer, read=(), kept=state_tensors)
+    _add_lstm(context, layer, old_states=(), new_states=state_tensors)
 
 
 def _read_lstm_gate(context: Context, number: int, hidden: Affine) -> LstmGate:

@@ -163,7 +163,7 @@ class _LayerPacking:
         is_avr = family_of(self.target.core) is CoreFamily.AVR
         count = next(count for count, need in self.arena_needs.items() if need <= bound)
         if not count or not isinstance(layer, Divisible):
-            return unpacking.unpack_all_kernel(self.unpacked, self.code, far=is_avr)
+            return unpacking.unpack_all_kernel(self.unpacked, self.code, in_far_flash=is_avr)
         in_slices = unpacking.unpack_in_slices_kernel(
             layer,
             kernel.function,
@@ -171,7 +171,7 @@ class _LayerPacking:
             write=self._slice_kernel,
             code=self.code,
             alignment=self.core.alignment,
-            far=is_avr,
+            in_far_flash=is_avr,
         )
         return in_slices or kernel
 

@@ -102,7 +102,7 @@ class _Matcher:
         variance, factors = self._tabulate(factor)
         first = self._find_row_sum(mean)
         second = self._find_row_sum(variance)
-        squared, squares = self._tabulate(second.inputs[0], until=centred)
+        squared, squares = self._tabulate(second.inputs[0], source_number=centred)
         if (first.inputs[0], squared) != (x, centred):
             raise _NoMatch
         match first.layer, difference.layer, second.layer, product.layer:
@@ -127,10 +127,10 @@ class _Matcher:
                 return layer, x
         raise _NoMatch
 
-    def _tabulate(self, number: int, until: int | None = None) -> tuple[int, Array]:
+    def _tabulate(self, number: int, source_number: int | None = None) -> tuple[int, Array]:
         """Return the int8 tensor of which `number` is a function, and the table of that."""
         table: Array = EVERY_INT8.astype(np.int8)
-        while number != until and (step := self._writers.get(number)):
+        while number != source_number and (step := self._writers.get(number)):
             computed = {n for n in step.inputs if self._values[n].data is None}
             if len(computed) != 1 or (step_table := self._tabulate_step(step)) is None:
                 break

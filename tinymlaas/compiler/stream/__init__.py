@@ -26,7 +26,9 @@ def make_streaming(
     if placed:
         program = _add_input_copies(program, stream)
     if stream.window is not None:
-        program = StreamPlan(program, stream.window, stream.inputs, whole=placed).build_program()
+        program = StreamPlan(
+            program, stream.window, stream.inputs, recompute_all=placed
+        ).build_program()
     if stream.overlaps:
         program = prepend_variable_resets(program, variables)
     program = append_state_feedback(program, stream, updatable=updatable)

@@ -37,11 +37,16 @@ class StreamPlan:
     """
 
     def __init__(
-        self, program: Program, window: Window, inputs: Sequence[TensorSpec], *, whole: bool = False
+        self,
+        program: Program,
+        window: Window,
+        inputs: Sequence[TensorSpec],
+        *,
+        recompute_all: bool = False,
     ) -> None:
-        """Plan for a `window` over the model's `inputs`. With `whole`, no step slides."""
+        """Plan for a `window` over the model's `inputs`. With `recompute_all`, no step slides."""
         self._program = program
-        self._whole = whole
+        self._recompute_all = recompute_all
         self._specs = {program.inputs[position]: inputs[position] for position in window.inputs}
         self._starts = {n: _input_timeline(spec.shape, window) for n, spec in self._specs.items()}
         self._fresh: dict[int, int] = {}  # elements of each row that a hop computes
@@ -70,7 +75,7 @@ class StreamPlan:
                 if index in padded:
                     raise CannotStream(Obstacle.PADDING)
                 lone = len(step.outputs) == 1 and not values[step.outputs[0]].persistent
-                if self._whole or not lone or not all(n in self._lines for n in varying):
+                if self._recompute_all or not lone or not all(n in self._lines for n in varying):
                     raise CannotStream
                 lines = [self._lines.get(n) for n in step.inputs]
                 self._slides[index] = streaming_rule(step.layer, lines, values[step.outputs[0]])
@@ -134,7 +139,7 @@ class _StreamingProgramBuilder:
     """Builds the streaming program. A sliding tensor's number now names only its newest part."""
 
     def __init__(self, program: Program, lines: dict[int, Timeline], fresh: dict[int, int]) -> None:
-        self._whole = program.values
+        self._recompute_all = program.values
         self._lines = lines
         self._fresh = fresh
         # Maps (tensor, count) to the value that holds the last `count` elements of its rows.
@@ -147,7 +152,7 @@ class _StreamingProgramBuilder:
         self.steps: list[Step] = []
 
     def _shorten(self, number: int, count: int) -> Value:
-        value = self._whole[number]
+        value = self._recompute_all[number]
         return replace(
             value, shape=_cut_time_axis(value.shape, self._lines[number].rows, count), source=None
         )
@@ -187,7 +192,7 @@ class _StreamingProgramBuilder:
         tensor = self.newest_elements_of(number, self._lines[number].span)
         if not self.values[tensor].persistent:
             return tensor
-        value = replace(self._whole[number], source=None)
+        value = replace(self._recompute_all[number], source=None)
         return self._add_step(ReshapeLayer(value.nbytes), tensor, value, "copy")
 
 

@@ -210,8 +210,8 @@ class Features(Model):
 
     @model_validator(mode="before")
     @classmethod
-    def _translate_library_keys(cls, given: Any) -> Any:
-        return translate_keys(given) if isinstance(given, dict) else given
+    def _translate_library_keys(cls, raw_fields: Any) -> Any:
+        return translate_keys(raw_fields) if isinstance(raw_fields, dict) else raw_fields
 
     @model_validator(mode="after")
     def _check_consistency(self) -> Features:

@@ -82,11 +82,11 @@ class ImageFeatures(Model):
 
     @model_validator(mode="before")
     @classmethod
-    def _translate_library_keys(cls, given: Any) -> Any:
-        if not isinstance(given, dict):
-            return given
+    def _translate_library_keys(cls, raw_fields: Any) -> Any:
+        if not isinstance(raw_fields, dict):
+            return raw_fields
         translated: dict[str, Any] = {}
-        for written, value in given.items():
+        for written, value in raw_fields.items():
             spelt = str(written).lower().replace("-", "_")
             key = _KEY_ALIASES.get(spelt, spelt)
             if key in translated:

@@ -143,12 +143,12 @@ class Payload(Model):
 
     @model_validator(mode="before")
     @classmethod
-    def _add_digest_of_inline(cls, given: object) -> object:
-        if isinstance(given, dict) and "digest" not in given:
-            inline = given.get("inline")
+    def _add_digest_of_inline(cls, raw_fields: object) -> object:
+        if isinstance(raw_fields, dict) and "digest" not in raw_fields:
+            inline = raw_fields.get("inline")
             if isinstance(inline, str):
-                return {**given, "digest": sha256(_decode_inline(inline))}
-        return given
+                return {**raw_fields, "digest": sha256(_decode_inline(inline))}
+        return raw_fields
 
     @model_validator(mode="after")
     def _check_reference_xor_inline(self) -> Payload:

@@ -253,7 +253,7 @@ class Options:
     )
     priority: int = _option(
         4, "0 to 9; 9 runs first among your own jobs.",
-        "N", JOB, partial(parse_count, most=9), affects="job",
+        "N", JOB, partial(parse_count, maximum=9), affects="job",
     )
     deadline: datetime | timedelta | float | str | None = _option(
         None, "Fail if not done within this duration, or by this time.",
@@ -276,7 +276,7 @@ class Options:
     )
     max_instructions: int | str | None = _option(
         None, "Instruction limit for one inference.",
-        "N", read=partial(parse_count, most=1 << 60), limit="instructions", affects="choice",
+        "N", read=partial(parse_count, maximum=1 << 60), limit="instructions", affects="choice",
         label="Instruction limit",
     )
     max_error: float | str | None = _option(
@@ -303,7 +303,7 @@ class Options:
     )
     time_axis: int | str | None = _option(
         None, "The input's axis of time, from 0; default: found from the layers.",
-        "N", STREAM, partial(parse_count, most=7), needs="stream", affects="model",
+        "N", STREAM, partial(parse_count, maximum=7), needs="stream", affects="model",
     )
     state: Mapping[str, str | int] | Sequence[str] | str | None = _option(
         None, "Keep state in the module: feed this output back to this input; repeatable.",

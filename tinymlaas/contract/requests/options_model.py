@@ -54,11 +54,11 @@ class OptionsModel(Model):
 
     @model_validator(mode="wrap")
     @classmethod
-    def _resolve_aliases(cls, given: Any, validate: Callable[[Any], Self]) -> Self:
-        if not isinstance(given, dict):
-            return validate(given)
+    def _resolve_aliases(cls, raw_options: Any, validate: Callable[[Any], Self]) -> Self:
+        if not isinstance(raw_options, dict):
+            return validate(raw_options)
         try:
-            options_by_field = unalias(given)
+            options_by_field = unalias(raw_options)
         except UsageError as error:
             raise ValueError(str(error)) from None
         model = validate(options_by_field)

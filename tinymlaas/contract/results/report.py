@@ -398,12 +398,13 @@ def candidate_name(
     quantised: bool = False,
     mixed: bool = False,
     int8_weights: bool = False,
-    whole: bool = False,
+    all_options: bool = False,
     compression: Compression | None = None,
 ) -> str:
     """Return a candidate's display name: its compiler, kernels and distinguishing options.
 
-    With `whole`, all options are shown, since a vendor's variants for its chip may differ in any.
+    With `all_options`, all options are shown, since a vendor's variants for its chip may differ in
+    any.
     """
     name = compiler if kernels in ("", "generated") else f"{compiler}/{kernels}"
     for option, value in options.items():
@@ -412,7 +413,10 @@ def candidate_name(
         elif (option, value) in PACKED.items():
             name += " packed"
         elif (
-            value == "off" or whole or option == RAM_LIMIT or (option, value) == ("weights", "ram")
+            value == "off"
+            or all_options
+            or option == RAM_LIMIT
+            or (option, value) == ("weights", "ram")
         ):
             name += f" {option}={value}"
     if compression is not None:
@@ -437,7 +441,7 @@ def name_of(report: CandidateReport) -> str:
         quantised=report.quantised,
         mixed=report.mixed,
         int8_weights=report.int8_weights,
-        whole=bool(report.chip),
+        all_options=bool(report.chip),
         compression=report.compression,
     )
 

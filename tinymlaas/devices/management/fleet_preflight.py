@@ -108,12 +108,12 @@ def check_before_start(
     plan: RolloutPlan,
     data: GivenSamples,
     *,
-    asked: bool,
+    is_requested: bool,
 ) -> ExpectedChange | None:
     """Compare the new module with the one that most `devices` run, and tell the user the result.
 
     With labelled samples, return the changes in answers that devices should then see. Unusable
-    samples are an error only if the user has `asked` for the comparison.
+    samples are an error only if the comparison `is_requested` by the user.
 
     Raises:
         Rejection: it is clearly worse, or differs much, and the plan does not accept that.
@@ -124,7 +124,7 @@ def check_before_start(
         places = match_outputs(candidate.image, running.image, plan.classes, running.classes)
         verdict, loaded = _compare_images(candidate, running.image, data, plan, places)
     except (_NotCompared, Failure, ImportError, UnknownRollout, UsageError) as problem:
-        if asked and isinstance(problem, UsageError):
+        if is_requested and isinstance(problem, UsageError):
             raise
         fleet.remarks.append(
             f"the new module was not compared with the running module here: {problem}"
@@ -150,7 +150,7 @@ def check_before_start(
         )
     fleet.remarks.append(f"on {basis}: {verdict.figures}")
     # Samples for calibration need not show the change that the owner says is meant.
-    if verdict.expected is None or (is_meant and not asked):
+    if verdict.expected is None or (is_meant and not is_requested):
         return None
     return verdict.expected.model_copy(update={"former": running.image.version})
 

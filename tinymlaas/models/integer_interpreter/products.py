@@ -91,8 +91,8 @@ def _prepare_fully_connected(node: DeclaredOperator) -> Kernel:
     finish = _make_finisher(node, rescale, wide=_has_wide_sums(node))
     constant = None if weights.data is None else np.subtract(weights.data, offset, dtype=dtype)
 
-    def run(values: Array, given: Array, bias: Array | None = None) -> Any:
-        matrix = np.subtract(given, offset, dtype=dtype) if constant is None else constant
+    def run(values: Array, runtime_weights: Array, bias: Array | None = None) -> Any:
+        matrix = np.subtract(runtime_weights, offset, dtype=dtype) if constant is None else constant
         rows = np.subtract(values, x.zero_point, dtype=dtype).reshape(-1, depth)
         return finish(rows @ matrix.T, bias)
 

@@ -47,12 +47,12 @@ class SparseFilterBank:
         return runs.astype(np.uint16 if self.end < 1 << 16 else np.uint32)
 
 
-def window(found: Definition, length: int) -> Array:
+def window(definition: Definition, length: int) -> Array:
     """Return the window function. ``tf.signal`` makes one of odd length symmetric."""
-    periodic = found.periodic and not (found.like == "tf.signal" and length % 2)
-    depth = _COSINES[found.window_function]
+    periodic = definition.periodic and not (definition.like == "tf.signal" and length % 2)
+    depth = _COSINES[definition.window_function]
     values = 1 - depth - depth * np.cos(2 * np.pi * np.arange(length) / (length - 1 + periodic))
-    return np.asarray(values**_POVEY_POWER if found.window_function == "povey" else values)
+    return np.asarray(values**_POVEY_POWER if definition.window_function == "povey" else values)
 
 
 def mel_filters(definition: Definition) -> Array:

@@ -615,7 +615,7 @@ def open_job_path(
     path: Path,
     *,
     is_data: bool,
-    whole: bool,
+    read_all: bool,
     classes: Sequence[str] | None,
     pattern: str | None,
     grouped: bool = True,
@@ -623,12 +623,12 @@ def open_job_path(
 ) -> UserFile:
     """Open a job's ``--data``, or else its ``--calibration``; see `open_samples`.
 
-    Unless the `whole` folder is needed, as many samples are taken as the quantiser uses.
+    Without `read_all`, as many samples are taken as the quantiser uses.
     """
     return open_samples(
         path,
         "data" if is_data else "calibration file",
-        None if whole else CALIBRATION_SAMPLES,
+        None if read_all else CALIBRATION_SAMPLES,
         labelled=is_data,
         spread=True,
         classes=classes,
@@ -676,7 +676,7 @@ def _read_recording_into(steps: Array, path: Path) -> None:
     """Fill `steps` with the beginning of the recording at `path`."""
     filled_count = 0
     with open_wav(path) as wav:
-        for block in wav.mono_blocks(most=len(steps)):
+        for block in wav.mono_blocks(max_samples=len(steps)):
             steps[filled_count : filled_count + len(block)] = audio_to_int16(block)
             filled_count += len(block)
     if filled_count < len(steps):

@@ -29,7 +29,7 @@ def measure_sample_work(
     costs: Sequence[int],
     tracer: Tracer | None,
     *,
-    given: bool,
+    is_user_data: bool,
 ) -> SampleWork | None:
     """Return the work of `samples`, or None if each takes about as long as the work `first`.
 
@@ -42,7 +42,7 @@ def measure_sample_work(
     first_cost = first.instructions or first.cycles
     mean_cost = fmean(costs)
     max_cost = max(costs)
-    facts: dict[str, object] = {"samples": len(costs), "given": given}
+    facts: dict[str, object] = {"samples": len(costs), "given": is_user_data}
     if tracer and first.flash and len(samples) > 1:
         sample_numbers = choose_traced_samples(len(samples), max_cost)
         if len(sample_numbers) > 1 and (

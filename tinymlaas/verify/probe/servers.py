@@ -168,7 +168,7 @@ def run_debug_server(
             return stack.enter_context(_launch(server, command, cwd, folder / "log", checkpoint))
 
         if pyocd is None:
-            command = _openocd_command(scripts, board, for_pyocd=for_pyocd, named=bool(names))
+            command = _openocd_command(scripts, board, for_pyocd=for_pyocd, has_target=bool(names))
             arguments = openocd_arguments(command[1:], probe_id, flash=flash)
             port = start(DebugServer.OPENOCD, [command[0], *arguments], None)
         else:
@@ -191,11 +191,13 @@ def _pyocd_command() -> list[str] | None:
 
 
 def _openocd_command(
-    scripts: Sequence[str], board: DeviceProfile | None, *, for_pyocd: bool, named: bool
+    scripts: Sequence[str], board: DeviceProfile | None, *, for_pyocd: bool, has_target: bool
 ) -> list[str]:
     """Return OpenOCD's program and the scripts for the board."""
     program = shutil.which("openocd")
-    scripts = scripts or (() if named else OPENOCD_SCRIPTS.get(board.name if board else "", ()))
+    scripts = scripts or (
+        () if has_target else OPENOCD_SCRIPTS.get(board.name if board else "", ())
+    )
     if for_pyocd and not (program and scripts):
         raise NotInstalled("--probe needs pyOCD", remedy=extras.install_command("probe"))
     if program is None:

@@ -151,7 +151,7 @@ def recording_count(task: CompileTask) -> int:
             task.target,
             total=_RECORDING_OPS,
             room=_MAX_USER_BYTES,
-            most=_MAX_RECORDING_CALLS,
+            max_inputs=_MAX_RECORDING_CALLS,
         ),
     )
 
@@ -170,9 +170,9 @@ def user_count(task: CompileTask) -> int:
 
 
 def _inputs_within(
-    summary: ModelSummary, target: CapabilityClass | None, total: int, room: int, most: int
+    summary: ModelSummary, target: CapabilityClass | None, total: int, room: int, max_inputs: int
 ) -> int:
-    """Return how many inputs fit a budget of `total` operations and `room` bytes, up to `most`.
+    """Return how many inputs fit `total` operations and `room` bytes, up to `max_inputs`.
 
     The operations always allow `_MIN_INPUTS`. The bytes are those of inputs and outputs.
     """
@@ -180,7 +180,9 @@ def _inputs_within(
         1 if target is None else _simulator_slowdown(summary, target)
     )
     return min(
-        max(total // max(ops_per_input, 1), _MIN_INPUTS), room // max(_io_bytes(summary), 1), most
+        max(total // max(ops_per_input, 1), _MIN_INPUTS),
+        room // max(_io_bytes(summary), 1),
+        max_inputs,
     )
 
 

@@ -56,7 +56,7 @@ def _trace_ensembles(nodes: Any, tracer: Tracer, summary: ModelSummary, missing:
                     node.input[0],
                     read_ensemble(node),
                     max_inputs,
-                    whole=integer_mask,
+                    is_integral=integer_mask,
                     nan=nan,
                 )
             except _UNUSABLE:

@@ -46,12 +46,18 @@ class _Node:
 
 
 def trace_trees(
-    tracer: Tracer, source: str, ensemble: Ensemble, max_inputs: int, *, whole: Array, nan: bool
+    tracer: Tracer,
+    source: str,
+    ensemble: Ensemble,
+    max_inputs: int,
+    *,
+    is_integral: Array,
+    nan: bool,
 ) -> None:
     """Add to the hints the thresholds of `ensemble`, and inputs for its leaves and thresholds.
 
-    There are at most `max_inputs` for leaves. `whole` marks the elements of the model's inputs
-    that are integers. With `nan`, each branch is also tried with a missing value.
+    There are at most `max_inputs` for leaves. `is_integral` marks the elements of the model's
+    inputs that are integers. With `nan`, each branch is also tried with a missing value.
     """
     tensor = tracer.traced.get(source)
     hints = tracer.hints
@@ -67,10 +73,10 @@ def trace_trees(
     ):
         branches[node.feature].append(node)
     values = {
-        n: _choose_values(tracer, row, n, feature_branches, whole)
+        n: _choose_values(tracer, row, n, feature_branches, is_integral)
         for n, feature_branches in branches.items()
     }
-    missing = {n for n in values if nan and not whole[row.places[n]]}
+    missing = {n for n in values if nan and not is_integral[row.places[n]]}
     search = _TreeSearch(trees, values, missing, row)
     hints.leaves += search.reach_leaves(max_inputs - len(hints.leaves))
     hints.all_leaves &= len(trees) == len(ensemble.trees) and search.reached_all_leaves

@@ -95,7 +95,7 @@ def run_archive(
     resets: Sequence[int] = (),
     arena: bytes | None = None,
     trace_all: bool = False,
-    shown: Sequence[int] = (),
+    arena_samples: Sequence[int] = (),
     layers: tuple[CompiledLayer, ...] | None = None,
     skip_repeats: bool = False,
 ) -> RunResult:
@@ -143,7 +143,7 @@ def run_archive(
         arena=arena,
         slow_arena=FAST_REGION in manifest.compiler.options,
         trace_all=trace_all,
-        shown=shown,
+        arena_samples=arena_samples,
         layers=layers,
         skip_repeats=skip_repeats,
     )
@@ -308,7 +308,7 @@ def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
     golden = decode_golden(archive.members)
     inputs, outputs = map(tuple, _input_output_specs(archive))
     samples = split_samples(golden.inputs, golden.samples)
-    places = (host.build_target(manifest.target, cache, counted=False),)
+    places = (host.build_target(manifest.target, cache, count_instructions=False),)
     return RunJob(
         name=manifest.name,
         target=manifest.target,

@@ -27,13 +27,19 @@ _TURN_MICROSECONDS = 2000
 _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples
 
 
-def build_target(target: CapabilityClass, cache: Path | None, *, counted: bool = True) -> RunTarget:
+def build_target(
+    target: CapabilityClass, cache: Path | None, *, count_instructions: bool = True
+) -> RunTarget:
     """Build the test harness for a hosted `target`; qemu-user can also count instructions."""
     if family_of(target.core) is CoreFamily.WASM:
         return RunTarget(None, target, {})
     parts = firmware_objects([HARNESS_DIR / name for name in SOURCES], target, cache=cache)
     counter = None
-    if counted and record_of(target.core).runner and "-plugin" in _query(target.core, "--help"):
+    if (
+        count_instructions
+        and record_of(target.core).runner
+        and "-plugin" in _query(target.core, "--help")
+    ):
         counter = get_trace_plugin(identify(target.core)[1], cache, HARNESS_DIR / "count_plugin.c")
     return RunTarget(None, target, parts, counter)
 

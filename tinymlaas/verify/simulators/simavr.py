@@ -158,7 +158,7 @@ def _run(bench: RunFolder, chip: Chip, program: Path) -> bytes:
     # Without stdbuf its messages would stay in a buffer while it waits.
     stdbuf = tools.require("stdbuf", "coreutils")
     command = [stdbuf, "-oL", simavr_path(), "-m", chip.cpu, "-f", _FREQUENCY, program.name]
-    bench.run_command(command, chip.name, output=printed, until=crashed, simulated=True)
+    bench.run_command(command, chip.name, output=printed, is_finished=crashed, simulated=True)
     text = printed.read_text(encoding="utf-8", errors="replace")
     lines = _LINE.findall(text)
     if not lines or lines[-1][0] != "E":

@@ -116,9 +116,9 @@ class StatusClient:
             value = loads(body, MAX_TRUSTED_BYTES)
             queue = isinstance(value, dict) and value.get("type") == QueueStatusReply.TYPE
             event: StatusEvent = (
-                parse(body, QueueStatusReply, MAX_TRUSTED_BYTES, known=False)
+                parse(body, QueueStatusReply, MAX_TRUSTED_BYTES, refuse_unknown=False)
                 if queue
-                else parse(body, JobChanged, MAX_TRUSTED_BYTES, known=False)
+                else parse(body, JobChanged, MAX_TRUSTED_BYTES, refuse_unknown=False)
             )
         except MalformedMessage as error:
             _log.warning("the status page got a malformed message: %s", error)

@@ -125,7 +125,7 @@ def compare_on_samples(
         reference.samples,
         cache,
         sequence=model.summary.stateful,
-        shown=view.samples_to_show(reference.inner, job.task.target),
+        arena_samples=view.samples_to_show(reference.inner, job.task.target),
         thorough=True,
         skip_repeats=is_slow_to_simulate(job.task),
         runners=tools.compilers.get,
@@ -168,7 +168,7 @@ def compare_on_samples(
             samples=reference.samples,
             costs=simulation.costs,
             tracer=tracer,
-            given=True,
+            is_user_data=True,
         ),
         won=list_winning_classes(
             model.summary, reference.vectors.outputs, read_record(archive).classes

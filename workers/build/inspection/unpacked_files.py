@@ -149,7 +149,7 @@ def _read_samples(folder: Path, task: UnpackTask) -> _Content:
     packed = open_job_path(
         folder,
         is_data=task.role == "data",
-        whole=task.whole or task.role == "data",
+        read_all=task.whole or task.role == "data",
         classes=task.classes,
         pattern=task.file_pattern,
     )

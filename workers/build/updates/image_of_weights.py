@@ -60,16 +60,18 @@ def run_with_self_test(
     cache: Path,
     *,
     thorough: bool = False,
-    shown: Sequence[int] = (),
+    arena_samples: Sequence[int] = (),
 ) -> tuple[RunResult, Outputs]:
     """Simulate the module `bound` on `samples` and, after a reset, on its self-test's inputs.
 
-    Returns the run for `samples`, and the self-test's outputs. `shown` has the indices of the
-    samples after which the arena is dumped.
+    Returns the run for `samples`, and the self-test's outputs. `arena_samples` has the indices of
+    the samples after which the arena is dumped.
     """
     count = len(samples)
     inputs = [*samples, *generate_first_calls(bound.manifest)]
-    simulation = run_archive(bound, inputs, cache, thorough=thorough, shown=shown, resets=[count])
+    simulation = run_archive(
+        bound, inputs, cache, thorough=thorough, arena_samples=arena_samples, resets=[count]
+    )
     return replace(simulation, outputs=simulation.outputs[:count]), simulation.outputs[count:]
 
 

@@ -298,7 +298,7 @@ def _verify(
     view = ArenaView.from_members(module.members)
     dumped_samples = view.samples_to_show(reference.inner, target)
     simulation, self_test_outputs = run_with_self_test(
-        module, reference.samples, cache, thorough=True, shown=dumped_samples
+        module, reference.samples, cache, thorough=True, arena_samples=dumped_samples
     )
     # An older module states the stack of its golden inputs, and its devices may refuse more.
     if simulation.stack and read_record(module).stack_is_bound is not None:

@@ -351,7 +351,7 @@ class VerificationStages:
             samples=reference.samples,
             costs=simulation.costs,
             tracer=trace if files.summary.trees else None,
-            given=False,
+            is_user_data=False,
         )
         evidence = LinkAndRunOutcome(
             footprint, None, reference.golden, remark, work, sample_work=sample_work
@@ -408,7 +408,7 @@ class VerificationStages:
             thorough=True,
             bound_stack=True,
             skip_repeats=is_slow_to_simulate(self._task),
-            shown=dumped_samples,
+            arena_samples=dumped_samples,
             slow_arena=FAST_REGION in self._task.options,
         )
 

@@ -26,7 +26,7 @@ def make_driver_step(operator: FileOperator) -> DriverStep:
     name = operator.name
     size = prod(source.shape)
     if name == "QUANTIZE" and source.dtype == "int8":
-        factor = to_fixed_point(source.scale / output.scale, most=20)
+        factor = to_fixed_point(source.scale / output.scale, max_shift=20)
         return DriverStep("REQUANTIZE", (size, source.zero, *factor, output.zero))
     if name in ("QUANTIZE", "DEQUANTIZE"):
         integers = output if name == "QUANTIZE" else source
@@ -47,5 +47,5 @@ def make_driver_step(operator: FileOperator) -> DriverStep:
         raise EngineRefusal(
             f"its input scale is too small, or it has more than {_MAX_CLASSES} classes"
         )
-    multiplier, shift = to_fixed_point(min(real, 2.0**31 - 1), most=31)
+    multiplier, shift = to_fixed_point(min(real, 2.0**31 - 1), max_shift=31)
     return DriverStep(name, (size // classes, classes, multiplier, shift, (31 << 26) >> shift))

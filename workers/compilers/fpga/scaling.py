@@ -33,9 +33,9 @@ class RequantParams(NamedTuple):
 SAME = RequantParams(0, 1 << 30, 1, 0)  # leaves a sum unchanged
 
 
-def to_fixed_point(real: float, most: int = 30) -> tuple[int, int]:
+def to_fixed_point(real: float, max_shift: int = 30) -> tuple[int, int]:
     """Return (multiplier, shift) with `real` = multiplier / 2^31 × 2^shift."""
-    if not 0 <= real < 2.0**most:
+    if not 0 <= real < 2.0**max_shift:
         raise EngineRefusal(f"the ratio of its scales is {real:g}, which the FPGA cannot represent")
     fraction, shift = math.frexp(real)
     multiplier = math.floor(fraction * 2**31 + 0.5)
@@ -98,7 +98,7 @@ def addition_params(
     twice = 2 * coarser.scale
     multiplier, shift = to_fixed_point(finer.scale / twice)
     output_multiplier, output_shift = to_fixed_point(
-        twice / (output.scale * (1 << _ADD_SHIFT)), most=0
+        twice / (output.scale * (1 << _ADD_SHIFT)), max_shift=0
     )
     # The coarser input is halved (1 bit), and the sum already has it times 256 (8 bits).
     left = _ADD_SHIFT - 1 - 8

@@ -81,12 +81,12 @@ def pool(k: GpuKernel, layer: layers.PoolF32Layer, x: GpuTensor, y: GpuTensor) -
 
 
 def binary(
-    k: GpuKernel, layer: layers.BinaryF32Layer, one: GpuTensor, two: GpuTensor, y: GpuTensor
+    k: GpuKernel, layer: layers.BinaryF32Layer, left: GpuTensor, right: GpuTensor, y: GpuTensor
 ) -> None:
     """Generate the GPU kernel for an element-wise operation on two float tensors."""
     item = k.set_thread_count(prod(layer.shape))
     place = k.unravel_index(item, layer.shape)
-    a, b = (k.let(x[offset(place, layer.strides[n])]) for n, x in enumerate((one, two)))
+    a, b = (k.let(x[offset(place, layer.strides[n])]) for n, x in enumerate((left, right)))
     y[item] = _clamp(k, _BINARY[layer.kind](a, b), layer.bounds)
 
 

@@ -55,10 +55,10 @@ def _cases(target, each):
         if number % 4 in (1, 2) and not isinstance(layer, DepthwiseLayer):
             count = int(rng.integers(1, len(layer.bias) + 1))
             kernel = unpacking.unpack_in_slices_kernel(
-                layer, kernel.function, count, write, code, 16, far=False
+                layer, kernel.function, count, write, code, 16, in_far_flash=False
             )
         else:
-            kernel = unpacking.unpack_all_kernel(unpacked, code, far=False)
+            kernel = unpacking.unpack_all_kernel(unpacked, code, in_far_flash=False)
         kernel = replace(
             kernel,
             snippets=(_LIBRARY, *kernel.snippets),

@@ -19,7 +19,9 @@ def models(tmp_path: Path) -> Path:
 
 
 def output(folder: Path, model: str, *, named: bool = False) -> OutputGuard:
-    return OutputGuard(folder / "store", folder / "kws_v1.zip", folder / model, named=named)
+    return OutputGuard(
+        folder / "store", folder / "kws_v1.zip", folder / model, has_given_name=named
+    )
 
 
 def written(folder: Path, model: str) -> None:
@@ -71,14 +73,16 @@ def test_number_of_remembered_outputs_is_limited(
     monkeypatch.setattr(written_modules, "_KEPT", 2)
     for number in range(5):
         place = models / f"{number}.zip"
-        OutputGuard(models / "store", place, models / "kws-v1.onnx", named=False).remember(b"")
+        OutputGuard(models / "store", place, models / "kws-v1.onnx", has_given_name=False).remember(
+            b""
+        )
     assert len(list((models / "store" / "outputs").iterdir())) == 2
 
 
 def test_modules_from_a_farm_are_protected_from_overwriting(models: Path) -> None:
     def fetched(model: str) -> OutputGuard:
         place = models / "kws_v1.zip"
-        return OutputGuard(models / "store", place, Path(model), named=False, on_farm=True)
+        return OutputGuard(models / "store", place, Path(model), has_given_name=False, on_farm=True)
 
     (models / "kws_v1.zip").write_bytes(b"module")
     fetched("kws-v1.onnx").remember(b"module")

@@ -224,7 +224,9 @@ def test_a_table_fits_a_cache_only_if_its_whole_lines_do():
 
 
 def test_a_time_limit_is_held_against_the_slowest_sample():
-    varied = measure_sample_work(Work(cycles=1200), [[]] * 3, [1200, 1200, 4800], None, given=True)
+    varied = measure_sample_work(
+        Work(cycles=1200), [[]] * 3, [1200, 1200, 4800], None, is_user_data=True
+    )
     built = report(VERIFIED, 1, 50, 40).model_copy(update={"work": Work(cycles=1200)})
     timed = speed.with_estimated_time(built.model_copy(update={"sample_work": varied}), BOARD)
     assert (timed.cycles, timed.worst_case.cycles, timed.sample_work) == (2400, 4800, None)
@@ -236,18 +238,20 @@ def test_a_time_limit_is_held_against_the_slowest_sample():
 
 def test_a_time_that_hardly_varies_has_no_worst_case():
     first = Work(cycles=1300, instructions=1000)
-    assert measure_sample_work(first, [[]] * 2, [1001, 1030], None, given=True) is None
+    assert measure_sample_work(first, [[]] * 2, [1001, 1030], None, is_user_data=True) is None
 
 
 def test_longest_step_allows_for_the_slowest_sample():
-    varied = measure_sample_work(Work(cycles=1200), [[]] * 2, [1200, 4800], None, given=True)
+    varied = measure_sample_work(Work(cycles=1200), [[]] * 2, [1200, 4800], None, is_user_data=True)
     facts = {"work": Work(cycles=1200), "long_steps": (Work(cycles=700),), "sample_work": varied}
     timed = speed.with_estimated_time(report(VERIFIED, 1, 50, 40).model_copy(update=facts), BOARD)
     assert timed.longest_step_cycles == 700 + 3600
 
 
 def test_steady_samples_of_the_user_replace_the_mean_of_generated_ones():
-    varied = measure_sample_work(Work(cycles=1200), [[]] * 2, [1200, 4800], None, given=False)
+    varied = measure_sample_work(
+        Work(cycles=1200), [[]] * 2, [1200, 4800], None, is_user_data=False
+    )
     row, facts = CandidateRow(board=BOARD), {"work": Work(cycles=1200), "sample_work": varied}
     row.record(report(VERIFIED, 1, 50, 40).model_copy(update=facts))
     assert (row.report.cycles, row.report.worst_case.cycles) == (3000, 4800)

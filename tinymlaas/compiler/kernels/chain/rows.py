@@ -49,7 +49,7 @@ class _Stage:
         return self.g.height if self.first else min(self.span, self.g.height)
 
 
-def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
+def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) -> Pairs:
     """Fuse consecutive steps into row-by-row chains, chosen to minimise the peak RAM."""
     stages = [_make_chain_stage(program, step) for step, _ in pairs]
     # Dynamic programming: for each `end`, `needs` maps the start of a possible last chain
@@ -77,7 +77,9 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, far: bool) -> Pairs:
         )
         best.append((peak, [*best[end - length][1], (end - length, end)]))
     return [
-        _fuse_chain(pairs[a:b], [*filter(None, stages[a:b])], far=far) if b - a > 1 else pairs[a]
+        _fuse_chain(pairs[a:b], [*filter(None, stages[a:b])], in_far_flash=in_far_flash)
+        if b - a > 1
+        else pairs[a]
         for a, b in best[-1][1]
     ]
 
@@ -116,7 +118,9 @@ def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
     return list(accumulate((sums, *rings, max(taps))))
 
 
-def _fuse_chain(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step, KernelCode]:
+def _fuse_chain(
+    pairs: Pairs, stages: list[_Stage], *, in_far_flash: bool
+) -> tuple[Step, KernelCode]:
     (first, code) = pairs[0]
     (last, _) = pairs[-1]
     name = code.function
@@ -124,7 +128,7 @@ def _fuse_chain(pairs: Pairs, stages: list[_Stage], *, far: bool) -> tuple[Step,
     (*rings, size) = _scratch_offsets(stages)
     stages = [replace(stages[0], first=True), *stages[1:]]
     constants = tuple(
-        Constant(f"{name}_filters{n}", encode_filters(layer), far)
+        Constant(f"{name}_filters{n}", encode_filters(layer), in_far_flash)
         for n, layer in enumerate(layers)
         if isinstance(layer, ConvLayer | DepthwiseLayer)
     )

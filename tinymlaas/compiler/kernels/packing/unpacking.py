@@ -85,13 +85,15 @@ class UnpackingKernel:
         return f"nn_unpack({function}_code, {source}, scratch, {end}, {end})"
 
 
-def unpack_all_kernel(unpacked: UnpackingKernel, code: PrefixCode, *, far: bool) -> KernelCode:
+def unpack_all_kernel(
+    unpacked: UnpackingKernel, code: PrefixCode, *, in_far_flash: bool
+) -> KernelCode:
     """Return a kernel that decodes all its Huffman-packed constants into scratch before it runs."""
     name = unpacked.kernel.function
     kernel = unpacked.reading_from_scratch(f"{unpacked.write_decode_call(name, f'{name}_packed')};")
     stored = (
-        Constant(f"{name}_code", code.to_bytes(), far),
-        _as_stream(f"{name}_packed", [code.pack(unpacked.data)], far=far),
+        Constant(f"{name}_code", code.to_bytes(), in_far_flash),
+        _as_stream(f"{name}_packed", [code.pack(unpacked.data)], in_far_flash=in_far_flash),
     )
     return replace(
         kernel, constants=(*kernel.constants, *stored), scratch_bytes=unpacked.scratch_bytes(code)
@@ -138,7 +140,7 @@ def unpack_in_slices_kernel(
     code: PrefixCode,
     alignment: int,
     *,
-    far: bool,
+    in_far_flash: bool,
 ) -> KernelCode | None:
     """Return a kernel that decodes packed weights and computes `count` output channels at a time.
 
@@ -148,7 +150,7 @@ def unpack_in_slices_kernel(
     pixels = count_output_pixels(layer)
     kinds: dict[str, UnpackingKernel] = {}  # by their C: parts seldom differ in more than constants
     # Consecutive slices that share a kernel, each with its packed constants. A group becomes one C
-    # array, whose size is limited if it is `far`.
+    # array, whose size is limited if it is `in_far_flash`.
     groups: list[tuple[UnpackingKernel, list[Bytes]]] = []
     for first in range(0, channels, count):
         part = slice_output_channels(layer, first, count)
@@ -160,18 +162,21 @@ def unpack_in_slices_kernel(
         if text not in kinds:
             kinds[text] = UnpackingKernel(write(part, f"{name}_part{len(kinds)}"), alignment)
         same = groups and groups[-1][0] is kinds[text]
-        if not same or (far and sum(map(len, (*groups[-1][1], packed))) > MAX_OBJECT_BYTES - 4):
+        if not same or (
+            in_far_flash and sum(map(len, (*groups[-1][1], packed))) > MAX_OBJECT_BYTES - 4
+        ):
             groups.append((kinds[text], []))
         groups[-1][1].append(packed)
     kernels = [kind.reading_from_scratch() for kind in kinds.values()]
     body = body_of([*_write_slice_loops(name, groups, channels, pixels, count)])
     streams = (
-        _as_stream(f"{name}_packed{n}", slices, far=far) for n, (_, slices) in enumerate(groups)
+        _as_stream(f"{name}_packed{n}", slices, in_far_flash=in_far_flash)
+        for n, (_, slices) in enumerate(groups)
     )
     return KernelCode(
         name,
         replace(body, helpers="".join(f"{k.source('NN_SHARED')}\n" for k in kernels)),
-        (Constant(f"{name}_code", code.to_bytes(), far), *streams),
+        (Constant(f"{name}_code", code.to_bytes(), in_far_flash), *streams),
         scratch_bytes=max(kind.scratch_bytes(code, pixels * count) for kind in kinds.values()),
         includes=tuple(dict.fromkeys(header for k in kernels for header in k.includes)),
         snippets=tuple(snippet for k in kernels for snippet in k.snippets),
@@ -210,5 +215,5 @@ def _write_slice_loops(
         yield "}"
 
 
-def _as_stream(name: str, parts: Sequence[Bytes], *, far: bool) -> Constant:
-    return Constant(name, np.concatenate([*parts, np.zeros(READ_AHEAD, np.uint8)]), far)
+def _as_stream(name: str, parts: Sequence[Bytes], *, in_far_flash: bool) -> Constant:
+    return Constant(name, np.concatenate([*parts, np.zeros(READ_AHEAD, np.uint8)]), in_far_flash)

@@ -45,15 +45,15 @@ def is_worth_fast_kernel(layer: PoolLayer | PoolS16Layer, isa: Isa, times: int) 
 
 
 def pool(
-    given: PoolLayer | PoolS16Layer, function: str, context: KernelContext
+    pool_layer: PoolLayer | PoolS16Layer, function: str, context: KernelContext
 ) -> KernelCode | None:
     """Return the fast kernel of a pool; None if a window lies wholly in the padding."""
-    if isinstance(given, PoolLayer):
+    if isinstance(pool_layer, PoolLayer):
         write = partial(_write, isa=context.isa, function=function)
-        return with_any_bounds(write, given, context)
+        return with_any_bounds(write, pool_layer, context)
     if not context.updatable:
-        return _write(given, context.isa, function)
-    unclamped = PoolS16Layer(replace(given.pool, activation_min=-32768, activation_max=32767))
+        return _write(pool_layer, context.isa, function)
+    unclamped = PoolS16Layer(replace(pool_layer.pool, activation_min=-32768, activation_max=32767))
     if (code := _write(unclamped, context.isa, function)) is None:
         return None
     code = replace(
@@ -61,7 +61,7 @@ def pool(
     )
     bounds = f"{function}_general_ints"  # an activation is rare here, and takes the generic kernel
     return with_general_kernel(
-        code, given, pool_s16, f"{bounds}[0] > -32768 || {bounds}[1] < 32767", context
+        code, pool_layer, pool_s16, f"{bounds}[0] > -32768 || {bounds}[1] < 32767", context
     )
 
 

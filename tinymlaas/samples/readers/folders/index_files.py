@@ -202,7 +202,7 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
 def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Row]]:
     """Return a table's headings and the rows below them; a title above them is skipped."""
     try:
-        text = decode_text(file.data, whole=True)
+        text = decode_text(file.data, is_complete=True)
     except NotText as error:
         raise NotAnIndex(f"{file.name}: {error}") from None
     head = re.split(r"\r\n?|\n", text, maxsplit=HEAD_LINES)[:HEAD_LINES]

@@ -126,7 +126,7 @@ def read_log_file(
         if file.table is None:
             arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
         else:
-            arrays = split_table(file.table, signal.width or size, signal, name, whole=True)
+            arrays = split_table(file.table, signal.width or size, signal, name, is_complete=True)
     except EmptyTable as error:
         notes.add(name, f"{error.reasons[0]}, so the file was left out")
         return None

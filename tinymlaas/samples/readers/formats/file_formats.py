@@ -277,7 +277,7 @@ def open_arrays(
         return _OPENERS[kind](file, name, size)
     try:
         table, is_complete = _read_table(file, rows, size, gaps, signal)
-        return split_table(table, size, signal, name, whole=is_complete)
+        return split_table(table, size, signal, name, is_complete=is_complete)
     except NotATable as error:
         suffix = name.casefold().rpartition(".")[2]
         binary = isinstance(error, NotText) or suffix in ("npz", "npy", "zip")
@@ -410,7 +410,7 @@ def _may_have_times(table: Table) -> bool:
 
 
 def split_table(
-    table: Table, size: int | None, signal: ColumnSelection, name: str, *, whole: bool
+    table: Table, size: int | None, signal: ColumnSelection, name: str, *, is_complete: bool
 ) -> Arrays:
     """Split a CSV table into the model's input values and the column of labels."""
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
@@ -423,7 +423,7 @@ def split_table(
     rows: Array | slice = slice(None)
     if len(roles.data) == signal.width:
         values, rows, timing_remarks = _read_each_group(
-            table, roles, signal.rate, name, whole=whole
+            table, roles, signal.rate, name, is_complete=is_complete
         )
         remarks += timing_remarks
         if len(values) != len(table.values):
@@ -471,11 +471,11 @@ def split_table(
 
 
 def _read_each_group(
-    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, is_complete: bool
 ) -> tuple[Array, Array, list[str]]:
     """Apply `logs.order_and_resample` to each group and take, as its clock may start anew."""
     if (recordings := number_recordings(table.groups, table.takes)) is None:
-        return logs.order_and_resample(table, roles, rate, name, whole=whole)
+        return logs.order_and_resample(table, roles, rate, name, is_complete=is_complete)
     values = []
     rows = []
     remarks = dict[str, None]()
@@ -485,7 +485,7 @@ def _read_each_group(
     for part_rows in parts:
         part = table.keep_rows(part_rows)
         readings, nearest, part_remarks = logs.order_and_resample(
-            part, roles, rate, name, whole=whole
+            part, roles, rate, name, is_complete=is_complete
         )
         values.append(readings)
         rows.append(part_rows[nearest])

@@ -74,15 +74,15 @@ def pack_samples(
     name: str,
     rows: int | None = None,
     *,
-    known: Sequence[str] = (),
+    model_headings: Sequence[str] = (),
     suffix: bool = False,
 ) -> UserFile:
     """Return a file with the samples `source`; messages call it `name`, as the user has no file.
 
     They are a file's bytes, an array, arrays by name, a DataFrame, or a pair ``(x, y)`` of samples
     and their truth. See `encode_npz` for `rows`; a DataFrame keeps all, as it may be a recording.
-    One that is packed as an array loses its headings, so it is put in the order of `known` first.
-    With `suffix`, the name ends in that of the format.
+    One that is packed as an array loses its headings, so it is put in the order of `model_headings`
+    first. With `suffix`, the name ends in that of the format.
 
     Raises:
         UsageError: they are none of these, or `x` and `y` differ in length.
@@ -101,9 +101,9 @@ def pack_samples(
     if (cells := to_text_rows(samples)) is not None:
         text = _encode_text_rows(np.atleast_2d(cells), truth, groups)
         return UserFile.of(text, name + ".csv" * suffix)
-    if known and (names := list_headings(samples)):
-        order = find_known_order(names, known)
-        check_known_places([names[column] for column in order], known, name)
+    if model_headings and (names := list_headings(samples)):
+        order = find_known_order(names, model_headings)
+        check_known_places([names[column] for column in order], model_headings, name)
         samples = to_array(samples, name)[:, order]
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:

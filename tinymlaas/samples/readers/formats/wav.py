@@ -121,15 +121,17 @@ class Wav:
             offset += length + length % 2
         raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
 
-    def mono_blocks(self, rate: float | None = None, most: int | None = None) -> Iterator[Array]:
-        """Yield up to `most` samples of mono audio in blocks, resampled to `rate` if it is given.
+    def mono_blocks(
+        self, rate: float | None = None, max_samples: int | None = None
+    ) -> Iterator[Array]:
+        """Yield up to `max_samples` of mono audio in blocks, resampled to `rate` if it is given.
 
         Raises:
             UsageError: the samples are damaged, or see `Resampler`.
         """
         resampler = Resampler(self.rate, self.rate if rate is None else rate, self.name)
         total = resampler.out_length(self.frames)
-        total = min(total, most or total)
+        total = min(total, max_samples or total)
         step = min(resampler.out_length(_AT_ONCE), _AT_ONCE)
         for first in range(0, total, step):
             yield resampler.resample_range(

@@ -195,12 +195,12 @@ def compare_clock(table: Table, roles: ColumnRoles, rate: float) -> LogClock | N
 
 
 def order_and_resample(
-    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table, roles: ColumnRoles, rate: float | None, name: str, *, is_complete: bool
 ) -> tuple[Array, Array, list[str]]:
     """Reverse a log that runs backwards, and resample it to `rate` Hz if it has another rate.
 
-    `whole` says that the table has all rows of its file. Returns the readings as [readings, width],
-    the table's row that is nearest to each, and remarks for the user.
+    `is_complete` says that the table has all rows of its file. Returns the readings as [readings,
+    width], the table's row that is nearest to each, and remarks for the user.
 
     Raises:
         UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
@@ -210,7 +210,7 @@ def order_and_resample(
     heading, timing = _best_time_column(table, roles, rate)
     remarks = [about_file(name, remark) for remark in timing.remarks]
     if timing.reversed:
-        if not whole:
+        if not is_complete:
             raise UnfitLog(
                 f"{name}: has its newest row first, and is too large to reverse: sort it by time"
             )

@@ -70,7 +70,7 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         line_ends += max(part.count(b"\n"), part.count(b"\r"))
         at_end = file.tell() >= file.size
     data = b"".join(parts)
-    text = decode_text(data, whole=at_end)
+    text = decode_text(data, is_complete=at_end)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if log and _CONTROL.search(text):
         text = _replace_noise(text)
@@ -120,8 +120,8 @@ def strip_final_semicolons(lines: list[str]) -> list[str]:
     return [line.rstrip().removesuffix(";") for line in lines] if 2 * ended > len(head) else lines
 
 
-def decode_text(data: bytes, *, whole: bool) -> str:
-    """Decode the `whole` of a file, or its beginning; raise `NotText` if its mark is wrong."""
+def decode_text(data: bytes, *, is_complete: bool) -> str:
+    """Decode a complete file, or its beginning; raise `NotText` if its mark is wrong."""
     marked_encoding = next((name for mark, name in _MARKS if data.startswith(mark)), None)
     start = data[:1024]
     is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)
@@ -129,7 +129,7 @@ def decode_text(data: bytes, *, whole: bool) -> str:
         marked_encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
     for encoding in (marked_encoding,) if marked_encoding else ("utf-8", "cp1252", "latin-1"):
         try:
-            return codecs.getincrementaldecoder(encoding)().decode(data, final=whole)
+            return codecs.getincrementaldecoder(encoding)().decode(data, final=is_complete)
         except UnicodeDecodeError:
             continue
     raise NotText(f"it is not {marked_encoding} text, although its first bytes suggest that")

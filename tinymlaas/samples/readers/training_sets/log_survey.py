@@ -78,20 +78,20 @@ def survey_logs(
     signal: ColumnSelection,
     *,
     has_samples: bool = False,
-    kept: Sequence[str] = (),
+    input_columns: Sequence[str] = (),
 ) -> Survey:
     """Work out which columns and rate to read from some logs, by their commonest layout.
 
     `classes_of_logs` has the likely class of each.
     `signal` has what the user has specified. With `has_samples` each row is a sample of its own,
-    and not a reading. If the logs have all the columns `kept`, these are the inputs.
+    and not a reading. If the logs have all the `input_columns`, these are the inputs.
 
     Raises:
         UsageError: a column may hold labels or not.
     """
     parsed = dict[str, Table]()
     logs = _peek_usual_logs(open_log, classes_of_logs, signal, parsed, has_samples=has_samples)
-    survey = _judge_logs(logs, signal, kept, has_samples=has_samples)
+    survey = _judge_logs(logs, signal, input_columns, has_samples=has_samples)
     tables = {name: x for name, x in parsed.items() if _is_parsed_alike(x, signal, survey.signal)}
     return replace(survey, tables=tables)
 

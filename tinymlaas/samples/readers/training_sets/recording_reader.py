@@ -240,7 +240,7 @@ class RecordingReader:
             [file.likely_class for file in files],
             signal,
             has_samples=options.table,
-            kept=options.kept_columns,
+            input_columns=options.kept_columns,
         )
         self._signal = survey.signal
         self._parsed = survey.tables
