@@ -195,7 +195,7 @@ class Core:
             shared,
             lifecycle,
             deadlines=deadlines,
-            cancellations=PendingCancellations(saved_cancellations),
+            cancellations=PendingCancellations(saved_cancellations, self._effects),
             finished_jobs=self.finished_jobs,
             quota=self._quota,
         )

@@ -36,10 +36,10 @@ class DeadLetter:
 class SaveCancellation:
     """Save a cancellation for the schedulers that become active later, then acknowledge it.
 
-    They get `body` in `Core.on_activated`.
+    They get `body` in `Core.on_activated`. Without a `token`, it repeats or voids an earlier one.
     """
 
-    token: AckToken
+    token: AckToken | None
     body: bytes
 
 

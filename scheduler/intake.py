@@ -19,12 +19,11 @@ from tinymlaas.scheduler.effects import (
     ReadJobRecord,
     Refuse,
     ReplyBusy,
-    SaveCancellation,
     StoreFiles,
 )
 from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Quota
 from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
-from tinymlaas.scheduler.jobs.cancellations import PendingCancellations, encode_cancellation
+from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.jobs.requests import (
@@ -281,7 +280,7 @@ class RequestIntake:
         job = self._shared.jobs.get(key)
         order = _CancelOrder(key, sent.timestamp() if sent else None, token)
         if job is not None and not self._hold_cancellation(token, key):
-            self._emit(SaveCancellation(token, encode_cancellation(key, order.sent, None)))
+            self._cancellations.save(token, key, order.sent, None)
             order = order._replace(token=None)
         if job is not None and order.sent is not None and _may_mean_another_try(job, order.sent):
             self._defer_cancellation(token, order)
@@ -336,15 +335,14 @@ class RequestIntake:
 
     def _remember_cancellation(self, order: _CancelOrder) -> None:
         """Keep a cancellation for a request that may be on its way, also across a takeover."""
-        _, refused = self._rejected_as_busy.get(order.key, ((), None))
-        self._cancellations.add(order.key, self._shared.clock.seconds(), order.sent, refused)
-        if order.token is None:
-            return
         if self._finished_jobs.has_ended_permanently(order.key):
-            self._emit(Ack(order.token))
-        else:
-            body = encode_cancellation(order.key, order.sent, refused)
-            self._emit(SaveCancellation(order.token, body))
+            if order.token is not None:
+                self._emit(Ack(order.token))
+            return
+        _, refused = self._rejected_as_busy.get(order.key, ((), None))
+        if order.token is not None:
+            self._cancellations.save(order.token, order.key, order.sent, refused)
+        self._cancellations.add(order.key, self._shared.clock.seconds(), order.sent, refused)
 
     def _end_as_cancelled(self, job: FarmJob) -> None:
         job.cancel_requested = True  # a job that is ending may yet turn out to need a repair
@@ -359,6 +357,8 @@ class RequestIntake:
 
     def release(self, key: JobKey, state: JobState) -> None:
         """Forget a job whose end is stored and published, which makes room for another."""
+        if not state.repeatable:
+            self._cancellations.on_ended_permanently(key)
         self._shared.ending.forget_finished_job(key, state, self._admission)
         self._resume_deferred_retry(key)
 

@@ -31,7 +31,7 @@ from tinymlaas.samples.readers import folder_samples, loading
 from tinymlaas.samples.readers.formats import file_formats, picture_files
 from tinymlaas.samples.readers.tables import table_text
 from tinymlaas.samples.user_files import excerpts, unzipping
-from tinymlaas.scheduler.jobs import cancellations
+from tinymlaas.scheduler.jobs import saved_cancellations
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
@@ -143,7 +143,8 @@ def _requests() -> Rows:
             f"scheduler and workers; {wire.MAX_DEPTH} levels"
         ),
         "cancellations that wait for their requests": (
-            f"the latest {cancellations.MAX_CANCELLATIONS:,}, for a week"
+            f"the latest {saved_cancellations.MAX_CANCELLATIONS:,}, for a week; each tenant keeps "
+            f"its equal share of {saved_cancellations.RESERVED_CANCELLATIONS:,}"
         ),
         "values in a client's message or HTTP body": (
             f"{wire.MAX_VALUES:,}, of which {wire.MAX_OBJECTS} objects; a list of devices may "

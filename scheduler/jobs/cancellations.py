@@ -4,40 +4,21 @@ Requests and cancellations have different queues, so a cancellation may overtake
 may also come after its job has failed or was refused, and must then leave the next try alone.
 
 Each is also saved in the broker before it is acknowledged, and the next active scheduler restores
-them all. That includes those that have had their effect, which the job's record then shows.
+them, unless their jobs have ended for good. For a failed job, its record shows which try was meant.
 
 A *sending* is one submission of a request. It is named by its id, as in `FarmJob.sendings`.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections import OrderedDict
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pydantic import ValidationError
-
-from tinymlaas.contract.base import Model
 from tinymlaas.contract.job.client_messages import JobEnded
-from tinymlaas.contract.wire import parse_stored
-from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.scheduler.effects import Effect, JobKey, SaveCancellation
 from tinymlaas.scheduler.jobs.job import FarmJob
-
-MAX_CANCELLATIONS = 50_000  # one for each job that a farm may have
-
-
-class _SavedCancellation(Model):
-    tenant: str
-    job_id: str
-    sent: float | None
-    refused: str | None
-
-
-def encode_cancellation(key: JobKey, sent: float | None, refused: str | None) -> bytes:
-    """Return a cancellation as it is saved; see `PendingCancellations.add`."""
-    saved = _SavedCancellation(tenant=key[0], job_id=key[1], sent=sent, refused=refused)
-    return saved.model_dump_json().encode()
+from tinymlaas.scheduler.jobs.saved_cancellations import CancellationLog
 
 
 class _Cancellation(NamedTuple):
@@ -55,27 +36,43 @@ class _Cancellation(NamedTuple):
 class PendingCancellations:
     """The latest cancellations that have found no job."""
 
-    def __init__(self, saved_bodies: Iterable[bytes]) -> None:
-        """Start with those that earlier schedulers have saved, the oldest first."""
-        self._pending: OrderedDict[JobKey, _Cancellation] = OrderedDict()
-        for body in saved_bodies:
-            with contextlib.suppress(ValidationError):
-                saved = parse_stored(body, _SavedCancellation)
-                self.add((saved.tenant, saved.job_id), None, saved.sent, saved.refused)
+    def __init__(self, saved_bodies: Iterable[bytes], effects: list[Effect]) -> None:
+        """Start with those that earlier schedulers have saved. New `effects` are appended."""
+        self._effects = effects
+        self._log = CancellationLog(saved_bodies)
+        self._pending = {
+            key: _Cancellation(None, saved.sent, saved.refused) for key, saved in self._log
+        }
 
     def __contains__(self, key: JobKey) -> bool:
         return key in self._pending
 
-    def add(
-        self, key: JobKey, received: float | None, sent: float | None, refused: str | None
-    ) -> None:
-        """Remember a cancellation. `sent` is its event's time, if it has one.
+    def save(self, token: AckToken, key: JobKey, sent: float | None, refused: str | None) -> None:
+        """Save a cancellation for later schedulers, and then acknowledge its message.
 
-        `refused` names the job's last request, if that was refused as busy.
+        `sent` is its event's time, if it has one. `refused` names the job's last request, if that
+        was refused as busy.
         """
-        self._pending[key] = _Cancellation(received, sent, refused)
-        if len(self._pending) > MAX_CANCELLATIONS:
-            self._pending.popitem(last=False)
+        self._make_room()
+        self._effects.append(SaveCancellation(token, self._log.save(key, sent, refused)))
+
+    def add(self, key: JobKey, received: float, sent: float | None, refused: str | None) -> None:
+        """Remember a cancellation that was passed to `save`, for as long as it stays saved."""
+        if key in self._log:
+            self._pending[key] = _Cancellation(received, sent, refused)
+
+    def on_ended_permanently(self, key: JobKey) -> None:
+        """Void a job's cancellation: once the job's record is removed, its id may be used again."""
+        self._pending.pop(key, None)
+        if key in self._log:
+            self._make_room()
+            self._effects.append(SaveCancellation(None, self._log.void(key)))
+
+    def _make_room(self) -> None:
+        repetitions, displaced_key = self._log.make_room()
+        self._effects.extend(SaveCancellation(None, body) for body in repetitions)
+        if displaced_key is not None:
+            self._pending.pop(displaced_key, None)
 
     def pop(self, key: JobKey) -> bool:
         """Forget a job's cancellation, and return whether there was one."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.scheduler.jobs.cancellations import MAX_CANCELLATIONS
+from tinymlaas.scheduler.jobs.saved_cancellations import MAX_CANCELLATIONS
 from tinymlaas.scheduler.ports import Confirmed
 
 

@@ -331,11 +331,11 @@ class Service:
         again_in_term = partial(self._calls.call_in_term, self._calls.term, again)
 
         def confirmed(error: Exception | None) -> None:
-            if error is None:
-                self._ports.source.ack(effect.token)
-            else:
+            if error is not None:
                 log.warning("a cancellation was not saved", extra=reason_field(error))
                 self._calls.retry_later(tries, again_in_term)
+            elif effect.token is not None:
+                self._ports.source.ack(effect.token)
 
         self._ports.source.save_cancellation(effect.body, self._calls.make_callback(confirmed))
 

@@ -231,7 +231,8 @@ class World:
                     self.unacked.pop(token.tag, None)
             case do.SaveCancellation(token, body):
                 self.saved_cancellations.append(body)
-                self._do(do.Ack(token))
+                if token is not None:
+                    self._do(do.Ack(token))
             case do.DeadLetter(token, reason):
                 self.dead.append((self.unacked.pop(token.tag), reason))
             case do.Refuse(token, reply, event):
