@@ -158,6 +158,11 @@ class SchedulerSource:
         else:
             self._consumer_for_token(token).ack(token)
 
+    def requeue(self, token: AckToken) -> None:
+        """Put a message back into its queue. A token from an earlier connection is ignored."""
+        self._pop_delivery(token)
+        self._consumer_for_token(token).requeue(token)
+
     def save_cancellation(self, body: bytes, confirmed: Confirmed) -> None:
         """Leave a cancellation in RabbitMQ for the schedulers that become active later."""
         queue = self._names.cancellation_queue

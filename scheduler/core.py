@@ -58,6 +58,7 @@ from tinymlaas.scheduler.intake import RequestIntake
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
+from tinymlaas.scheduler.jobs.dropped_files import DroppedFiles
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
 from tinymlaas.scheduler.jobs.requests import (
@@ -101,6 +102,7 @@ class Term:
         actions: The work that jobs wait for, and its dispatch to workers.
         ending: Ends jobs.
         deadlines: The jobs' deadlines.
+        dropped_files: The jobs whose files must come from the broker again.
         outages: Records which outage or fault blocks each job.
         unfinished: Counts and lists the `jobs`.
         heard_workers: The time of each worker's last heartbeat.
@@ -115,6 +117,7 @@ class Term:
     actions: Actions
     ending: JobFinisher
     deadlines: Deadlines
+    dropped_files: DroppedFiles
     outages: Outages
     unfinished: UnfinishedJobs
     heard_workers: SilentProcesses
@@ -191,10 +194,12 @@ class Core:
         )
         lifecycle = Lifecycle(shared)
         deadlines = Deadlines(jobs)
+        dropped_files = DroppedFiles(jobs, self._effects, self._clock)
         intake = RequestIntake(
             shared,
             lifecycle,
             deadlines=deadlines,
+            dropped_files=dropped_files,
             cancellations=PendingCancellations(saved_cancellations, self._effects),
             finished_jobs=self.finished_jobs,
             quota=self._quota,
@@ -208,7 +213,8 @@ class Core:
             actions=actions,
             ending=ending,
             deadlines=deadlines,
-            outages=Outages(shared, self.faults),
+            dropped_files=dropped_files,
+            outages=Outages(shared, self.faults, dropped_files),
             unfinished=UnfinishedJobs(jobs, turns, self._clock),
             heard_workers=SilentProcesses(self._policy.worker_seconds),
         )
@@ -289,6 +295,14 @@ class Core:
             job = self._term.jobs.get(key)
             if job is not None and job.phase is Phase.STORING_FILES:
                 self._term.lifecycle.enqueue(job)
+
+    def on_files_dropped(self, key: JobKey) -> None:
+        """Note that the store fails a job's files, and that there is no room to keep them."""
+        self._term.dropped_files.add(key)
+
+    def on_room_for_files(self) -> None:
+        """Ask for the dropped files again, since the store has taken some that it had failed."""
+        self._term.dropped_files.request_all()
 
     # Answers of the store
 
@@ -484,6 +498,7 @@ class Core:
         self.faults.tick(now, self.actions)
         self._term.silent_workers = self._term.heard_workers.list_silent(now)
         self._term.outages.tick(self.away)
+        self._term.dropped_files.tick()
         for deadline, key in self._term.deadlines.pop_expired(now):
             job = self._term.jobs.get(key)
             if job is not None and job.deadline == deadline and job.phase is not Phase.ENDING:

@@ -33,6 +33,13 @@ class DeadLetter:
 
 
 @dataclass(frozen=True, slots=True)
+class Requeue:
+    """Return a message to the broker, which delivers it again with a new token."""
+
+    token: AckToken
+
+
+@dataclass(frozen=True, slots=True)
 class SaveCancellation:
     """Save a cancellation for the schedulers that become active later, then acknowledge it.
 
@@ -82,7 +89,7 @@ class ReadJobRecord:
 
 @dataclass(frozen=True, slots=True)
 class StoreFiles:
-    """Store the files of a request, then call `Core.on_files_stored`."""
+    """Store the files of a request, then call `Core.on_files_stored` or `on_files_dropped`."""
 
     key: JobKey
     files: tuple[bytes, ...]
@@ -224,6 +231,7 @@ class SaveFinalRecord:
 Effect = (
     Ack
     | DeadLetter
+    | Requeue
     | SaveCancellation
     | Refuse
     | ReplyBusy

@@ -25,6 +25,7 @@ from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Quota
 from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
 from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
+from tinymlaas.scheduler.jobs.dropped_files import DroppedFiles
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.jobs.requests import (
     has_same_order,
@@ -64,6 +65,7 @@ class RequestIntake:
         lifecycle: Lifecycle,
         *,
         deadlines: Deadlines,
+        dropped_files: DroppedFiles,
         cancellations: PendingCancellations,
         finished_jobs: FinishedJobs,
         quota: Quota | None,
@@ -72,6 +74,7 @@ class RequestIntake:
         self._shared = shared
         self._lifecycle = lifecycle
         self._deadlines = deadlines
+        self._dropped_files = dropped_files
         self._cancellations = cancellations
         self._finished_jobs = finished_jobs
         self._admission = Admission(shared.policy, quota)
@@ -163,6 +166,8 @@ class RequestIntake:
             existing_job.merge_redelivery(job)
             if is_cancelled:
                 self._end_as_cancelled(existing_job)
+            elif files and job.key in self._dropped_files:
+                self._store_files(job, files)
 
     def _extend_deadline(self, job: FarmJob, deadline: float | None) -> None:
         """Keep a retry that joins `job` from failing by the deadline of the try before it."""
@@ -265,9 +270,13 @@ class RequestIntake:
         if job.deadline is not None:
             self._deadlines.add(job.deadline, job.key)
         if files:
-            self._emit(StoreFiles(job.key, files, job.priority))
+            self._store_files(job, files)
         else:
             self._lifecycle.enqueue(job)
+
+    def _store_files(self, job: FarmJob, files: tuple[bytes, ...]) -> None:
+        self._dropped_files.discard(job.key)
+        self._emit(StoreFiles(job.key, files, job.priority))
 
     def cancel(self, name: JobName, token: AckToken, sent: datetime | None = None) -> None:
         """Cancel a job, as asked at `sent`.

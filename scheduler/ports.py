@@ -43,6 +43,10 @@ class MessageSource(Protocol):
         """Acknowledge a message. A token of an earlier connection is ignored."""
         ...
 
+    def requeue(self, token: AckToken) -> None:
+        """Have a message delivered again. This does not wait for `deliver`."""
+        ...
+
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Move a message that cannot be processed to the dead letters, with `reason`."""
         ...

@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import chain
 
 from tinymlaas.scheduler.dispatch.faults import Faults
+from tinymlaas.scheduler.jobs.dropped_files import DroppedFiles
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.ports import Unreachable
@@ -17,10 +18,11 @@ from tinymlaas.scheduler.rules.plan import Phase
 class Outages:
     """Records in each job's `held_up` field which outage or fault is blocking it, if any."""
 
-    def __init__(self, shared: SharedState, faults: Faults) -> None:
+    def __init__(self, shared: SharedState, faults: Faults, dropped_files: DroppedFiles) -> None:
         """Start with no outage."""
         self._shared = shared
         self._faults = faults
+        self._dropped_files = dropped_files
         self._has_outage = False
         self._last_tick = shared.clock.seconds()
 
@@ -53,14 +55,14 @@ class Outages:
         return away.broker or next(filter(None, causes), None)
 
     def _find_store_fault(self, job: FarmJob) -> str | None:
-        """Return the store fault that blocks a job, directly or by keeping it from
-        being planned.
-        """
+        """Return the store fault that blocks a job, or the jobs that take its room."""
         requests = self._faults.requests
         fault = requests.get(job.key)
         turns = self._shared.turns
-        is_queued = job.phase is Phase.QUEUED and bool(requests)
-        if is_queued and (turns.is_full() or turns.has_too_many_stuck_jobs(job.tenant)):
+        lacks_turn = job.phase is Phase.QUEUED and (
+            turns.is_full() or turns.has_too_many_stuck_jobs(job.tenant)
+        )
+        if requests and (lacks_turn or job.key in self._dropped_files):
             fault = requests[next(iter(requests))]
         return None if fault is None else fault.waiting_status_text()
 

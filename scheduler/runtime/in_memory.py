@@ -7,6 +7,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 from tinymlaas.contract.job.delivery import AckToken, Delivery
@@ -39,6 +40,7 @@ class MemorySource:
         self._unacked: dict[int, tuple[bytes, str | None]] = {}
         self._returned: set[int] = set()
         self._deliver: Callable[[Delivery], None] | None = None
+        self._redelivery_thread = ThreadPoolExecutor(1, "redeliver")  # it starts when first used
         self.dead: list[tuple[bytes, str]] = []
 
     def __len__(self) -> int:
@@ -77,6 +79,14 @@ class MemorySource:
         with self._lock:
             if token.epoch == self._epoch:
                 self._unacked.pop(token.tag, None)
+
+    def requeue(self, token: AckToken) -> None:
+        """Deliver a message again, on another thread: the caller may be the one to make room."""
+        with self._lock:
+            if token.epoch == self._epoch and token.tag in self._unacked:
+                self._waiting.append((token.tag, *self._unacked.pop(token.tag)))
+                self._returned.add(token.tag)
+        self._redelivery_thread.submit(self._deliver_queued_messages)
 
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Move a message to the list of dead letters, with `reason`."""
@@ -121,6 +131,10 @@ class JoinedSources:
     def ack(self, token: AckToken) -> None:
         """Acknowledge a message in the queue that it came from."""
         self._sources[token.source].ack(token)
+
+    def requeue(self, token: AckToken) -> None:
+        """Put a message back into the queue that it came from."""
+        self._sources[token.source].requeue(token)
 
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Dead-letter a message in the queue that it came from."""

@@ -42,7 +42,7 @@ class MessageMemoryBudget:
 
     def __init__(self, limit: int = BYTES) -> None:
         """Admit messages while fewer than `limit` bytes are in memory."""
-        self._limit = limit
+        self.limit = limit
         self._free = threading.Condition()
         self._closed = False
         self.held = 0
@@ -50,7 +50,7 @@ class MessageMemoryBudget:
     def admit(self, size: int) -> bool:
         """Wait until a message of `size` bytes may be held in memory; return False on shutdown."""
         with self._free:
-            while self.held >= self._limit and not self._closed:
+            while self.held >= self.limit and not self._closed:
                 self._free.wait(_POLL_SECONDS)
             if not self._closed:
                 self.held += size

@@ -49,6 +49,7 @@ _MAX_CALLS_PER_TURN = 256
 _PLANNED_JOBS_BYTES = 4 << 20
 _REFUSAL_CHECKS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
 _UPLOAD_THREADS = 8  # at 75 ms a request, they store 50 models a second
+_STUCK_UPLOADS_SHARE = 0.5  # of the memory for requests
 _LETTER_SECONDS = 1.0
 
 
@@ -115,6 +116,7 @@ class Service:
         self._request_bytes = 0  # that the core has got since the last effects
         self._refusal_checks: set[AckToken] = set()  # whose jobs' records are being read
         self._upload_bytes = 0
+        self._stuck_upload_bytes = 0  # of those, what the store keeps failing
         self._unstored_pools: dict[str, PoolDescription] = {}
         self._pending_refusals: deque[do.ReadJobRecord] = deque()
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
@@ -149,6 +151,7 @@ class Service:
         self._calls.term += 1
         self.budget.release(self._upload_bytes)
         self._upload_bytes = 0
+        self._stuck_upload_bytes = 0
         self._core.on_deactivated()
 
     def _activate(self) -> None:
@@ -268,7 +271,7 @@ class Service:
     def _perform_effect(self, effect: do.Effect) -> None:
         ports = self._ports
         match effect:
-            case do.Ack() | do.DeadLetter() | do.SaveCancellation():
+            case do.Ack() | do.DeadLetter() | do.Requeue() | do.SaveCancellation():
                 self._settle_message(effect)
             case do.Refuse() | do.ReplyBusy() | do.ReadJobRecord():
                 self._perform_refusal(effect)
@@ -317,12 +320,16 @@ class Service:
                 log_defects(effect.event.data.result)
                 self._records.save_and_publish(effect)
 
-    def _settle_message(self, effect: do.Ack | do.DeadLetter | do.SaveCancellation) -> None:
+    def _settle_message(
+        self, effect: do.Ack | do.DeadLetter | do.Requeue | do.SaveCancellation
+    ) -> None:
         match effect:
             case do.Ack(token):
                 self._ports.source.ack(token)
             case do.DeadLetter(token, reason):
                 self._ports.source.dead_letter(token, reason)
+            case do.Requeue(token):
+                self._ports.source.requeue(token)
             case do.SaveCancellation():
                 self._save_cancellation(effect)
 
@@ -381,10 +388,25 @@ class Service:
         size = sum(map(len, effect.files))
         self.budget.add(size)
         self._upload_bytes += size
+        is_stuck = False
 
         def release() -> None:
             self._upload_bytes -= size
             self.budget.release(size)
+            if is_stuck:
+                self._stuck_upload_bytes -= size
+                if self._has_room_for_stuck_upload():
+                    self._core.on_room_for_files()
+
+        def drop_unless_room() -> bool:
+            nonlocal is_stuck
+            if self._has_room_for_stuck_upload():
+                is_stuck = True
+                self._stuck_upload_bytes += size
+                return False
+            release()
+            self._core.on_files_dropped(key)
+            return True
 
         def kept(_: None) -> None:
             release()
@@ -400,7 +422,11 @@ class Service:
             broken,
             key,
             submit=partial(self._upload_threads.submit, key[0], effect.priority),
+            make_room=drop_unless_room,
         )
+
+    def _has_room_for_stuck_upload(self) -> bool:
+        return self._stuck_upload_bytes < self.budget.limit * _STUCK_UPLOADS_SHARE
 
     def _perform_pool_effect(
         self,

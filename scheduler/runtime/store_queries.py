@@ -28,6 +28,7 @@ _STUCK_THREADS = 8
 
 T = TypeVar("T")
 _Submit = Callable[[Callable[[], None]], object]
+_MakeRoom = Callable[[], bool | None]  # returns True to give the query up
 
 
 @dataclass
@@ -40,7 +41,7 @@ class _Query:
     job: do.JobKey | None
     term: int | None  # in which it may run; None for any
     submit: _Submit | None
-    make_room: Callable[[], None] | None
+    make_room: _MakeRoom | None
     failures: int = 0
     is_stuck: bool = False
 
@@ -73,6 +74,7 @@ class StoreQueries:
         broken: Callable[[str], None],
         job: do.JobKey,
         submit: _Submit | None = None,
+        make_room: _MakeRoom | None = None,
     ) -> None:
         """Answer a store query from the in-memory cache if possible, or else like `query`.
 
@@ -85,7 +87,7 @@ class StoreQueries:
                     partial(self._calls.call_in_term, self._calls.term, deliver_answer)
                 )
                 return
-        self.query(lambda: ask(self.store), answer, broken, job, submit=submit)
+        self.query(lambda: ask(self.store), answer, broken, job, submit, make_room)
 
     def query(
         self,
@@ -94,7 +96,7 @@ class StoreQueries:
         broken: Callable[[str], None] = lambda _: None,
         job: do.JobKey | None = None,
         submit: _Submit | None = None,
-        make_room: Callable[[], None] | None = None,
+        make_room: _MakeRoom | None = None,
     ) -> None:
         """Call `ask` in another thread, and then `answer` with its result in the loop.
 
@@ -105,7 +107,8 @@ class StoreQueries:
         threads.
 
         A query that fails while the store works is *stuck*. Then its job is set aside, or
-        `make_room` is called once, and it is repeated on threads that other queries do not need.
+        `make_room` is called once. Unless that gives it up, it is repeated on threads that other
+        queries do not need.
         """
         if make_room is None and job is not None:
             make_room = partial(self._core.set_job_aside, job)
@@ -147,8 +150,9 @@ class StoreQueries:
         # In an outage, other jobs would only take this one's place and fail too.
         if not query.is_stuck and self._core.away.store is None:
             query.is_stuck = True
-            if query.make_room is not None:
-                query.make_room()
+            if query.make_room is not None and query.make_room():
+                self._set_fault(query.job or query.ask, None)
+                return
         again = partial(self._calls.call_in_term, query.term, partial(self._try, query))
         self._calls.retry_later(query.failures, again, is_paced=query.is_stuck)
         query.failures += 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from datetime import timedelta
 
@@ -14,6 +15,7 @@ from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.runtime.inbox import MessageMemoryBudget
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ReplaceRefused, StoreUnavailable
@@ -78,6 +80,33 @@ def test_records_that_cannot_be_read_do_not_hold_up_other_cancelled_requests() -
             farm.until(lambda: not len(farm.control))
             farm.requests.put(request("a", job_id).to_json())
         farm.until(lambda: farm.ends() == {"sound": JobState.CANCELLED})
+
+
+def test_dropped_models_come_again_from_a_queue_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(MessageMemoryBudget.__init__, "__defaults__", (100_000,))
+    farm = Farm()
+    working_put = farm.store.put
+
+    def put_unless_of_z(key: Key, data: bytes) -> None:
+        if key.path.startswith("tenants/z/"):
+            raise StoreFault("denied")
+        working_put(key, data)
+
+    farm.store.put = put_unless_of_z
+    requests = [request("z", job_id, model=job_id * 5000) for job_id in _STUCK_IDS]
+    requests.append(request("a", "sound"))
+    with scheduler(farm):
+        farm.hello()
+        farm.until(lambda: farm.requests._deliver is not None)
+        sending = threading.Thread(
+            target=lambda: [farm.requests.put(r.to_json()) for r in requests]
+        )
+        sending.start()
+        farm.until(lambda: farm.ends() == {"sound": JobState.DONE})
+        farm.store.put = working_put
+        farm.until(lambda: not len(farm.requests))
+    sending.join()
+    assert farm.ends() == dict.fromkeys([*_STUCK_IDS, "sound"], JobState.DONE)
 
 
 def test_only_the_tenant_with_too_many_stuck_jobs_has_to_wait() -> None:

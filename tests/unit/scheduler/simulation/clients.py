@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+import re
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,7 @@ FORGERY = b"forged"
 _BOARD = "nucleo-l4r5zi"
 _EXPIRATION_MILLISECONDS = "86400000"
 _BUSY_PAUSE_SECONDS = 8.0
+_PATIENCE_SECONDS = 3600
 _REUSED = "reused"
 _REPEATABLE = ("failed", "quarantined")
 
@@ -79,8 +81,13 @@ class Client:
         world.at(job.at, self._take_step)
 
     @property
+    def has_steps(self) -> bool:
+        """Whether it has yet to send something."""
+        return bool(self._steps)
+
+    @property
     def is_finished(self) -> bool:
-        return not self._steps and not self.is_waiting
+        return not self.has_steps and not self.is_waiting
 
     @property
     def may_fail(self) -> bool:
@@ -242,6 +249,9 @@ class Client:
         is_known = standing["state"] is not None or self._stored_state
         assert is_known or not (self.awaits_state and is_admitted), f"{self.job.job_id} is unknown"
         self.awaits_state = False
+        if is_admitted and (cause := self._world.properties.find_cause_of_waiting(self)):
+            reasons = " ".join(standing.get("waits_for") or ())
+            assert re.search(cause, reasons), f"{self.job.job_id} does not say why: {reasons!r}"
 
     def on_record_stored(self, record: Event | None) -> None:
         """Check a write to the job's record, or its deletion."""
@@ -258,7 +268,7 @@ class Client:
         name = self.job.job_id
         end = event["data"]
         if event.get("retryafter") is not None:
-            return self._on_refusal()
+            return self._on_refusal(event["retryafter"])
         self._world.note(f"client: {self.job.tenant}/{name} is {end['state']}")
         if event["id"] in self.ends:
             assert end == self.ends[event["id"]]["data"], f"{name} has two results with one id"
@@ -287,17 +297,18 @@ class Client:
         self.is_waiting = False
         self._world.waiting.pop(self, None)
 
-    def _on_refusal(self) -> bool:
-        """Send the job again after a pause, unless it is no longer wanted."""
+    def _on_refusal(self, retry_seconds: int) -> bool:
+        """Send the job again after a pause, unless that is long or the job is no longer wanted."""
         world = self._world
         world.note(f"client: {self.job.job_id} is refused")
         assert not self.ends, f"{self.job.job_id} is refused after it has ended"
         others = world.properties.list_recently_admitted() - {self}
         own = sum(other.job.tenant == self.job.tenant for other in others)
         is_full = own >= world.policy.waiting or len(others) >= world.policy.total
-        assert is_full, f"{self.job.job_id} is refused although there is room"
+        is_over_quota = world.properties.has_used_quota(self.job.tenant, others)
+        assert is_full or is_over_quota, f"{self.job.job_id} is refused although there is room"
         self.refusals += 1
-        if self.is_waiting and self.cancelled_at == math.inf:
+        if self.is_waiting and self.cancelled_at == math.inf and retry_seconds < _PATIENCE_SECONDS:
             self._steps.append((world.now + _BUSY_PAUSE_SECONDS, self._send_anew))
             self._steps.sort(key=lambda step: step[0])
             world.after(_BUSY_PAUSE_SECONDS, self._take_step)

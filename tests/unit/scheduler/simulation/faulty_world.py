@@ -128,7 +128,8 @@ class FaultyWorld(Agenda):
         self.broker.tick()
         self._replace_processes()
         self.properties.check()
-        is_over = all(c.is_finished or self.is_blocked(c) for c in self.clients.values())
+        clients = self.clients.values()
+        is_over = all(c.is_finished or (self.is_blocked(c) and not c.has_steps) for c in clients)
         if not is_over or any(fault.at >= self.now for fault in self.schedule.faults):
             return
         is_clean = not self.waiting and not any(self.properties.find_leftovers())
@@ -166,8 +167,9 @@ class FaultyWorld(Agenda):
         return model.encode().ljust(self.find_client(model).job.inline_bytes)
 
     def is_blocked(self, client: Client) -> bool:
-        """Return whether a job cannot end, since nobody may store its tenant's results."""
-        return any(fault.folder == f"jobs/{client.job.tenant}/" for fault in self.faults)
+        """Return whether a job cannot end, as nobody may store its tenant's results or models."""
+        folders = (f"jobs/{client.job.tenant}/", f"tenants/{client.job.tenant}/blobs/")
+        return any(fault.folder in folders for fault in self.faults)
 
     def on_routed(self, message: AmqpMessage) -> None:
         is_for_clients = message.exchange == NAMES.results or message.key == REPLY_QUEUE

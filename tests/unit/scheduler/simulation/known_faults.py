@@ -16,7 +16,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 _SEEDS = 300
-_MIN_FOUND = 14
+_MIN_FOUND = 15
 
 
 class Change(NamedTuple):
@@ -93,6 +93,9 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
     "unreadable-keyring-keeps-lead": [Change("farm.suspect_reads", "self._read_keyring()", "pass")],
     "stuck-jobs-take-all-room": [
         Change("scheduler.core", "self._term.turns.mark_stuck(job)", "pass")
+    ],
+    "stuck-models-take-all-room": [
+        Change("scheduler.runtime.service", "make_room=drop_unless_room,", "")
     ],
 }
 

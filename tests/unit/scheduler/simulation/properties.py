@@ -50,6 +50,9 @@ _WORK_QUEUES = (
     NAMES.outcome_queue,
     *map(NAMES.pool_queue, POOLS),
 )
+_STORE_OUTAGES = (Kind.SILENT, Kind.NO_ANSWERS, Kind.NO_REQUESTS, Kind.REFUSE, Kind.OVERLOADED)
+_NEEDS_OPERATOR = "operator"
+_STORE_IS_AWAY = "store, which does not answer"
 _GAUGES = ("jobs", "store_away", "store_cut_off", "fault")
 
 Complaint = tuple[str, float]  # what is wrong, and for how many seconds it may be
@@ -180,6 +183,27 @@ class Properties:
         """Return the clients whose jobs a scheduler may have counted when it refused another."""
         seconds = 2 if self.is_calm else len(self._admitted_before)
         return self._world.admitted.union(*list(self._admitted_before)[-seconds:])
+
+    def has_used_quota(self, tenant: str, admitted: set[Client]) -> bool:
+        """Return whether a tenant's finished and `admitted` jobs reach its monthly limit."""
+        limit = self._world.policy.monthly.jobs
+        clients = (client for client in self._world.clients.values() if client.job.tenant == tenant)
+        return limit is not None and limit <= sum(c in admitted or bool(c.ends) for c in clients)
+
+    def find_cause_of_waiting(self, client: Client) -> str | None:
+        """Return a pattern for what a job must say that it waits for, if the only fault is one of
+        the store that everybody has had for a while.
+        """
+        world = self._world
+        if len(world.faults) != 1 or world.ended_faults or not _is_shared_by_all(world.faults[0]):
+            return None
+        (fault,) = world.faults
+        seconds = world.now - max(fault.at, client.sent_at)
+        if world.is_blocked(client) and not (client.may_fail or client.job.cancel_at):
+            return _NEEDS_OPERATOR if seconds > _MAX_CALM_SECONDS else None
+        if fault.folder or fault.kind not in _STORE_OUTAGES or seconds < _MAX_UNNOTICED_SECONDS:
+            return None
+        return _NEEDS_OPERATOR if fault.kind is Kind.REFUSE else _STORE_IS_AWAY
 
     # What takes time
 
@@ -402,6 +426,8 @@ class Properties:
             ledgers = [json.loads(bucket[path].body) for path in paths]
             ledger = max(ledgers, key=lambda ledger: ledger["number"], default={"months": {}})
             counted = sum(month["jobs"] for month in ledger["months"].values())
+            if results > (world.policy.monthly.jobs or math.inf) and not world.schedule.faults:
+                yield f"tenant {tenant} exceeds its monthly limit"
             if not least <= counted <= results:
                 yield f"tenant {tenant} has {results} results, but its usage counts {counted}"
 

@@ -25,6 +25,7 @@ from tests.unit.scheduler.simulation.schedule import (
     make_fault,
     make_schedule,
 )
+from tinymlaas.contract.job.usage import MonthlyLimits
 
 Theme = Callable[[random.Random, Schedule], Schedule]
 _LARGE_MODEL_BYTES = 30_000
@@ -251,17 +252,44 @@ def limit_tenants(rng: random.Random, schedule: Schedule) -> Schedule:
     if rng.random() < 0.3:
         policy["tenants"] = frozenset(TENANTS[:2])
     faults = schedule.faults[: rng.choice((0, 0, 2))]
+    if rng.random() < 0.4:
+        policy["monthly"] = MonthlyLimits(jobs=rng.randint(1, 3))
     return replace(schedule, jobs=jobs, faults=faults, policy=policy)
 
 
 def block_one_tenant(rng: random.Random, schedule: Schedule) -> Schedule:
     """No result of one tenant can be stored, and it has more jobs than are planned at a time."""
     planning = rng.choice((2, 4, 32))
-    blocked = [Job(1.0, "z", f"z-{number}", "z", 0.3) for number in range(planning + 2)]
+    blocked = [Job(1.0, "z", f"z-{n}", "z", 0.3, query_at=14.0) for n in range(planning + 2)]
     jobs = [replace(job, at=job.at + 10, cancel_at=None) for job in schedule.jobs[:5]]
     refusal = Fault(0.0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="jobs/z/")
     policy = {"planning": planning}
     return replace(schedule, jobs=(*blocked, *jobs), faults=(refusal,), policy=policy)
+
+
+def block_one_tenants_models(rng: random.Random, schedule: Schedule) -> Schedule:
+    """The models inside one tenant's requests cannot be stored, and would fill the memory."""
+    blocked = []
+    for number in range(rng.randint(6, 12)):
+        name = f"z-{number}"
+        at = round(rng.uniform(3, 6), 2)
+        job = Job(at, "z", name, name, 0.3, inline_bytes=_LARGE_MODEL_BYTES, query_at=at + 12)
+        late = round(rng.uniform(1, 15), 2)
+        endings = (job, job, replace(job, cancel_at=at + late), replace(job, deadline=late))
+        blocked.append(rng.choice(endings))
+    jobs = [replace(job, at=job.at + 10, cancel_at=None) for job in schedule.jobs[:3]]
+    refusal = Fault(0.0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="tenants/z/blobs/")
+    other_faults = schedule.faults[: rng.choice((0, 0, 2))]
+    faults = (refusal, *other_faults)
+    return replace(schedule, jobs=(*blocked, *jobs), faults=faults, has_small_buffers=True)
+
+
+def lose_the_store(rng: random.Random, schedule: Schedule) -> Schedule:
+    """Nobody has the store for a minute, and then the clients ask why their jobs wait."""
+    at = schedule.jobs[0].at + round(rng.uniform(1, 6), 2)
+    kind = rng.choice((Kind.SILENT, Kind.NO_ANSWERS, Kind.REFUSE, Kind.OVERLOADED))
+    jobs = tuple(replace(job, resend_at=None, query_at=at + 60) for job in schedule.jobs[:4])
+    return replace(schedule, jobs=jobs, faults=(Fault(at, 65.0, kind, EVERYBODY, "store"),))
 
 
 def _send_while_no_scheduler_runs(
@@ -309,6 +337,8 @@ THEMES: dict[Theme, float] = {
     crowd_the_workers: 5,
     limit_tenants: 6,
     block_one_tenant: 3,
+    block_one_tenants_models: 2,
+    lose_the_store: 1.5,
     fill_the_memory: 2.5,
     send_thousands: 0.4,
 }

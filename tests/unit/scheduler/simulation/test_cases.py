@@ -133,6 +133,30 @@ def test_jobs_that_cannot_end_leave_room_for_others() -> None:
     assert list_states(world, later_job) == ["done"]
 
 
+def make_large_jobs(tenant: str, count: int, at: float) -> list[Job]:
+    """Return jobs of which five fill a scheduler's small buffers."""
+    job = replace(SHORT_JOB, at=at, tenant=tenant, inline_bytes=30_000)
+    return [replace(job, job_id=f"job-{n}", model=f"{tenant}-{n}") for n in range(count)]
+
+
+def test_models_that_cannot_be_stored_leave_room_for_other_requests() -> None:
+    stuck_jobs = [replace(job, query_at=20) for job in make_large_jobs("z", 8, at=5)]
+    later_job = replace(SHORT_JOB, at=10)
+    refusal = Fault(0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="tenants/z/blobs/")
+    world = play([*stuck_jobs, later_job], [refusal], has_small_buffers=True)
+    assert {state for job in stuck_jobs for state in list_states(world, job)} == {"done"}
+
+
+def test_a_dropped_model_is_tried_again_although_others_stay_stuck() -> None:
+    (delayed_job,) = make_large_jobs("a", 1, at=10)
+    lasting = Fault(0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="tenants/z/blobs/")
+    passing = replace(lasting, seconds=12, folder="tenants/a/blobs/")
+    jobs = [*make_large_jobs("z", 3, at=5), delayed_job]
+    world = play(jobs, [lasting, passing], has_small_buffers=True)
+    assert list_states(world, delayed_job) == ["done"]
+    assert world.ended_faults[lasting] < 25
+
+
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
     job = replace(
         SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
