@@ -62,6 +62,7 @@ class Client:
         self._bucket = world.s3.buckets[BUCKET]
         self._sendings = 0
         self._unanswered: set[str] = set()  # correlation ids that the reply queue has not had
+        self._refusal_ids: set[str] = set()
         self._request = b""
         self._cancellation = b""
         self._cancellation_acked_at = math.inf
@@ -268,7 +269,10 @@ class Client:
         name = self.job.job_id
         end = event["data"]
         if event.get("retryafter") is not None:
-            return self._on_refusal(event["retryafter"])
+            if event["id"] not in self._refusal_ids:  # any event may be repeated
+                self._refusal_ids.add(event["id"])
+                self._on_refusal(event["retryafter"])
+            return False
         self._world.note(f"client: {self.job.tenant}/{name} is {end['state']}")
         if event["id"] in self.ends:
             assert end == self.ends[event["id"]]["data"], f"{name} has two results with one id"
@@ -297,7 +301,7 @@ class Client:
         self.is_waiting = False
         self._world.waiting.pop(self, None)
 
-    def _on_refusal(self, retry_seconds: int) -> bool:
+    def _on_refusal(self, retry_seconds: int) -> None:
         """Send the job again after a pause, unless that is long or the job is no longer wanted."""
         world = self._world
         world.note(f"client: {self.job.job_id} is refused")
@@ -313,7 +317,6 @@ class Client:
             self._steps.sort(key=lambda step: step[0])
             world.after(_BUSY_PAUSE_SECONDS, self._take_step)
         self._stop_waiting()
-        return False
 
     def _is_justified(self, end: Event, ended_at: float) -> bool:
         job = self.job

@@ -157,6 +157,14 @@ def test_a_dropped_model_is_tried_again_although_others_stay_stuck() -> None:
     assert world.ended_faults[lasting] < 25
 
 
+def test_a_refusal_that_is_repeated_after_the_result_has_its_first_id() -> None:
+    refused_job = replace(SHORT_JOB, at=5.5, job_id="refused", model="m1")
+    repeat = Fault(0, 30, Kind.REPEAT, EVERYBODY, "publisher", delay=13)
+    world = play([SHORT_JOB, refused_job], [repeat], policy={"waiting": 1})
+    assert world.clients["a", "refused"].refusals == 1
+    assert list_states(world, refused_job) == ["done"]
+
+
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
     job = replace(
         SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
