@@ -60,6 +60,7 @@ _writes = itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _REPLACE_TRIES = 5
+_DIALECT_RECHECK_SECONDS = 600.0
 _READ_TRIES = 3
 _FIRST_PAGE_KEYS = 16
 _MAX_PAGE_KEYS = 1000
@@ -146,6 +147,7 @@ class S3Store:
         # `open_s3` sets this to `S3ClientFactory.credentials_for_child`.
         self.lend: Callable[[], TemporaryCredentials | None] = lambda: None
         self.dialect = S3Dialect.QUOTED_TAGS  # the standard, until another one is learnt
+        self._dialect_recheck_time = time.monotonic() + _DIALECT_RECHECK_SECONDS
         # The operator's commands set this. They must not take an unreadable object for a missing
         # one: `gc` would delete what it refers to, and a backup would lack it.
         self.may_list_everything = False
@@ -171,6 +173,7 @@ class S3Store:
             ReplaceRefused: `key` holds `old`, and the server refuses the write all the same.
         """
         port.check_content_digest(key, new)
+        self._recheck_fallback_dialect()
         dialect = self.dialect
         for attempt in range(_REPLACE_TRIES):
             tag = self._read_tag(key, expected=old)
@@ -196,6 +199,14 @@ class S3Store:
         if not dialect.is_conditional:
             _log.warning("S3: %s", dialect.value)
         return dialect
+
+    def _recheck_fallback_dialect(self) -> None:
+        """Learn the dialect again at times if it has no condition: the cause may have passed."""
+        if self.dialect.is_conditional or time.monotonic() < self._dialect_recheck_time:
+            return
+        self._dialect_recheck_time = time.monotonic() + _DIALECT_RECHECK_SECONDS
+        with contextlib.suppress(StoreError):
+            self.dialect = self.learn_dialect()
 
     def _read_tag(self, key: Key, expected: bytes) -> str | None:
         """Return the object's tag, or None if it is missing or does not hold `expected`."""

@@ -147,6 +147,18 @@ def test_replace_follows_a_server_that_changes_its_dialect(name: str, client: Qu
     assert store.dialect.is_conditional, "the fault may pass"
 
 
+def test_a_fault_during_the_first_probe_does_not_weaken_writes_for_ever(
+    client: QuirkyClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(s3, "_DIALECT_RECHECK_SECONDS", 0.0)
+    client.quirk = refuse_if_match(409, "ConditionalRequestConflict")
+    store = open_with_old_record()
+    assert store.dialect is S3Dialect.REFUSED
+    client.quirk = pass_on
+    assert store.replace(RECORD, b"old", b"new")
+    assert client.requests[-1].get("IfMatch")
+
+
 def test_lost_answers_and_conflicts_do_not_mislead_the_probe(client: QuirkyClient) -> None:
     for client.quirk in (lose_first_answer, refuse_if_match(409, "Conflict", times=2)):
         assert open_with_old_record().dialect is S3Dialect.QUOTED_TAGS
