@@ -77,7 +77,7 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
     ],
     # Those of 0.5.0, which trials on real servers found.
     "retry-never-ends-on-ceph": [
-        Change("storage.s3", "dialect = self.dialect", "dialect = Dialect.QUOTED_TAGS"),
+        Change("storage.s3", "dialect = self.dialect", "dialect = S3Dialect.QUOTED_TAGS"),
         Change("storage.s3", "if self._read_tag(key, expected=old) is None:", "if True:"),
     ],
     "backlog-costs-the-lead": [
