@@ -26,7 +26,7 @@ from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
-from tinymlaas.workers.build.verification.output_verification import OutputMismatch
+from tinymlaas.workers.build.verification.verification_results import OutputMismatch
 
 MODULES = sorted(Path(__file__).parent.glob("*/*.zip"))
 QUICK = ("int8-m4",)

@@ -43,17 +43,14 @@ from tinymlaas.verify.run_job import RunFailed, RunTimedOut
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.inspection.sum_overflows import name_overflowing_layers
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
-from tinymlaas.workers.build.verification.output_verification import (
-    OutputMismatch,
-    Verifier,
-    is_its_own_reference,
-)
+from tinymlaas.workers.build.verification.output_verification import Verifier, is_its_own_reference
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
     load_or_make_reference,
     make_reference,
     reference_for_user_samples,
 )
+from tinymlaas.workers.build.verification.verification_results import OutputMismatch
 
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
 _OVERFLOW = "some inputs of a layer overflow its 32-bit sums ({layers}): compile the model again"

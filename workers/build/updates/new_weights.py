@@ -54,17 +54,14 @@ from tinymlaas.workers.build.updates.image_of_weights import (
 )
 from tinymlaas.workers.build.updates.weights_cost import NewWeightsRun, check_cost
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
-from tinymlaas.workers.build.verification.output_verification import (
-    PassedVerification,
-    Verifier,
-    promises_exactness,
-)
+from tinymlaas.workers.build.verification.output_verification import Verifier, promises_exactness
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
     load_or_make_reference,
     make_reference,
 )
 from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
+from tinymlaas.workers.build.verification.verification_results import PassedVerification
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.native.weights_job import encode_weights
 

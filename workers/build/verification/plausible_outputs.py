@@ -17,11 +17,11 @@ from tinymlaas.module.golden_vectors import split_samples, stack
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.layer_probe import Outputs
-from tinymlaas.workers.build.verification.output_verification import (
+from tinymlaas.workers.build.verification.reference_outputs import Reference
+from tinymlaas.workers.build.verification.verification_results import (
     OutputMismatch,
     PassedVerification,
 )
-from tinymlaas.workers.build.verification.reference_outputs import Reference
 from tinymlaas.workers.build.verification.weak_checks import flat_outputs
 
 MAX_NOISE = 0.5

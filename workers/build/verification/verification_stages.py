@@ -12,34 +12,19 @@ from weakref import WeakValueDictionary
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION
-from tinymlaas.contract.errors import (
-    CompilerCrashed,
-    Rejection,
-    UnsupportedModel,
-)
+from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.chips import Ran
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unlinked
 from tinymlaas.contract.module.coverage import Coverage
-from tinymlaas.contract.module.manifest import (
-    Footprint,
-    Level,
-    Verification,
-)
+from tinymlaas.contract.module.manifest import Footprint, Level, Verification
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
-from tinymlaas.contract.module.stand_in import (
-    ON_XTENSA,
-    OTHER_CORE,
-    XTENSA_MACHINE,
-)
+from tinymlaas.contract.module.stand_in import ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork
 from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.module.archive_layout import (
-    header_path,
-    simulator_library,
-)
+from tinymlaas.module.archive_layout import header_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.sandbox import WorkKind
@@ -63,7 +48,6 @@ from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.output_verification import (
-    PassedVerification,
     Verifier,
     is_its_own_reference,
     promises_exactness,
@@ -77,6 +61,7 @@ from tinymlaas.workers.build.verification.reference_outputs import (
     reference_for_user_samples,
 )
 from tinymlaas.workers.build.verification.stand_in_build import HOST, STAND_INS, link_stand_ins
+from tinymlaas.workers.build.verification.verification_results import PassedVerification
 from tinymlaas.workers.compilers.interface import Compiler, CompilerOutput
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 

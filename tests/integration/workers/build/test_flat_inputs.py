@@ -26,16 +26,16 @@ from tinymlaas.module.record import read_record
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.reference.singularities import Singularity, find_singularities
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
-from tinymlaas.workers.build.verification.output_verification import (
-    OutputMismatch,
-    PassedVerification,
-    Verifier,
-)
+from tinymlaas.workers.build.verification.output_verification import Verifier
 from tinymlaas.workers.build.verification.reference_outputs import (
     make_reference,
     reference_for_user_samples,
 )
 from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
+from tinymlaas.workers.build.verification.verification_results import (
+    OutputMismatch,
+    PassedVerification,
+)
 
 SHAPE = (1, 2, 2, 8)
 NOT_FINITE = -1000

@@ -19,7 +19,7 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.storage import keys
-from tinymlaas.workers.build.verification import output_verification
+from tinymlaas.workers.build.verification import golden_comparison, sample_comparison
 
 WEIGHTS = np.random.default_rng(0).choice([-1, 1], (6, 512)).astype("f4") / 24
 
@@ -75,9 +75,8 @@ def test_float64_overrules_the_inexact_litert_reference(cache):
 
 
 def test_float64_is_not_computed_for_a_module_that_passes(cache, monkeypatch):
-    monkeypatch.setattr(
-        output_verification, "run_in_float64", lambda *_, **__: pytest.fail("it was computed")
-    )
+    for step in (golden_comparison, sample_comparison):
+        monkeypatch.setattr(step, "run_in_float64", lambda *_, **__: pytest.fail("it was computed"))
     n = Net(1, 8)
     assert built(n.model(n.dense("x", 4, 8)), cache)[0].report.status is CandidateStatus.VERIFIED
 

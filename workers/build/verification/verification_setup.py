@@ -1,0 +1,66 @@
+"""What all steps of the verification of a module need, and the tolerances that follow from it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.models.numerics import tolerances
+from tinymlaas.models.onnx.quantised import has_quantised_activations
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.singularities import Singularity
+from tinymlaas.workers.build.verification.layer_probe import Outputs
+from tinymlaas.workers.build.verification.reference_outputs import Reference
+from tinymlaas.workers.compilers.interface import Compiler
+
+
+@dataclass(frozen=True)
+class VerificationSetup:
+    """The module under verification, its model, and the rules for comparing their outputs.
+
+    Attributes:
+        job: The job that built the module.
+        files: The model.
+        compiler: The module's compiler. Without it, no layers can be compared.
+        exact: Whether the compiler promises the reference's bits.
+        cache: The folder of the toolchains' cache.
+        machine: The name of the machine that ran the module, for messages.
+        say: Reports progress.
+        classes: The names of the model's classes, if it has any.
+        excused: A difference is inconclusive if the input has this singularity, or a worse one.
+        without_clamps: See `lacks_clamps`.
+    """
+
+    job: CandidateJob
+    files: ModelFiles
+    compiler: Compiler | None
+    exact: bool
+    cache: Path
+    machine: str
+    say: Callable[[str], None]
+    classes: tuple[str, ...] = ()
+    excused: Singularity = Singularity.OVERFLOW
+    without_clamps: bool = False
+
+    @property
+    def summary(self) -> ModelSummary:
+        """The model's inputs, outputs and operators."""
+        return self.files.summary
+
+    def requires_same_bits(self, reference: Reference) -> bool:
+        """Return whether the module's outputs must equal those of `reference` bit for bit."""
+        return self.exact and reference.facts.exact
+
+    def list_tolerances(self, reference: Reference, expected: Outputs) -> list[float]:
+        """Return the allowed error of each output, as a share of its range."""
+        bounds = tolerances(
+            self.summary.outputs, expected, stepped=has_quantised_activations(self.summary)
+        )
+        return [0.0] * len(bounds) if self.requires_same_bits(reference) else bounds
+
+    def can_use_float64(self, reference: Reference) -> bool:
+        """Return whether a float64 evaluation of the model can serve as a second reference."""
+        return not self.files.quantised and not self.requires_same_bits(reference)
