@@ -99,7 +99,7 @@ class ConnectionHealth:
         self._confirm_seconds = 0.0
 
     def on_probe_answered(self) -> None:
-        """Record the answer to the probe."""
+        """Note that RabbitMQ is alive: end the probe, and count the silence from zero."""
         self._is_probing = False
         self._quiet_seconds = 0.0
 

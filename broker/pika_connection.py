@@ -25,7 +25,6 @@ class LoginFailed(Exception):
     """
 
     def __init__(self, reason: BaseException, *, greeted: bool = False) -> None:
-        """Store `reason` and `greeted`."""
         super().__init__(reason)
         self.reason = reason
         self.greeted = greeted

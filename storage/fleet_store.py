@@ -284,7 +284,7 @@ class FleetStore:
         return self._store.get(key)
 
     def delete_reports(self, keys: Iterable[Key]) -> None:
-        """Remove stored reports."""
+        """Delete the objects at `keys` from the store, one by one."""
         for key in keys:
             self._store.delete(key)
 
@@ -316,7 +316,7 @@ class FleetStore:
         raise StoreUnavailable(f"too many concurrent writes to {self._root}{_ROLLOUTS}: try again")
 
     def read_command(self, rollout: int, number: int) -> Command:
-        """Return one of a rollout's commands."""
+        """Read the command with this `number` from the store."""
         key = self._rollout_entry_key(rollout, number)
         return parse_object(key, self._store.get(key), RolloutCommand).command
 

@@ -12,7 +12,7 @@ _MIN_STALE_ENTRIES = 1000
 
 
 class _UnfinishedJobKeys(Sized, Container[JobKey], Protocol):
-    """The keys of unfinished jobs."""
+    """A collection that knows how many jobs are unfinished, and which."""
 
 
 class Deadlines:
@@ -27,7 +27,7 @@ class Deadlines:
         return len(self._heap)
 
     def add(self, deadline: float, key: JobKey) -> None:
-        """Add a deadline."""
+        """Note when the job `key` is due, and drop the entries of ended jobs if they are many."""
         heapq.heappush(self._heap, (deadline, key))
         if len(self._heap) > 2 * len(self._jobs) + _MIN_STALE_ENTRIES:
             # A sorted list is a heap.

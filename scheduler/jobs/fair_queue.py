@@ -197,7 +197,7 @@ class PlanningQueue:
         self._parked_by_tenant: Counter[str] = Counter()
 
     def enqueue(self, job: FarmJob, now: float) -> None:
-        """Add `job` to the queue."""
+        """Put `job` in line for planning, by its tenant and priority."""
         self.queue.push(
             job.tenant,
             job.priority,
@@ -329,7 +329,7 @@ class PlanningQueue:
             self.mark_planned(job)
 
     def planned_jobs(self) -> list[FarmJob]:
-        """Return all planned jobs."""
+        """Return the jobs that count as planned, followed by the parked ones."""
         return [*self._planned.values(), *self._parked.values()]
 
     def _adjust_planned_counts(self, job: FarmJob, change: int) -> None:

@@ -353,7 +353,6 @@ def _log_costs(
 
 
 def _flash_plus_ram_bytes(report: CandidateReport) -> int | None:
-    """Return the sum of flash and RAM in bytes."""
     if report.flash_bytes is None or report.ram_bytes is None:
         return None
     return report.flash_bytes + report.ram_bytes

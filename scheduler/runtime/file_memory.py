@@ -28,7 +28,6 @@ class FileMemory:
     """Lets small copies run at once, and large ones as memory allows. Thread-safe."""
 
     def __init__(self, store: ObjectStore) -> None:
-        """Read from `store`."""
         self._store = store
         self._held = 0
         self._freed = threading.Condition()

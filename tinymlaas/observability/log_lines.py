@@ -211,7 +211,7 @@ class LineFormatter(logging.Formatter):
         self._who = process_fields
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line for a record."""
+        """Return the line with a record's time, level, message and logger, and who wrote it."""
         event: dict[str, object] = {
             "timestamp": now(),
             "level": record.levelname.lower(),

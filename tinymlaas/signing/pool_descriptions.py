@@ -25,7 +25,7 @@ def sign_description(description: PoolDescription, signer: Signer) -> str:
 def is_signed_by_pool(
     pool_keys: Callable[[str], Iterable[PublicKey]], description: PoolDescription
 ) -> bool:
-    """Return whether one of its pool's keys has signed `description`."""
+    """Return whether any of `pool_keys` verifies the signature; False if that is malformed."""
     try:
         signature = base64.b64decode((description.signature or "").partition(":")[2])
     except ValueError:

@@ -14,7 +14,7 @@ class SilentProcesses:
         self._heard_at: dict[str, float] = {}
 
     def on_heartbeat(self, name: str, now: float, *, is_leaving: bool) -> None:
-        """Process a heartbeat."""
+        """Note when the process was last heard, or forget it if it `is_leaving`."""
         if is_leaving:
             self._heard_at.pop(name, None)
         else:

@@ -97,7 +97,7 @@ class WebhookRegistry:
         return sorted(filter(None, webhooks), key=lambda webhook: webhook.created)
 
     def exists(self, tenant: str, webhook_id: str) -> bool:
-        """Return whether the tenant has this webhook."""
+        """Return whether the store has this webhook of the tenant; False for a malformed id."""
         return _is_id(webhook_id) and self._store.head(_store_key(tenant, webhook_id)) is not None
 
     def rotate(self, tenant: str, webhook_id: str, overlap: timedelta) -> RotatedSecret | None:

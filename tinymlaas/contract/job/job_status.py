@@ -114,7 +114,7 @@ class FetchedModule(Model):
 
 
 def unfinished_job_status(standing: JobStanding, state: JobState) -> JobStatus:
-    """Return the status of an unfinished job that is in `state`."""
+    """Return a status with the job's position, what it waits for, and the estimated wait."""
     return JobStatus(
         job_id=standing.job_id,
         tenant=standing.tenant,

@@ -27,7 +27,7 @@ class VariantFigures(Model):
 
     @staticmethod
     def of(form: Form) -> VariantFigures:
-        """Return the figures of `form`."""
+        """Return the name, cycles and expected loss of `form`, and whether it is a student."""
         loss = form.expected_loss
         student = form.student is not None
         return VariantFigures(

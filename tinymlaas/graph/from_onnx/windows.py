@@ -50,7 +50,7 @@ class WindowGeometry:
         return {"padding": self.padding, "stride_h": self.stride[0], "stride_w": self.stride[1]}
 
     def dilation_options(self) -> dict[str, Any]:
-        """Return the dilation options."""
+        """Return the dilation as the options of a TFLite operator."""
         return {"dilation_h_factor": self.dilation[0], "dilation_w_factor": self.dilation[1]}
 
 

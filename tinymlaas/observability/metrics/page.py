@@ -95,15 +95,15 @@ class ProcessMetrics:
         self._unusable.labels(reason).inc()
 
     def counter(self, metric: Metric) -> Counter:
-        """Return a counter for `metric`."""
+        """Create a Prometheus counter for `metric` in this process's registry."""
         return Counter(metric.name, metric.about, metric.labels, registry=self.registry)
 
     def gauge(self, metric: Metric) -> Gauge:
-        """Return a gauge for `metric`."""
+        """Create a Prometheus gauge for `metric` in this process's registry."""
         return Gauge(metric.name, metric.about, metric.labels, registry=self.registry)
 
     def histogram(self, metric: Metric) -> Histogram:
-        """Return a histogram for `metric`."""
+        """Create a Prometheus histogram with the buckets of `metric` in this process's registry."""
         return Histogram(
             metric.name,
             metric.about,

@@ -85,7 +85,7 @@ class WorkerMetrics(FarmMetrics):
             self._is_busy.set(0)
 
     def task_ended(self, end: TaskEnd) -> None:
-        """Count the end of a task."""
+        """Count a task under its outcome, or as `cached`."""
         self._tasks.labels(self._pool, "cached" if end.cached else task_outcome_label(end)).inc()
 
     def record_stage_duration(self, stage: str, seconds: float) -> None:

@@ -50,7 +50,6 @@ class CondensedProgress:
     """
 
     def __init__(self, progress: Progress, *, repeat: bool) -> None:
-        """Pass the condensed progress on to `progress`."""
         self._progress = progress
         self._repeat = repeat
         self._counts: defaultdict[str, CandidateCount] = defaultdict(

@@ -91,7 +91,7 @@ class File(Model):
 
 @functools.cache
 def file_fields(kind: type[Model]) -> frozenset[str]:
-    """Return the fields of `kind` that are files."""
+    """Return the names of the fields whose type is `File`, alone or in a union."""
     fields = kind.model_fields.items()
     return frozenset(name for name, f in fields if File in (f.annotation, *get_args(f.annotation)))
 

@@ -167,7 +167,7 @@ def _discover_jwks_uri(rule: OidcRule) -> str:
 
 
 def route_to_provider(url: str, rule: OidcRule) -> Route:
-    """Return the route to a URL of the provider of `rule`."""
+    """Return how to connect to `url`, trusting the rule's `ca_file` if it has one."""
     own_ca = tls.CaFile("the rule's ca_file", str(rule.ca_file)) if rule.ca_file else None
     return find_route(url, tls.read_settings(service_ca=own_ca))
 

@@ -253,7 +253,6 @@ def _count_cycles(work: Work, board: DeviceProfile | None) -> int:
 
 
 def _cycles_per_instruction(work: Work, board: DeviceProfile | None) -> float:
-    """Return the mean cycles per instruction."""
     return _count_cycles(work, board) / work.instructions if work.instructions else 1.0
 
 
