@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import has_weights_block
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
@@ -95,7 +95,7 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         data=_data_for_quantiser(order) if order.quantises else None,
         sensor=order.sensor,
         input_factors=order.wants_int8_weights,
-        keeps_operators=order.options.get(WEIGHTS_BLOCK) == "on",
+        keeps_operators=has_weights_block(order.options),
         **order.quantiser_options(),
     )
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
-from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import has_weights_block
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import FinishTask, TaskEnd, TaskStatus
@@ -143,7 +143,7 @@ def signing_work_items(plan: Plan, modules: Collection[str]) -> list[WorkItem]:
 def may_record_time(plan: Plan) -> bool:
     """Return whether the winner's measured time may become part of its signed record."""
     return any(
-        (plan.model.trained or report.options.get(WEIGHTS_BLOCK) == "on")
+        (plan.model.trained or has_weights_block(report.options))
         and (plan.order.race.limits.seconds or report.real_time)
         for report in plan.reports()
     )
@@ -172,7 +172,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         steps=_list_steps(plan, row),
     )
     outputs = row.summary.outputs if row.summary else ()
-    is_updatable = winner.options.get(WEIGHTS_BLOCK) == "on"
+    is_updatable = has_weights_block(winner.options)
     mixed_layers = row.quantisation.layers if row.quantisation and is_updatable else None
     keeps_limits = is_updatable or plan.model.trained
     return JobFacts(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from tinymlaas.contract.compiler_names import MEMORIES, RAM_LIMIT, WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import MEMORIES, RAM_LIMIT, has_weights_block
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
@@ -144,7 +144,7 @@ def make_candidate_jobs(
     Raises:
         UsageError: see `list_candidates`.
     """
-    is_updatable = settings.options.get(WEIGHTS_BLOCK) == "on"
+    is_updatable = has_weights_block(settings.options)
     candidates = list_candidates(
         descriptions,
         settings.objective,

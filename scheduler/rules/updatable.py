@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tinymlaas.contract.compiler_names import RACES, WEIGHTS_BLOCK
+from tinymlaas.contract.compiler_names import RACES, WEIGHTS_BLOCK, has_weights_block
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import CompileOrder
@@ -16,7 +16,7 @@ from tinymlaas.targets.cores import family_of
 
 def wants_updatable(order: CompileOrder) -> bool:
     """Return whether an order asks for replaceable weights, by its flag or a compiler's option."""
-    return bool(order.build_options().get("updatable")) or order.options.get(WEIGHTS_BLOCK) == "on"
+    return bool(order.build_options().get("updatable")) or has_weights_block(order.options)
 
 
 def choose_for_updatable(

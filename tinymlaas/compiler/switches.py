@@ -17,6 +17,7 @@ from tinymlaas.contract.compiler_names import (
     UNALIGNED,
     VECTOR_UNIT,
     WEIGHTS_BLOCK,
+    has_weights_block,
 )
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.compiler import CompileTask
@@ -164,7 +165,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         fast_ram=int(options.get(FAST_RAM, 0)),
         unaligned=options.get(UNALIGNED) != "off",
         flash_cache=_CACHE_BYTES.get(options.get(FLASH_CACHE, "")),
-        updatable=options.get(WEIGHTS_BLOCK) == "on",
+        updatable=has_weights_block(options),
         capacity=int(options[CAPACITY]) if CAPACITY in options else None,
     )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 AUTO = "auto"
 ALL = "all"
 RACES = (AUTO, ALL)
@@ -149,3 +151,8 @@ OWN_KERNELS_MARK = "/* All kernels in this file are tinymlaas's own. */"
 WITH_CODE_MARK = "/* stays with the code */ "
 """In a header of weights, it begins a definition that ``--weights-section`` must not move."""
 WITH_CODE_SECTION = ".rodata.tinymlaas_with_code"
+
+
+def has_weights_block(options: Mapping[str, str]) -> bool:
+    """Return whether a compiler's `options` make a module updatable."""
+    return options.get(WEIGHTS_BLOCK) == "on"

@@ -13,7 +13,7 @@ from itertools import chain
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler_names import NATIVE, WEIGHTS_BLOCK, WITH_TVM
+from tinymlaas.contract.compiler_names import NATIVE, WITH_TVM, has_weights_block
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import (
     CompilerCrashed,
@@ -252,7 +252,7 @@ class LayerProbe:
             self._check_same_outputs(probe, module)
         except DebugBuildMismatch:
             # Floats round differently on the host, and may in the older code that takes weights.
-            updatable = task.options.get(WEIGHTS_BLOCK) == "on"
+            updatable = has_weights_block(task.options)
             if (on_host and is_mixed(task.summary)) or (
                 updatable and is_mixed_tflite(task.summary)
             ):
