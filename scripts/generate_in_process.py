@@ -18,13 +18,13 @@ import jinja2
 
 # The former names, which earlier trees have too.
 from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-found]
-from tinymlaas.workers.build.quantised_model import Request, quantise  # type: ignore[import-not-found]
 from tinymlaas.workers.build.stream_inspection import add_stream_summary  # type: ignore[import-not-found]
 
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog, xtensa
+from tinymlaas.workers.build import quantised_model  # type: ignore[attr-defined]  # a former name
 from tinymlaas.workers.compilers.native import plugin
 
 LOADED_TEMPLATES = "loaded templates.txt"
@@ -54,7 +54,7 @@ def _run_case(folder: Path, out: Path) -> None:
         )
         _compile(task, inspected.model, out / f"{board} {options}".strip())
     if (samples := folder / "samples.npz").exists():
-        _quantise(Request(file, "model.onnx", samples.read_bytes(), samples.name), out)
+        _quantise(file, samples, out)
 
 
 def _compile(task: CompileTask, model: bytes, stem: Path) -> None:
@@ -76,9 +76,12 @@ def _compile(task: CompileTask, model: bytes, stem: Path) -> None:
     Path(f"{stem}.json").write_text(json.dumps(facts).replace(', "', ',\n"'))
 
 
-def _quantise(request: Request, out: Path) -> None:
+def _quantise(model: bytes, samples: Path, out: Path) -> None:
+    # In 0.5 and before, the class is called `Request`.
+    request_class = getattr(quantised_model, "QuantisationRequest", None) or quantised_model.Request
+    request = request_class(model, "model.onnx", samples.read_bytes(), samples.name)
     try:
-        (out / "int8.tflite").write_bytes(quantise(request, out).model)
+        (out / "int8.tflite").write_bytes(quantised_model.quantise(request, out).model)
     except Rejection as error:
         (out / "int8.refused").write_text(f"{error}\n")
 
