@@ -94,6 +94,10 @@ class Code(Enum):
         "only {share:.0%} of the weights became int8, because only dense, recurrent and pointwise "
         "layers with at least 16 inputs and 256 weights are rounded"
     )
+    LAYERS_STAY_FLOAT = (
+        "int8 weights would harm {count} of the layers, whose inputs seem to have unlike units or "
+        "large offsets: these stay in float, so {share:.0%} of the weights became int8"
+    )
     INT8_WEIGHTS_MAY_FIT = (
         "with --int8-weights the model may fit: its dense and recurrent layers then take a quarter "
         "of the flash, and no samples are needed"
