@@ -87,14 +87,15 @@ def divide_by_scales(rows: Array) -> tuple[Array, Array]:
 def change_matrices(
     data: bytes,
     format: ModelFormat,
-    change: Callable[[Array], Array],
+    change: Callable[[Array], Array | None],
     mark: str = "",
     factors: Callable[[Array], Array | None] = lambda _: None,
 ) -> bytes | None:
     """Return the model file `data` with `change` applied to each weight matrix that suits int8.
 
     These are the [output, input] matrices of dense, recurrent and pointwise layers. `mark` is
-    appended to the model's description. The result is None if no matrix suits.
+    appended to the model's description. `change` returns None to keep a matrix. The result is None
+    if no matrix was changed.
 
     `factors` may return a positive number for each input of a matrix. The layer's inputs are then
     multiplied by these, and `change` gets the weights divided by them. The state inside an LSTM or

@@ -11,13 +11,13 @@ inferred inputs: the samples may have been taken at rest. The errors are made to
 has at most 1,000 inputs and twice as many samples. The weights on the state within an LSTM or GRU
 operator are not fitted.
 
-A large offset in a model's input multiplies the errors too. The bias takes that constant back.
+A large offset in a layer's input multiplies the errors too. The bias takes that constant back.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -30,7 +30,6 @@ from tinymlaas.graph.convert import convert_unchecked
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.while_loops import whiles_to_loops
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.input_layers import InputLayer, list_input_layers
 from tinymlaas.models.int8_weights import (
     PEAK_STEPS,
     change_matrices,
@@ -38,6 +37,7 @@ from tinymlaas.models.int8_weights import (
     name_factors,
     round_rows,
 )
+from tinymlaas.models.layer_biases import BiasedLayer, list_biased_layers
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.quantise.error_feedback import error_feedback_factors, round_by_columns
@@ -84,6 +84,8 @@ class FittedWeights:
 
     Attributes:
         factors: The factors for a matrix's inputs, by its `name_factors`.
+        layers: The names of all matrices that read a layer's input, in the model's order.
+        float_rows: The bytes of the rows that are not to be rounded.
         offsets: The means of those inputs, if the bias cancels them.
         rounded: Rounded rows, by their bytes after the division by any factors. A file may store
             one matrix in several tensors, such as an LSTM's gates.
@@ -91,13 +93,15 @@ class FittedWeights:
 
     count: int = 0
     factors: dict[str, Array] = field(default_factory=dict)
+    layers: tuple[str, ...] = ()
+    float_rows: set[bytes] = field(default_factory=set)
     offsets: dict[str, Array] = field(default_factory=dict)
     rounded: dict[bytes, Array] = field(default_factory=dict)
 
-    def add(self, rows: Array, vectors: Array, layer: InputLayer | None = None) -> None:
+    def add(self, rows: Array, vectors: Array, layer: BiasedLayer | None = None) -> None:
         """Fit the weights `rows` to their input `vectors`, if any, in each way that helps.
 
-        `layer` is given if they read an input of the model.
+        `layer` is given if their bias is known.
         """
         name = name_factors(rows)
         x = vectors[np.isfinite(vectors).all(axis=1)].astype(np.float64)
@@ -129,7 +133,7 @@ class FittedWeights:
         # Count the matrix if samples decided its factors, its rounding or its offsets.
         self.count += factors is not inferred or rounded is not None or bool(offsets and len(x))
 
-    def correct_bias(self, layer: InputLayer) -> Array | None:
+    def correct_bias(self, layer: BiasedLayer) -> Array | None:
         """Return what rounding takes from a layer's results at its inputs' offsets, if any."""
         if (name := name_factors(layer.rows)) not in self.offsets:
             return None
@@ -144,18 +148,29 @@ class FittedWeights:
 
 
 def fit_weights(
-    data: bytes, format: ModelFormat, samples: Samples, *, keeps_state: bool = False
+    data: bytes,
+    format: ModelFormat,
+    samples: Samples,
+    *,
+    keeps_state: bool = False,
+    float_layers: Collection[str] = (),
 ) -> FittedWeights:
-    """Fit a model's weights. Its variables are reset for each sample, unless it `keeps_state`."""
+    """Fit a model's weights. Its variables are reset for each sample, unless it `keeps_state`.
+
+    `float_layers` names the matrices that are not to be rounded.
+    """
     matrices, inputs = _record_inputs(data, format, samples, keeps_state)
     if samples and matrices.keys() - inputs.keys():  # no runtime shows the tensors within a loop
         with suppress(Rejection, LookupError):  # not every operator can be written again
             flat = _unroll_to_tflite(data, format)
             inputs = _record_inputs(flat, ModelFormat.TFLITE, samples, keeps_state)[1] | inputs
-    fitted = FittedWeights()
-    input_layers = {name_factors(layer.rows): layer for layer in list_input_layers(data, format)}
+    fitted = FittedWeights(layers=tuple(matrices))
+    layers = {name_factors(layer.rows): layer for layer in list_biased_layers(data, format)}
     for name, rows in matrices.items():
-        fitted.add(rows, inputs.get(name, rows[:0]), input_layers.get(name))
+        if name in float_layers:
+            fitted.float_rows.update(row.tobytes() for row in rows)
+        else:
+            fitted.add(rows, inputs.get(name, rows[:0]), layers.get(name))
     return fitted
 
 

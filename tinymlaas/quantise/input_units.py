@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.input_layers import InputLayer
+from tinymlaas.models.layer_biases import BiasedLayer
 
 MIN_FACTOR = 2.0**-40
 _BALANCING_ROUNDS = 4
@@ -54,9 +54,9 @@ def measure_columns(rows: Array) -> Array:
     return np.asarray((sizes / sizes.max()).clip(MIN_FACTOR), np.float32)
 
 
-def shows_units(rows: Array, layer: InputLayer | None = None) -> bool:
+def shows_units(rows: Array, layer: BiasedLayer | None = None) -> bool:
     """Return whether small weights may mean large units. With few rows, some are so by chance."""
-    if layer and _rms(layer.bias) >= _MAX_ORDINARY_BIAS:
+    if layer and rms(layer.bias) >= _MAX_ORDINARY_BIAS:
         return True
     sizes = measure_columns(rows)[rows.any(axis=0)]
     by_chance = (_FALSE_ALARM_PROBABILITY / len(sizes)) ** (1 / len(rows)) / _PEAK_DEVIATIONS
@@ -70,14 +70,14 @@ def infer_deviations(rows: Array) -> Array:
     return np.asarray(deviations * np.sqrt(len(rows)) / np.linalg.norm(rows * deviations))
 
 
-def infer_offsets(layer: InputLayer, sample_means: Array | None = None) -> Offsets | None:
+def infer_offsets(layer: BiasedLayer, sample_means: Array | None = None) -> Offsets | None:
     """Return the means of the inputs that a layer's bias cancels; None if it cancels none.
 
     `sample_means` are refined, because the samples may not be typical.
     """
-    if not np.isfinite(layer.bias).all() or _rms(layer.bias) < _MAX_ORDINARY_BIAS:
+    if not np.isfinite(layer.bias).all() or rms(layer.bias) < _MAX_ORDINARY_BIAS:
         return None
-    cancels = sample_means is not None and 2 * _rms(layer.rows @ sample_means + layer.bias) < _rms(
+    cancels = sample_means is not None and 2 * rms(layer.rows @ sample_means + layer.bias) < rms(
         layer.bias
     )
     if sample_means is not None and not (cancels and layer.is_activated):
@@ -120,9 +120,9 @@ def _guess_spreads(effects: Array, target: Array) -> tuple[Array, float]:
         part = effects[:, picked_columns] / lengths[picked_columns]
         rests.append(target - part @ np.linalg.lstsq(part, target, rcond=None)[0])
     penalty = np.log(count * columns**2)
-    scores = [count * np.log1p(_rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
+    scores = [count * np.log1p(rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
     lone = picked_columns[: int(np.argmin(scores))]
-    unexplained = _rms(rests[len(lone)])
+    unexplained = rms(rests[len(lone)])
     spreads = np.append(np.full(columns - 1, unexplained), 0.0)
     spreads[lone] = np.linalg.norm(target) / lengths[lone]
     return spreads, unexplained
@@ -132,5 +132,6 @@ def _replace_zeros(values: Array) -> Array:
     return np.where(values > 0, values, 1.0)
 
 
-def _rms(values: Array) -> float:
+def rms(values: Array) -> float:
+    """Return the root of the mean square."""
     return float(np.sqrt(np.mean(np.square(values, dtype=np.float64))))

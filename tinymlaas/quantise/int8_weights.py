@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 import numpy as np
@@ -11,13 +12,13 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
-from tinymlaas.models.input_layers import shift_biases
 from tinymlaas.models.int8_weights import (
     MIN_INPUTS,
     MIN_WEIGHTS,
     change_matrices,
     name_factors,
 )
+from tinymlaas.models.layer_biases import shift_biases
 from tinymlaas.models.reference import Reference, open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.schema import IDENTIFIER
@@ -39,7 +40,8 @@ _NO_LAYER = (
 class RoundedModel:
     """A `model` file with int8 weights and float activations; see `models.int8_weights`.
 
-    For `fitted_layers` and `origins`, see `QuantisationReport`.
+    For `fitted_layers` and `origins`, see `QuantisationReport`. `layers` has the names by which
+    `round_weights` can leave layers in float.
     """
 
     model: bytes
@@ -47,6 +49,7 @@ class RoundedModel:
     warnings: tuple[str, ...]
     fitted_layers: int | None
     origins: dict[str, str]
+    layers: tuple[str, ...]
 
     def open_runtime(self) -> Reference:
         """Return a runtime that rounds each int8 layer's input to 16 bits, as the module will."""
@@ -61,6 +64,7 @@ def round_weights(
     *,
     input_factors: bool = True,
     updatable: bool = False,
+    float_layers: Collection[str] = (),
 ) -> RoundedModel:
     """Round the large weight matrices of a static float ONNX or TFLite file to int8 precision.
 
@@ -69,7 +73,7 @@ def round_weights(
 
     Layers get factors for their inputs where the weights or the `samples` show a gain. All layers
     of an `updatable` module get them, as ones if need be, since later weights may need them.
-    For `input_factors`, see `QuantiseTask`.
+    For `input_factors`, see `QuantiseTask`. The `float_layers` are not rounded.
 
     Raises:
         UnsupportedModel: no layer would gain from int8 weights.
@@ -82,14 +86,18 @@ def round_weights(
     fitted = FittedWeights()
     if input_factors:
         data = move_weights_right(data, format)
-        fitted = fit_weights(data, format, samples, keeps_state=boundary.has_variables)
+        fitted = fit_weights(
+            data, format, samples, keeps_state=boundary.has_variables, float_layers=float_layers
+        )
         data = shift_biases(data, format, fitted.correct_bias)
 
     def find_factors(rows: Array) -> Array | None:
         ones = np.ones(rows.shape[1], np.float32) if input_factors and updatable else None
         return fitted.factors.get(name_factors(rows), ones)
 
-    def round_and_count(rows: Array) -> Array:
+    def round_and_count(rows: Array) -> Array | None:
+        if all(row.tobytes() in fitted.float_rows for row in rows):
+            return None
         rounded_bytes.append(rows.nbytes)
         return fitted.round(rows)
 
@@ -97,11 +105,16 @@ def round_weights(
     if model is None:
         raise UnsupportedModel(_NO_LAYER)
     share = sum(rounded_bytes) / max(weight_bytes, 1)
-    warnings = (Code.FEW_INT8_WEIGHTS(share=share),) if share < _MIN_ROUNDED_SHARE else ()
+    warnings: tuple[str, ...] = (
+        (Code.FEW_INT8_WEIGHTS(share=share),) if share < _MIN_ROUNDED_SHARE else ()
+    )
+    if float_layers:
+        warnings = (Code.LAYERS_STAY_FLOAT(count=len(float_layers), share=share),)
     return RoundedModel(
         model,
         summarise(model, format),
         warnings,
         fitted_layers=fitted.count if input_factors else None,
         origins=name_onnx_nodes(model) if format is ModelFormat.ONNX else {},
+        layers=fitted.layers,
     )

@@ -16,6 +16,7 @@ _WARNINGS = frozenset(
         Code.DYNAMIC_SUMS_OVERFLOW,
         Code.DIVISION_FAULT,
         Code.UNRUN_WRAPPER,
+        Code.OWN_COMPILER_DEFECT,
         Code.MIXES_ROWS,
         Code.TIME_TAKEN_FOR_BATCH,
         Code.TIME_MARGIN_NARROW,

@@ -18,7 +18,6 @@ from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.precheck import choose_signature, detect_format
 from tinymlaas.quantise.source_model import is_keras, read_float_model
 from tinymlaas.storage import keys
@@ -27,7 +26,7 @@ from tinymlaas.system import guardian
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.models.quantised_model import WHO
-from tinymlaas.workers.build.models.rounding_estimate import warn_of_rounding_loss
+from tinymlaas.workers.build.models.rounding_estimate import round_and_check
 from tinymlaas.workers.build.models.task_keys import make_result_key
 
 
@@ -47,15 +46,14 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         boundary = converted.boundary
     else:
         static, boundary = read_float_model(data, name, task.shapes)
-    rounded = round_weights(
+    rounded = round_and_check(
         static,
         boundary.with_classes(task.classes or ()),
         input_factors=task.input_factors,
         updatable="updatable" in task.quantiser_options(),
     )
     reference = open_reference(rounded.model, rounded.summary.format).name
-    harm = warn_of_rounding_loss(static, rounded)
-    warnings = (*notes, *boundary.notes, *rounded.warnings, *harm, Code.LOSS_NOT_MEASURED())
+    warnings = (*notes, *boundary.notes, *rounded.warnings, Code.LOSS_NOT_MEASURED())
     report = QuantisationReport(
         source=source,
         activations=task.activations,

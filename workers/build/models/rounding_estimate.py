@@ -1,29 +1,39 @@
-"""Estimates how much int8 weights change a model for which there are no samples."""
+"""Rounds the weights of a model that has no samples, and compares the result with the float model.
+
+The inputs for that are generated, in the units and around the offsets that the model suggests.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.models.model import ModelSummary
-from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.input_layers import list_input_layers
-from tinymlaas.models.int8_weights import should_round
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.module.golden_vectors import stack
-from tinymlaas.quantise.input_units import infer_deviations, infer_offsets, shows_units
-from tinymlaas.quantise.int8_weights import RoundedModel
+from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
+from tinymlaas.quantise.source_model import ModelInterface
+from tinymlaas.quantise.typical_inputs import InputRange, infer_input_ranges
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.jobs import find_input_hints
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles
 
-_MAX_HARMLESS_ERROR = 0.07  # of the answers' deviation; int8 weights usually cost 1 to 3%
+# Errors are shares of the answers' deviation; int8 weights usually cost 1 to 3%.
+_MAX_ERROR_OF_ALL_INT8 = 0.05  # a smaller one is not worth the flash of a layer in float
+_MAX_HARMLESS_ERROR = 0.07
+_MAX_CENTRED_ERROR_RATIO = 0.8  # a smaller gain may be chance
+_MAX_FLOAT_ERROR_RATIO = 0.25  # otherwise all layers share the error, and none has lost an input
+_MAX_FLOAT_LAYERS = 3
+_MAX_TRIED_LAYERS = 6  # raw inputs meet in the first layers
 _MIN_INPUTS = 8
 _MAX_INPUTS = 100
 _MAX_OPERATIONS = 200_000_000  # for all inputs together
@@ -31,44 +41,104 @@ _PERCENTILE = 80  # a few inputs at a classifier's border do not count
 _MIN_DEVIATION = 1e-4  # of the answers' magnitude; less says nothing, as with saturated scores
 
 
-def warn_of_rounding_loss(original: bytes, rounded: RoundedModel) -> tuple[str, ...]:
-    """Return a warning if the `rounded` model differs much on inputs that its weights suggest."""
-    summary = summarise(original, rounded.summary.format)
+def round_and_check(
+    model: bytes, boundary: ModelInterface, *, input_factors: bool = True, updatable: bool = False
+) -> RoundedModel:
+    """Return what `round_weights` makes of a `model`, unless that harms it and a remedy helps.
+
+    The first remedy cancels the error at the inputs' inferred means. The second leaves layers in
+    float, except in an `updatable` module. The result warns of any harm that remains.
+
+    Raises:
+        UnsupportedModel: no layer would gain from int8 weights.
+    """
+    round_with = partial(
+        round_weights, model, boundary, input_factors=input_factors, updatable=updatable
+    )
+    rounded = round_with()
+    summary = summarise(model, rounded.summary.format)
     if not summary.inputs:
-        return ()
-    samples = _draw_samples(original, summary)
-    try:
-        expected = stack([*map(open_reference(original, summary.format).run, samples)])
-        rounded_outputs = stack([*map(rounded.open_runtime().run, samples)])
-    except Rejection:  # the model refuses such inputs
-        return ()
-    error = max(map(_measure_notable_error, expected, rounded_outputs), default=0.0)
-    return (Code.INT8_WEIGHTS_HARM(share=error),) if error else ()
+        return rounded
+    ranges = infer_input_ranges(model, summary.format)
+    samples = _draw_samples(model, summary, ranges)
+    with suppress(Rejection):  # the model refuses such inputs
+        expected = stack([*map(open_reference(model, summary.format).run, samples)])
+
+        def measure_error(attempt: RoundedModel) -> float:
+            outputs = stack([*map(attempt.open_runtime().run, samples)])
+            return max(map(_measure_notable_error, expected, outputs), default=0.0)
+
+        error = measure_error(rounded)
+        if ranges and input_factors:
+            round_at_means = partial(round_with, [_move_to_means(samples[0], ranges)])
+            centred = round_at_means()
+            if (centred_error := measure_error(centred)) < _MAX_CENTRED_ERROR_RATIO * error:
+                rounded = centred
+                error = centred_error
+                round_with = round_at_means
+            if not updatable:
+                rounded, error = _leave_in_float(rounded, error, round_with, measure_error)
+            rounded = replace(rounded, fitted_layers=0)  # the user has given no samples
+        if error > _MAX_HARMLESS_ERROR:
+            warnings = (*rounded.warnings, Code.INT8_WEIGHTS_HARM(share=error))
+            rounded = replace(rounded, warnings=warnings)
+    return rounded
 
 
-def _draw_samples(model: bytes, summary: ModelSummary) -> Sequence[Sample]:
-    """Draw random inputs. Where a first layer's weights suggest the inputs' units, use those."""
+def _leave_in_float(
+    rounded: RoundedModel,
+    error: float,
+    round_with: Callable[..., RoundedModel],
+    measure_error: Callable[[RoundedModel], float],
+) -> tuple[RoundedModel, float]:
+    """Leave a few layers in float, chosen greedily, if they cause most of the `error`.
+
+    Return the model and its remaining error.
+    """
+    max_error = _MAX_FLOAT_ERROR_RATIO * error
+    layers = rounded.layers[:_MAX_TRIED_LAYERS]
+    float_layers: list[str] = []
+    while error > _MAX_ERROR_OF_ALL_INT8 and len(float_layers) < _MAX_FLOAT_LAYERS:
+        errors = {}
+        for layer in layers:
+            if layer not in float_layers:
+                with suppress(UnsupportedModel):  # no layer would be left to round
+                    errors[layer] = measure_error(round_with(float_layers=[*float_layers, layer]))
+        if not errors:
+            break
+        float_layers.append(min(errors, key=errors.__getitem__))
+        if errors[float_layers[-1]] <= max_error:
+            rounded = round_with(float_layers=float_layers)
+            error = errors[float_layers[-1]]
+    return rounded, error
+
+
+def _draw_samples(
+    model: bytes, summary: ModelSummary, ranges: Mapping[int, InputRange]
+) -> Sequence[Sample]:
+    """Draw random inputs, within the `ranges` for the tensors that have one."""
     generator = InputGenerator(summary, find_input_hints(ModelFiles(summary, model)))
     count = min(max(_MAX_OPERATIONS // budget.count_ops(summary), _MIN_INPUTS), _MAX_INPUTS)
     samples = [generator.to_sample(generator.generate_typical_input()) for _ in range(count)]
-    for layer in list_input_layers(model, summary.format):
-        spec = summary.inputs[layer.source]
-        is_rounded = spec.dtype is DType.FLOAT32 and should_round(layer.rows)
-        if not is_rounded or not shows_units(layer.rows, layer):
-            continue
-        deviations = infer_deviations(layer.rows)
-        offsets = infer_offsets(layer)
-        axes = [axis for axis, size in enumerate(spec.shape) if size == len(deviations)]
-        for sample in samples:
-            view = np.moveaxis(sample[layer.source], max(axes, default=-1), -1)
-            noise = generator.random.standard_normal(spec.size).reshape(-1, len(deviations))
-            vectors = noise * deviations + (offsets.possible if offsets else 0.0)
-            view[...] = vectors.reshape(view.shape)
+    for sample in samples:
+        for number, input_range in ranges.items():
+            noise = generator.random.standard_normal(sample[number].shape)
+            sample[number][...] = input_range.possible_mean + noise * input_range.deviation
     return samples
 
 
+def _move_to_means(sample: Sample, ranges: Mapping[int, InputRange]) -> list[Array]:
+    return [
+        np.full_like(values, ranges[number].mean) if number in ranges else values
+        for number, values in enumerate(sample)
+    ]
+
+
 def _measure_notable_error(expected: Array, rounded_output: Array) -> float:
-    """Return an output's RMS error as a share of its deviation; 0 if most inputs are unharmed."""
+    """Return an output's RMS error as a share of its deviation.
+
+    If most inputs are unharmed, return the error that they do not exceed, should that be less.
+    """
     pairs = (
         np.stack([expected, rounded_output]).reshape(2, len(rounded_output), -1).astype(np.float64)
     )
@@ -79,5 +149,6 @@ def _measure_notable_error(expected: Array, rounded_output: Array) -> float:
     if deviation <= _MIN_DEVIATION * np.abs(original).max():
         return 0.0
     errors = np.sqrt(np.mean((actual - original) ** 2, axis=1)) / deviation
-    is_notable = np.percentile(errors, _PERCENTILE) > _MAX_HARMLESS_ERROR
-    return float(np.sqrt(np.mean(errors**2))) if is_notable else 0.0
+    common_error = float(np.percentile(errors, _PERCENTILE))
+    rms_error = float(np.sqrt(np.mean(errors**2)))
+    return rms_error if common_error > _MAX_HARMLESS_ERROR else min(common_error, rms_error)

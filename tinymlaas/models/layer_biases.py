@@ -1,9 +1,9 @@
-"""Reads and changes the biases of the float layers that take a model's input as it is."""
+"""Reads and changes the biases of a float model's dense, recurrent and pointwise layers."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,10 +16,6 @@ from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
 
-_MOVES = {
-    *("EXPAND_DIMS", "RESHAPE", "SQUEEZE", "TRANSPOSE"),
-    *("Cast", "Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze"),
-}
 _RECURRENT = ("GRU", "LSTM", "RNN", "UNIDIRECTIONAL_SEQUENCE_LSTM")
 # Parts of operator names in lower case: "elu" also matches ReLU and GELU.
 _ACTIVATIONS = ("elu", "erf", "logistic", "sigmoid", "softmax", "swish", "tanh")
@@ -28,32 +24,31 @@ _LSTM_BIAS_DISTANCE = 11  # among a TFLite LSTM's inputs, from a gate's weights 
 
 
 @dataclass(frozen=True)
-class InputLayer:
-    """A layer that computes ``rows @ x + bias`` from the model's input number `source`.
+class BiasedLayer:
+    """A layer that computes ``rows @ x + bias``.
 
     `is_activated` says that an activation function follows. A large bias then makes sense only if
     it cancels an offset in x.
     """
 
-    source: int
     rows: Array
     bias: Array
     is_activated: bool
 
 
-Shift = Callable[[InputLayer], Array | None]
+Shift = Callable[[BiasedLayer], Array | None]
 """Returns what to add to a layer's bias, or None to leave it as it is."""
 
 
-def list_input_layers(data: bytes, format: ModelFormat) -> list[InputLayer]:
-    """Return the dense, recurrent and pointwise layers that read an input of a static model."""
-    layers: list[InputLayer] = []
+def list_biased_layers(data: bytes, format: ModelFormat) -> list[BiasedLayer]:
+    """Return the dense, recurrent and pointwise layers of a static model, outside its loops."""
+    layers: list[BiasedLayer] = []
     shift_biases(data, format, layers.append)
     return layers
 
 
 def shift_biases(data: bytes, format: ModelFormat, shift: Shift) -> bytes:
-    """Return the model with the result of `shift` added to each input layer's bias.
+    """Return the model with the result of `shift` added to each layer's bias.
 
     A layer without a bias is shown with zeros, and gets none: the operators stay the same.
     """
@@ -61,18 +56,15 @@ def shift_biases(data: bytes, format: ModelFormat, shift: Shift) -> bytes:
 
 
 class _Wiring:
-    """Says which operators of a graph in either format read an input, and what follows them."""
+    """Says what follows an operator, in a graph of either format."""
 
-    def __init__(self, inputs: Sequence[Any], operators: list[tuple[str, Any, Any]]) -> None:
+    def __init__(self, operators: list[tuple[str, Any, Any]]) -> None:
         """Take each operator as its type, its inputs and its outputs."""
         self._operators = operators
         self._readers = defaultdict(list)
-        self.sources = {name: number for number, name in enumerate(inputs)}
-        for index, (kind, reads, writes) in enumerate(operators):
+        for index, (_, reads, _) in enumerate(operators):
             for name in reads:
                 self._readers[name].append(index)
-            if kind in _MOVES and reads[0] in self.sources:
-                self.sources[writes[0]] = self.sources[reads[0]]
 
     def list_added_operands(self, index: int) -> Iterator[tuple[int, int]]:
         """Yield the operator and position of what is added to operator `index`'s result, if any."""
@@ -92,14 +84,13 @@ class _Wiring:
 def _shift_onnx(data: bytes, shift: Shift) -> bytes:
     from onnx import numpy_helper
 
-    from tinymlaas.models.onnx.graph import parse_onnx, runtime_inputs
+    from tinymlaas.models.onnx.graph import parse_onnx
     from tinymlaas.models.onnx.node_fields import attributes, input_at
     from tinymlaas.models.onnx.weight_matrices import find_input_axis, find_weights
 
     model = parse_onnx(data)
     nodes = model.graph.node
-    inputs = [graph_input.name for graph_input in runtime_inputs(model.graph)]
-    wiring = _Wiring(inputs, [(layer.op_type, layer.input, layer.output) for layer in nodes])
+    wiring = _Wiring([(layer.op_type, layer.input, layer.output) for layer in nodes])
     indices = {tuple(node.output): index for index, node in enumerate(nodes)}
     stored = {initializer.name: initializer for initializer in model.graph.initializer}
     for node in nodes:
@@ -109,8 +100,7 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
     for node, position, weights in list(find_weights(model.graph, {}, model.opset_import)):
         axis = find_input_axis(node, weights.shape)
         index = indices.get(tuple(node.output))
-        source = wiring.sources.get(node.input[0])
-        if position != 1 or axis is None or index is None or source is None or not weights.size:
+        if position != 1 or axis is None or index is None or not weights.size:
             continue
         rows = np.moveaxis(weights, axis, -1).reshape(-1, weights.shape[axis])
         is_recurrent = node.op_type in _RECURRENT
@@ -126,9 +116,9 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
         bias = all_biases[:, : all_biases.shape[1] // 2] if is_recurrent else all_biases
         is_plain = all(attributes(node).get(name, 1) == 1 for name in ("alpha", "beta"))
         if bias.size != len(rows) or not is_plain:
-            shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
+            shift(BiasedLayer(rows, np.zeros(len(rows)), is_activated=False))
             continue
-        change = shift(InputLayer(source, rows, bias.flatten(), wiring.is_activated(owner)))
+        change = shift(BiasedLayer(rows, bias.flatten(), wiring.is_activated(owner)))
         if change is not None:
             bias += change.reshape(bias.shape)
             name = f"{nodes[owner].input[place]}_shifted_{index}"  # others may read the old one
@@ -142,10 +132,10 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
     tree = unpack(data)
     graph = read_tflite(data).graphs[0]
     edited = tree.subgraphs[0]
-    wiring = _Wiring(graph.inputs, [(x.name, x.inputs, x.outputs) for x in graph.operators])
+    wiring = _Wiring([(x.name, x.inputs, x.outputs) for x in graph.operators])
     matrices: dict[int, dict[int, Array]] = defaultdict(dict)
     for index, position, weights in tflite_matrices.find_weights(graph, tree):
-        if position <= _LSTM_GATES and graph.operators[index].inputs[0] in wiring.sources:
+        if position <= _LSTM_GATES:
             matrices[index][position] = weights
     is_changed = False
     for index, parts in matrices.items():
@@ -157,17 +147,16 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
             places = list(wiring.list_added_operands(index))
         numbers = [graph.operators[owner].inputs[place] for owner, place in places]
         biases = [tflite_matrices.read_floats(graph, tree, number) for number in numbers]
-        source = wiring.sources[operator.inputs[0]]
         rows = np.concatenate([*parts.values()])
         bias = np.concatenate(
             [np.zeros(0), *(gate_bias for gate_bias in biases if gate_bias is not None)]
         )
         if bias.size != len(rows):
-            shift(InputLayer(source, rows, np.zeros(len(rows)), is_activated=False))
+            shift(BiasedLayer(rows, np.zeros(len(rows)), is_activated=False))
             continue
         owner = places[0][0]
         fused = getattr(edited.operators[owner].builtinOptions, "fusedActivationFunction", 0)
-        change = shift(InputLayer(source, rows, bias, bool(fused) or wiring.is_activated(owner)))
+        change = shift(BiasedLayer(rows, bias, bool(fused) or wiring.is_activated(owner)))
         if change is not None:
             inputs = [*map(int, edited.operators[owner].inputs)]
             for (_, place), part in zip(places, np.split(bias + change, len(places)), strict=True):
