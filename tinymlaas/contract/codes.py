@@ -59,6 +59,11 @@ class Code(Enum):
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
+    BOX_LAYOUT = "the header's _boxes function gives corners in {unit}: {layout}"
+    BOX_LAYOUT_OPEN = (
+        "the header has no _boxes function, since output {output} does not show {questions}"
+    )
+    NO_BOXES = "the header has no _boxes function: {why}"
     SUMS_OVERFLOW = (
         "extreme inputs can overflow a 32-bit sum ({layers}), and the module then gives the same "
         "wrong answer as TensorFlow Lite Micro: compile the float model with --calibration "
