@@ -26,7 +26,7 @@ class Change(NamedTuple):
 
 
 KNOWN_FAULTS: dict[str, list[Change]] = {
-    "stays-with-cut-off-node": [Change("broker.health", "return Verdict.RECONNECT", "pass")],
+    "stays-with-cut-off-node": [Change("broker.health", "return TickAction.RECONNECT", "pass")],
     "doubled-task-goes-on": [
         Change("scheduler.dispatch.task_copies", "if len(workers) < 2:", "if True:"),
         Change(
