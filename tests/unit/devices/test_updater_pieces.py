@@ -59,6 +59,18 @@ def test_first_piece_that_comes_again_after_a_reset_keeps_what_was_written(
     assert (device.write(4000, file[4000:], last=True), device.call("activate", False)) == (OK, OK)
 
 
+def test_reset_within_the_next_header_leaves_the_earlier_image_open_and_names_it(
+    updater: ctypes.CDLL, net: Image
+) -> None:
+    device, second = UpdaterDevice(updater), large(net, 2)
+    assert device.write(0, large(net, 1)[:5000]) == device.write(0, second[:108]) == OK
+    device.restart()
+    assert (device.report().received, device.report().received_version) == (4096, 1)
+    assert (device.write(0, second, last=True), device.call("activate", False)) == (OK, OK)
+    device.infer(bytes(4))
+    assert device.report().state.version == 2
+
+
 def test_late_copies_of_earlier_messages_leave_the_open_image_alone(
     updater: ctypes.CDLL, net: Image
 ) -> None:

@@ -290,6 +290,7 @@ int act(int action, const void *data, uint32_t size)
     shared->fault = status.fault;
     shared->fault_version = status.fault_version;
     shared->received = status.received;
+    shared->received_version = status.received_version;
     shared->errors = status.counters.errors + agent.comparison.failed;
     return result;
 }

@@ -24,7 +24,7 @@ struct shared {
     uint32_t tears_padding, seconds, operations_left, operations_to_failure, hides_failure, noise, offset;
     uint32_t hanging_version, hangs_in_test, failing_version, rejected_version, confirmed_version;
     uint32_t broken_rule, operations, events, runs, answering_version;
-    uint32_t version, is_settled, fault, fault_version, received, errors;
+    uint32_t version, is_settled, fault, fault_version, received, received_version, errors;
     float scores[4];
     uint8_t keys[4][64], root[64], report[1024];
 };

@@ -40,7 +40,7 @@ _PORT = (
 _WORLD = "tears_padding seconds operations_left operations_to_failure hides_failure noise offset"
 _MODULES = "hanging_version hangs_in_test failing_version rejected_version confirmed_version"
 _OBSERVED = "broken_rule operations events runs answering_version"
-_STATUS = "version is_settled fault fault_version received errors"
+_STATUS = "version is_settled fault fault_version received received_version errors"
 
 
 class Shared(ctypes.Structure):

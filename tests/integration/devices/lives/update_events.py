@@ -22,6 +22,7 @@ SENSOR_DEAD = -1001
 USUAL_TRIAL_INFERENCES = 10
 MAX_ERRORS = 3
 MIN_CHECKPOINT_BYTES = 2048
+CODE_ID_BYTES = 32  # the agent judges them with the header of weights
 WRITE_BYTES = 512  # the agent's buffer
 
 
@@ -50,16 +51,30 @@ def send_pieces(life: Life, image: bytes, start: int = 0) -> int:
     return result
 
 
+def interrupt_download(life: Life, image: bytes) -> int:
+    """Send a part of the newest image, disturb the device, and return where to go on.
+
+    As updater.h says, `received` holds only for `received_version`. That may be an earlier
+    image's, if the device was reset before it had recorded this one's header.
+    """
+    sent = life.random.randrange(1, len(image))
+    result = send_pieces(life, image[:sent])
+    disturb(life)
+    life.settle()
+    if life.shared.received_version in (0, life.newest):
+        return life.shared.received
+    has_header = sent >= HEADER_BYTES + CODE_ID_BYTES * life.product.updatable
+    require(result == POWER_CUT or not has_header, "a download that was replaced is resumed")
+    return 0
+
+
 def deliver(life: Life, image: bytes) -> None:
     """Send an image as a server does, with at most one disturbance, and wait for the outcome."""
     moment = life.random.choice(("never", "download", "trial"))
     life.note(f"disturbed: {moment}")
-    if moment == "download":
-        send_pieces(life, image[: life.random.randrange(1, len(image))])
-        disturb(life)
-        life.settle()
+    start = interrupt_download(life, image) if moment == "download" else 0
     # It goes on where the device says, and begins anew only after a further power cut.
-    result = send_pieces(life, image, life.shared.received if moment == "download" else 0)
+    result = send_pieces(life, image, start)
     result = result or life.device.act(Action.ACTIVATE)
     if result == POWER_CUT:
         result = life.device.install(image)
