@@ -199,6 +199,27 @@ def test_module_whose_key_no_list_names_is_reported_and_kept(
     assert work(device) == 2
 
 
+@pytest.mark.parametrize("knows_crashes", [False, True])
+@pytest.mark.parametrize("fault", [Fault.REJECTED, Fault.FAILED_SELFTEST])
+def test_last_module_outlasts_a_firmware_that_finds_it_and_blames_it(
+    products: Callable[[str], Product], fault: Fault, knows_crashes: bool
+) -> None:
+    product = products("code")
+    device = Device(product.firmware, list_chips()["blackpill-f401ce"], knows_crashes=knows_crashes)
+    shared = device.shared
+    write_firmware(device, product, Keyring())
+    assert (device.install(product.sign_image(2)), work(device)) == (0, 2)
+    if fault == Fault.REJECTED:
+        shared.rejected_version = 2
+    else:
+        shared.failing_version, shared.fails_in_test = 2, True
+    write_firmware(device, product, Keyring())
+    assert (work(device), shared.fault, shared.fault_version) == (NO_MODULE, fault, 2)
+    shared.rejected_version = shared.failing_version = 0
+    device.start()
+    assert (work(device), shared.fault) == (2, Fault.NONE)
+
+
 @pytest.mark.parametrize("kind", ["weights", "code"])
 def test_download_that_a_lost_journal_interrupts_may_come_again_after_a_theft(
     products: Callable[[str], Product], kind: str
@@ -231,11 +252,15 @@ class Mutation(NamedTuple):
 
 
 _MUTATIONS = {
-    "no tombstone": Mutation("write_tombstone(agent, slot);", "", "a fault is not reported"),
+    "no tombstone": Mutation("write_tombstone(agent, slot);", "", "not reported|has returned"),
     "no trial": Mutation(
         "slot | ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL", "slot", "hanging|returned|another"
     ),
-    "no key copies": Mutation("= restore_key_list(agent)", "= UINT32_MAX", "other keys|another"),
+    "no key copies": Mutation(
+        "= restore_key_list(agent)",
+        "= UINT32_MAX",
+        "other keys|another|has returned",
+    ),
     "no restart": Mutation("+= inference->version != 0", "= 0", "reports an event"),
     "one page": Mutation("second + port->page_bytes", "second", "not the agent's"),
     "a request is no evidence": Mutation("agent->suspicion = REQUESTED;", "", "keeps hanging"),
@@ -243,10 +268,21 @@ _MUTATIONS = {
         "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned|not reported"
     ),
     "crashes of the firmware count": Mutation(
-        "has_inferred || agent->suspicion == REQUESTED", "true", "is lost|too early|has returned"
+        "has_inferred || agent->suspicion == REQUESTED",
+        "true",
+        "is lost|too early|has returned|another module",
     ),
     "the last module is erased": Mutation(
-        "decision == TINYMLAAS_CRASHED ||", "", "the last module", "code"
+        "fault != TINYMLAAS_REVOKED",
+        "fault == TINYMLAAS_ERRORS",
+        "the last module|fault is",
+        "code",
+    ),
+    "a found module that is rejected is erased": Mutation(
+        "return agent->is_found ||", "return", "the last module", "code"
+    ),
+    "a former module that is rejected is erased": Mutation(
+        " || agent->counters.version < agent->floor", "", "the last module", "code"
     ),
     "lists that the firmware knows are skipped": Mutation(
         "agent->key_list != 0 ? agent->key_list->version : 0;",
@@ -254,7 +290,9 @@ _MUTATIONS = {
         "has returned|another module|is erased|cost the",
     ),
     "a padded journal is not erased": Mutation(
-        "!erase_flash(port, place, port->page_bytes)", "true", "refused|replayed|another|returned"
+        "!erase_flash(port, place, port->page_bytes)",
+        "true",
+        "refused|replayed|another|returned|other keys",
     ),
     "a padded slot is not erased": Mutation(
         "(void)erase_flash(port, page, page_bytes);", "", "ERASED_FLASH_ONLY"

@@ -83,7 +83,7 @@ struct tinymlaas_agent {
     uint8_t suspension;          /* 0, or the fault for which the active module does not run for now */
     bool is_held_back;           /* no module runs until the firmware's request is recorded; see slots_trial.h */
     bool is_untested;            /* nothing shows that the module on trial has passed its self-test */
-    bool is_found;               /* that module was found without a journal, and the port has no `crashed` */
+    bool is_found;               /* that module was found without a journal */
     bool knows_crashes;          /* the port has `crashed` */
     bool registered;             /* with the LwM2M server */
     uint8_t firmware_state;      /* State of object 5 */

@@ -110,7 +110,7 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
         begin_journal(agent, &latest);
         keeps_record = !crashed;
     }
-    agent->is_found = (latest.state & FOUND_BIT) != 0 && !agent->knows_crashes;
+    agent->is_found = (latest.state & FOUND_BIT) != 0;
     agent->suspicion = latest.state >> SUSPICION_SHIFT & 3;
     agent->suspension = latest.state >> SUSPENSION_SHIFT & 3;
     agent->is_held_back = agent->suspicion == HELD_BACK;

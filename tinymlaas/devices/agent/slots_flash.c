@@ -64,7 +64,7 @@ NOINLINE bool is_erased(const struct tinymlaas_port *port, const uint8_t *addres
     return erased;
 }
 
-bool is_blank(const struct tinymlaas_port *port, const uint8_t *address)
+NOINLINE bool is_blank(const struct tinymlaas_port *port, const uint8_t *address)
 {
     return is_erased(port, address, record_stride(port));
 }

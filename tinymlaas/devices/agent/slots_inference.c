@@ -177,7 +177,8 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
 
     lock(agent);
     agent->holders[inference->slot]--;
-    agent->has_succeeded |= agent->is_found; /* it does not hang; a production line may have no sensor for it */
+    /* It does not hang; a production line may have no sensor for it. */
+    agent->has_succeeded |= agent->is_found && !agent->knows_crashes;
     /* Firmware that knows nothing of trials may call the module itself, and would stay on trial for ever. */
     if (!agent->has_run && agent->port->trial_inferences == 0 && agent->counters.version == inference->version) {
         count_success(agent);

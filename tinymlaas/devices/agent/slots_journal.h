@@ -35,6 +35,8 @@ enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agen
 /* The upper bits of a record's `state` hold the agent's `suspicion`, `suspension` and `is_found`. Agents that do not
  * know them take such a state for the initial one too. */
 enum { STATE_BITS = 7, SUSPICION_SHIFT = 3, SUSPENSION_SHIFT = 5, FOUND_BIT = 0x80 };
+_Static_assert(TINYMLAAS_REJECTED << SUSPENSION_SHIFT == FOUND_BIT,
+               "a module that is suspended as rejected is recorded as found, so the next start tries it again");
 
 /* Puts the latest record into `latest`, which stays as it is if there is none. */
 INTERNAL void journal_read(struct tinymlaas_agent *agent, struct record *latest);

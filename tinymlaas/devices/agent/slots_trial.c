@@ -117,7 +117,7 @@ void activate(struct tinymlaas_agent *agent)
     compare_with_former(agent, !returning && agent->test.has_verified_active && agent->recent_calls >= FREQUENT_CALLS);
 }
 
-static uint8_t max_strikes(const struct tinymlaas_agent *agent)
+NOINLINE static uint8_t max_strikes(const struct tinymlaas_agent *agent)
 {
     return agent->knows_crashes ? MAX_STRIKES : MAX_STRIKES_WITHOUT_CRASHED;
 }
@@ -165,6 +165,15 @@ NOINLINE void count_wait(struct tinymlaas_agent *agent)
     (void)save_state(agent);
 }
 
+/* Whether the active module stays in its slot after this fault, if there is none to go back to. */
+static bool may_be_suspended(const struct tinymlaas_agent *agent, uint8_t fault)
+{
+    if (fault == TINYMLAAS_REJECTED) { /* one that was found, or has been replaced before, may have worked for years */
+        return agent->is_found || agent->counters.version < agent->floor;
+    }
+    return fault != TINYMLAAS_REVOKED;
+}
+
 void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
 {
     uint32_t version = agent->counters.version;
@@ -179,8 +188,7 @@ void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
         if (!agent->knows_crashes) { /* they were only suspected, and the server would take the module back */
             agent->counters.crashes = 0;
         }
-    } else if ((decision == TINYMLAAS_CRASHED || decision == TINYMLAAS_ERRORS) && slots_code(agent->port) == 0 &&
-               slots_former(agent) == SLOT_NONE) {
+    } else if (may_be_suspended(agent, decision) && slots_code(agent->port) == 0 && slots_former(agent) == SLOT_NONE) {
         (void)report_fault(agent, decision, version);
         agent->suspension = decision; /* it is the only module, and the firmware or a sensor may be to blame */
         agent->former = agent->fault = 0;
@@ -203,7 +211,7 @@ void follow_trial(struct tinymlaas_agent *agent)
     } else if (decision == 0 && enough != TINYMLAAS_UNTIL_CONFIRMED && agent->successes >= enough) {
         decision = CONFIRMED;
     }
-    if (decision != 0) {
+    if (decision != agent->suspension) { /* both are 0 on trial; a rejection stands until the next start */
         end_trial(agent, decision);
     } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
         if (!agent->knows_crashes) {

@@ -110,6 +110,9 @@ enum tinymlaas_test_result __wrap_tinymlaas_selftest_step(const struct tinymlaas
     if (image->version == shared->hanging_version && shared->hangs_in_test) {
         longjmp(reset, HANG);
     }
+    if (image->version == shared->failing_version && shared->fails_in_test) {
+        return TINYMLAAS_TEST_FAILED;
+    }
     return __real_tinymlaas_selftest_step(code, image, at, progress);
 }
 

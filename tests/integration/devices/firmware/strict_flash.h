@@ -22,7 +22,7 @@ struct shared {
     uint32_t has_small_arena, knows_crashes, knows_wakes, retains, follows_resets, bridges, trial_inferences;
     uint32_t check_seconds, other_firmware, key_count, keys_version;
     uint32_t tears_padding, seconds, operations_left, operations_to_failure, hides_failure, noise, offset;
-    uint32_t hanging_version, hangs_in_test, failing_version, rejected_version, confirmed_version;
+    uint32_t hanging_version, hangs_in_test, failing_version, fails_in_test, rejected_version, confirmed_version;
     uint32_t broken_rule, operations, events, runs, answering_version;
     uint32_t version, is_settled, fault, fault_version, received, received_version, errors;
     float scores[4];

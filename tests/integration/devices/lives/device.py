@@ -38,7 +38,9 @@ _PORT = (
     "check_seconds other_firmware key_count keys_version"
 )
 _WORLD = "tears_padding seconds operations_left operations_to_failure hides_failure noise offset"
-_MODULES = "hanging_version hangs_in_test failing_version rejected_version confirmed_version"
+_MODULES = (
+    "hanging_version hangs_in_test failing_version fails_in_test rejected_version confirmed_version"
+)
 _OBSERVED = "broken_rule operations events runs answering_version"
 _STATUS = "version is_settled fault fault_version received received_version errors"
 
@@ -62,7 +64,7 @@ class Shared(ctypes.Structure):
         noise: The seed for the bits that a cut leaves.
         offset: Where in its image the next piece belongs.
         hanging_version: This module hangs when it runs; with `hangs_in_test`, in its test too.
-        failing_version: This one returns errors.
+        failing_version: This one returns errors; with `fails_in_test`, it fails its test too.
         rejected_version: The firmware rejects this one.
         confirmed_version: It confirms this one.
         broken_rule: A `Rule` that the agent has broken, or 0.

@@ -89,6 +89,7 @@ class Life:
         key_of: The key that has signed each version.
         keyring: The keys that the device must have in force.
         may_lose_journal: False where the manual says that a lost journal costs a key list.
+        has_lost_journal: In the present event.
     """
 
     def __init__(self, product: Product, firmware: ctypes.CDLL, seed: int) -> None:
@@ -131,6 +132,7 @@ class Life:
         self.device.hangs = 0
         self.device.starts = 0
         self.device.power_cuts = 0
+        self.has_lost_journal = False
         self._hang_limit = self.max_hangs
 
     @property
@@ -167,6 +169,7 @@ class Life:
         self.allowed.add(self.running)
 
     def expect_new_journal(self) -> None:
+        self.has_lost_journal = True
         self.floor = self.floor_in_slots
         self._last_report = (0, 0)
         self._hang_limit += self.max_hangs

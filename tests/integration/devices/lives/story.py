@@ -11,6 +11,7 @@ from tests.integration.devices.lives.life import (
     NONE,
     PRESSURE,
     BrokenProperty,
+    Fault,
     Life,
     Result,
     require,
@@ -25,6 +26,7 @@ _WEIGHTS = {
     update_events.send_flaky_image: 0.7,
     update_events.send_image_that_hangs_later: 0.7,
     update_events.replace_module_that_hangs: 0.5,
+    update_events.blame_last_module: 1,
     update_events.send_forbidden_images: 3,
     update_events.send_damaged_image: 0.7,
     update_events.send_image_to_failing_flash: 0.7,
@@ -102,6 +104,12 @@ def find_wrong_images(life: Life) -> None:
     for slot in life.random.sample(life.chip.slots, 2):
         life.device.program(slot, life.sign_next_image(is_wrong=True))
     life.device.start()
+    if life.fallback == NONE:  # the last is kept, and is tested again
+        for wait in (life.device.start, life.wait_an_hour, life.device.start):
+            wait()
+            life.settle()
+            life.require_fault(life.newest - 1, Fault.FAILED_SELFTEST)
+        update_events.overwrite_suspended_module(life)
 
 
 def work_with_released_agent(life: Life, inferences: int) -> int:

@@ -8,6 +8,7 @@ import struct
 from tests.integration.devices.lives import firmware_events
 from tests.integration.devices.lives.device import NO_MODULE, POWER_CUT, Action
 from tests.integration.devices.lives.life import (
+    MAX_SETTLING_TURNS,
     NONE,
     PRESSURE,
     Fault,
@@ -22,7 +23,7 @@ SENSOR_DEAD = -1001
 USUAL_TRIAL_INFERENCES = 10
 MAX_ERRORS = 3
 MIN_CHECKPOINT_BYTES = 2048
-CODE_ID_BYTES = 32  # the agent judges them with the header of weights
+WEIGHTS_HEAD_BYTES = 48  # struct tinymlaas_weights, which the agent judges with the header
 WRITE_BYTES = 512  # the agent's buffer
 
 
@@ -63,7 +64,7 @@ def interrupt_download(life: Life, image: bytes) -> int:
     life.settle()
     if life.shared.received_version in (0, life.newest):
         return life.shared.received
-    has_header = sent >= HEADER_BYTES + CODE_ID_BYTES * life.product.updatable
+    has_header = sent >= HEADER_BYTES + WEIGHTS_HEAD_BYTES * life.product.updatable
     require(result == POWER_CUT or not has_header, "a download that was replaced is resumed")
     return 0
 
@@ -238,8 +239,12 @@ def send_bad_image(life: Life) -> None:
         life.floor = life.running
     elif is_activated and (life.is_undisturbed or flaw != "hang in test"):
         life.floor = life.floor_in_slots = version
-    if life.running == NONE and life.device.find_image(image):
-        require(flaw not in ("wrong answer", "rejected"), "a dropped image stays in its slot")
+    is_kept = life.running == NONE and life.device.find_image(image)
+    if is_kept and flaw in ("wrong answer", "rejected"):
+        require(life.has_lost_journal, "a dropped image stays in its slot")
+        life.require_fault(version, Fault.REJECTED if flaw == "rejected" else Fault.FAILED_SELFTEST)
+        overwrite_suspended_module(life)
+    elif is_kept:
         mend_suspended_module(life, version)
     elif life.running == NONE and life.is_undisturbed:
         require(shared.fault not in (life.crash_fault, Fault.ERRORS), "the last module is erased")
@@ -276,6 +281,69 @@ def mend_suspended_module(life: Life, version: int) -> None:
     require(shared.version == version, "the last module gets no further try")
     require(shared.fault == Fault.NONE, "a module that works is reported as faulty")
     life.expect_update(version)
+
+
+def overwrite_suspended_module(life: Life) -> None:
+    """Send two good images. The first goes to the other slot."""
+    life.shared.operations_left = 0
+    for _ in range(2):
+        result = life.device.install(life.sign_next_image())
+        require(result == Result.OK, "a valid image is refused")
+        life.allowed.add(life.newest)
+        life.settle()
+        require(life.shared.version == life.newest, "a good update is lost")
+        life.expect_update(life.newest)
+
+
+def blame_module(life: Life, version: int) -> None:
+    """Have the firmware reject a module or spoil its self-test, until the device is at rest."""
+    shared = life.shared
+    shared.fails_in_test = life.random.randrange(2)
+    shared.failing_version = version if shared.fails_in_test else 0
+    shared.rejected_version = 0 if shared.fails_in_test else version
+    life.note(f"version {version} {'fails its test' if shared.fails_in_test else 'is rejected'}")
+    life.device.start()
+    life.settle()
+    require(shared.version != version, "a rejected or older module has returned")
+    life.require_fault(version, Fault.FAILED_SELFTEST if shared.fails_in_test else Fault.REJECTED)
+
+
+def blame_last_module(life: Life) -> None:
+    """A faulty firmware finds the module that has worked, and blames it. A mended one runs it."""
+    if life.product.updatable or life.running == NONE or life.former:
+        return
+    shared = life.shared
+    shared.operations_left = 0
+    if not firmware_events.write_firmware(life):
+        life.device.start()
+        return
+    for _ in range(life.random.randint(1, 3)):
+        blame_module(life, life.running)
+        require(life.device.find_image(life.image_of(life.running)), "the last module is erased")
+    if shared.rejected_version:
+        operations = shared.operations
+        life.wait_an_hour()
+        life.settle()
+        require(not shared.version, "a rejected module runs before the next start")
+        require(shared.operations == operations, "rest wears the flash")
+    if life.random.randrange(2):  # its replacement fares no better
+        require(
+            life.device.install(life.sign_next_image()) == Result.OK, "a valid image is refused"
+        )
+        life.allowed.add(life.newest)
+        shared.fails_in_test = shared.failing_version = 0
+        shared.rejected_version = life.newest
+        for _ in range(MAX_SETTLING_TURNS):  # but not so far that the former module runs
+            if shared.fault_version == life.newest:
+                break
+            infer_and_tick(life)
+        life.require_fault(life.newest, Fault.REJECTED)
+        life.floor = life.floor_in_slots = life.newest
+        blame_module(life, life.running)
+    shared.fails_in_test = shared.failing_version = shared.rejected_version = 0
+    life.device.start()
+    life.settle()
+    require(shared.version == life.running, "the last module gets no further try")
 
 
 def flip_bit(life: Life, content: bytes, places: range) -> bytes:
