@@ -212,7 +212,7 @@ class Actions:
         """
         if self._copies.is_late_report(heartbeat.task_id, heartbeat.worker):
             heartbeat = heartbeat.model_copy(update={"action": None, "task_id": None})
-        self._suspects.on_heartbeat(heartbeat.worker, now)
+        self._suspects.on_heartbeat(heartbeat, now)
         pool = self.pool(heartbeat.pool)
         pool.workers.on_heartbeat(heartbeat, now)
         if heartbeat.leaving:  # it stopped properly, so its task did not kill it

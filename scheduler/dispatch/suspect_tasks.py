@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStanding, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStanding, TaskStatus, WorkerStanding
 from tinymlaas.scheduler.dispatch.pools import Pool
 from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.worker_deaths import (
@@ -17,6 +17,7 @@ from tinymlaas.scheduler.dispatch.worker_deaths import (
     can_blame,
     explain,
     has_begun,
+    heartbeat_to_progress,
     is_guilty,
 )
 
@@ -53,8 +54,9 @@ class SuspectTasks:
         self._last_heartbeat = -math.inf  # time of the last heartbeat of any worker
         self._listening_since = 0.0  # since when heartbeats come without a gap
 
-    def on_heartbeat(self, worker: str, now: float) -> None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
         """Record that a worker is alive, so no task has killed it."""
+        worker = heartbeat.worker
         if now - self._last_heartbeat > self._seconds:
             self._listening_since = now
         self._last_heartbeat = now
@@ -62,8 +64,13 @@ class SuspectTasks:
         for action in self._sent_again.values():
             action.died.pop(worker, None)
         for action in self._held.values():
-            if now - action.suspected_at > _LATE_SECONDS:
-                action.begun.pop(worker, None)
+            if worker not in action.begun or now - action.suspected_at <= _LATE_SECONDS:
+                continue
+            if heartbeat.action == action.item.digest:
+                # It keeps its place, by which `TaskCopies` knows who began first.
+                action.begun[worker] = heartbeat_to_progress(heartbeat)
+            else:
+                del action.begun[worker]
 
     def on_worker_stopped(self, worker: str) -> None:
         """Record that a worker has stopped properly, so its silence does not mean death."""

@@ -7,6 +7,7 @@ import pytest
 from tests.unit.scheduler.test_outages import slow, wait
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 
 
 @pytest.fixture
@@ -34,6 +35,22 @@ def test_the_later_of_two_copies_is_stopped(world: World) -> None:
     assert list_busy(world) == ["cc-0"]
     assert len(world.started) == 2
     assert world.meter.counts["doubled"] == 1
+
+
+def test_the_later_copy_is_stopped_while_their_task_is_suspect(world: World) -> None:
+    deliver_again(world)
+    task = world.workers[0].task
+    third_delivery = TaskEnd(
+        task_id=task.task_id,
+        action=task.action,
+        pool="cc",
+        worker="cc-2",
+        status=TaskStatus.SUSPECT,
+    )
+    world.core.on_task_ended(third_delivery)
+    world.now += 2
+    wait(world, 5)
+    assert list_busy(world) == ["cc-0"]
 
 
 def test_a_copy_that_outlives_its_job_is_stopped(world: World) -> None:
