@@ -66,6 +66,7 @@ class Client:
         self._request = b""
         self._cancellation = b""
         self._cancellation_acked_at = math.inf
+        self._first_end_at = math.inf
         self._last_state = ""
         self._stored_state = ""
         self._releases: set[str] = set()
@@ -271,7 +272,7 @@ class Client:
         if event.get("retryafter") is not None:
             if event["id"] not in self._refusal_ids:  # any event may be repeated
                 self._refusal_ids.add(event["id"])
-                self._on_refusal(event["retryafter"])
+                self._on_refusal(event)
             return False
         self._world.note(f"client: {self.job.tenant}/{name} is {end['state']}")
         if event["id"] in self.ends:
@@ -287,6 +288,7 @@ class Client:
         is_refused = end["state"] in ("cancelled", "rejected")
         assert is_refused or not is_too_late, f"{name} has lost its cancellation"
         self.ends[event["id"]] = event
+        self._first_end_at = min(self._first_end_at, self._world.now)
         assert len(self.ends) <= self._sendings, f"{name} has more results than sendings"
         self._last_state = end["state"]
         self._stop_waiting()
@@ -301,18 +303,25 @@ class Client:
         self.is_waiting = False
         self._world.waiting.pop(self, None)
 
-    def _on_refusal(self, retry_seconds: int) -> None:
-        """Send the job again after a pause, unless that is long or the job is no longer wanted."""
+    def _on_refusal(self, event: Event) -> None:
+        """Send the job again after a pause, unless that is long or the job is no longer wanted.
+
+        A refusal is judged by when its request reached the scheduler, with which its id ends. That
+        scheduler may be cut off from the broker for long, while its successor does the job.
+        """
         world = self._world
         world.note(f"client: {self.job.job_id} is refused")
-        assert not self.ends, f"{self.job.job_id} is refused after it has ended"
-        others = world.properties.list_recently_admitted() - {self}
+        age = world.read_monotonic_clock() - float(event["id"].rpartition("-")[2])
+        had_ended = self._first_end_at < world.now - age
+        assert not had_ended, f"{self.job.job_id} is refused after it has ended"
+        others = world.properties.list_recently_admitted(age) - {self}
         own = sum(other.job.tenant == self.job.tenant for other in others)
         is_full = own >= world.policy.waiting or len(others) >= world.policy.total
         is_over_quota = world.properties.has_used_quota(self.job.tenant, others)
         assert is_full or is_over_quota, f"{self.job.job_id} is refused although there is room"
         self.refusals += 1
-        if self.is_waiting and self.cancelled_at == math.inf and retry_seconds < _PATIENCE_SECONDS:
+        is_wanted = self.is_waiting and self.cancelled_at == math.inf
+        if is_wanted and event["retryafter"] < _PATIENCE_SECONDS:
             self._steps.append((world.now + _BUSY_PAUSE_SECONDS, self._send_anew))
             self._steps.sort(key=lambda step: step[0])
             world.after(_BUSY_PAUSE_SECONDS, self._take_step)

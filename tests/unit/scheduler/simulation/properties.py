@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -74,7 +74,7 @@ class Properties:
         self._reported_tasks: set[tuple[str, str]] = set()  # each with its worker
         self._paused: set[str] = set()
         self._pauses: Counter[str] = Counter()
-        self._admitted_before: deque[set[Client]] = deque(maxlen=int(_RECOVERY_SECONDS))
+        self._admitted_before: list[set[Client]] = []  # for each second
 
     @property
     def is_calm(self) -> bool:
@@ -179,10 +179,10 @@ class Properties:
             for fault in (*recent, *present)
         )
 
-    def list_recently_admitted(self) -> set[Client]:
-        """Return the clients whose jobs a scheduler may have counted when it refused another."""
-        seconds = 2 if self.is_calm else len(self._admitted_before)
-        return self._world.admitted.union(*list(self._admitted_before)[-seconds:])
+    def list_recently_admitted(self, age: float) -> set[Client]:
+        """Return the clients whose jobs a scheduler may have counted since `age` seconds ago."""
+        seconds = int(age + (2 if self.is_calm else _RECOVERY_SECONDS))
+        return self._world.admitted.union(*self._admitted_before[-seconds:])
 
     def has_used_quota(self, tenant: str, admitted: set[Client]) -> bool:
         """Return whether a tenant's finished and `admitted` jobs reach its monthly limit."""

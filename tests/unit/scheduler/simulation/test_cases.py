@@ -165,6 +165,14 @@ def test_a_refusal_that_is_repeated_after_the_result_has_its_first_id() -> None:
     assert list_states(world, refused_job) == ["done"]
 
 
+def test_a_former_leaders_late_refusal_leaves_the_result_alone() -> None:
+    refused_job = replace(SHORT_JOB, at=8, job_id="refused", model="m1")
+    cut = Fault(7, math.inf, Kind.NO_REQUESTS, "scheduler-0", "broker")
+    world = play([replace(LONG_JOB, seconds=10), refused_job], [cut], policy={"waiting": 1})
+    assert list_states(world, refused_job) == ["done"]
+    assert world.clients["a", "refused"].refusals == 1
+
+
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
     job = replace(
         SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
