@@ -251,7 +251,9 @@ class Client:
         is_known = standing["state"] is not None or self._stored_state
         assert is_known or not (self.awaits_state and is_admitted), f"{self.job.job_id} is unknown"
         self.awaits_state = False
-        if is_admitted and (cause := self._world.properties.find_cause_of_waiting(self)):
+        # A request that its cancellation has overtaken becomes a job only once its record is read.
+        is_job = is_admitted and (standing["state"] is not None or self.cancelled_at == math.inf)
+        if is_job and (cause := self._world.properties.find_cause_of_waiting(self)):
             reasons = " ".join(standing.get("waits_for") or ())
             assert re.search(cause, reasons), f"{self.job.job_id} does not say why: {reasons!r}"
 

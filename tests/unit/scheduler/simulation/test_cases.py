@@ -173,6 +173,14 @@ def test_a_former_leaders_late_refusal_leaves_the_result_alone() -> None:
     assert world.clients["a", "refused"].refusals == 1
 
 
+def test_jobs_name_the_store_and_an_early_cancellation_outlasts_its_outage() -> None:
+    waiting_job = replace(SHORT_JOB, at=8, query_at=60)
+    cancelled_job = replace(waiting_job, job_id="cancelled", request_delay=1)
+    world = play([waiting_job, cancelled_job], [Fault(6, 60, Kind.NO_ANSWERS, EVERYBODY, "store")])
+    assert list_states(world, waiting_job) == ["done"]
+    assert list_states(world, cancelled_job) == ["cancelled"]
+
+
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
     job = replace(
         SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
