@@ -42,7 +42,9 @@ NN_ALWAYS_INLINE float32x4_t nn_exp_negative4(float32x4_t x) {
 
 NN_ALWAYS_INLINE float nn_add_lanes(float32x4_t x) {
   float lanes[4];
+  NN_BARRIER(); /* gcc 12 sees only the first lane of a vector's load or store */
   vstrwq_f32(lanes, x);
+  NN_BARRIER();
   return (lanes[0] + lanes[1]) + (lanes[2] + lanes[3]);
 }
 

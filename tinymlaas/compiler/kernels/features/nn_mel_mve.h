@@ -1,5 +1,7 @@
 /* The steps around a float FFT with Helium. Each lane computes what plain C does, in its order.
-   Plain C takes the numbers that fill no vector, or all of them in a build without Helium. */
+   Plain C takes the numbers that fill no vector, or all of them in a build without Helium.
+   gcc 12 takes a vector's load or store for that of its first lane, and may move the accesses of
+   other lanes across it. So a barrier stands wherever plain C and vectors share numbers. */
 #include "nn_fft_mve.h"
 
 #ifdef NN_FFT_MVE
@@ -26,10 +28,13 @@ NN_ALWAYS_INLINE float32x4_t nn_mel_log4(float32x4_t energy) {
   const int32x4_t whole = vshrq_n_s32(vsubq_n_s32(bits, 0x3F3504F3), 23);
   const float32x4_t rest = vreinterpretq_f32_s32(vsubq_s32(bits, vshlq_n_s32(whole, 23)));
   float above[4], below[4];
+  NN_BARRIER();
   vstrwq_f32(above, vsubq_n_f32(rest, 1.0f));
   vstrwq_f32(below, vaddq_n_f32(rest, 1.0f));
+  NN_BARRIER();
   NN_UNROLL_4
   for (int32_t i = 0; i < 4; i++) above[i] /= below[i];
+  NN_BARRIER();
   const float32x4_t z = vldrwq_f32(above), square = vmulq_f32(z, z);
   float32x4_t sum = vaddq_n_f32(vmulq_n_f32(square, 0.412198573f), 0.577078044f);
   sum = vaddq_n_f32(vmulq_f32(sum, square), 0.961796701f);
@@ -55,6 +60,7 @@ NN_ALWAYS_INLINE void nn_mel_read(const int16_t *frame, float *x, int32_t count,
     if (emphasis > 0.0f) y -= emphasis * (float)frame[i - 1];
     x[i] = window ? y * window[i] : y;
   }
+  NN_BARRIER();
 }
 
 /* x = (x - mean) * factor */
@@ -65,6 +71,7 @@ NN_ALWAYS_INLINE void nn_mel_normalise(float *x, int32_t count, float mean, floa
     vstrwq_f32(x + i, vmulq_n_f32(vsubq_n_f32(vldrwq_f32(x + i), mean), factor));
 #endif
   for (; i < count; i++) x[i] = (x[i] - mean) * factor;
+  NN_BARRIER();
 }
 
 /* Applies Kaldi's pre-emphasis within a frame, unless it is 0, and then the window. */
@@ -74,6 +81,7 @@ NN_ALWAYS_INLINE void nn_mel_window(float *x, int32_t count, float emphasis, con
     float32x4_t y = vldrwq_f32(x + count - 4);
     if (emphasis > 0.0f) y = vsubq_f32(y, vmulq_n_f32(vldrwq_f32(x + count - 5), emphasis));
     vstrwq_f32(x + count - 4, vmulq_f32(y, vldrwq_f32(window + count - 4)));
+    NN_BARRIER();
   }
 #endif
   for (int32_t i = count - 1; i >= 0; i--) x[i] = (x[i] - x[i ? i - 1 : 0] * emphasis) * window[i];
@@ -104,6 +112,7 @@ NN_ALWAYS_INLINE void nn_mel_filter(const float *energies, float *to, int32_t ba
       sum = vaddq_f32(sum, vmulq_f32(x, vldrwq_f32(weight)));
     }
     vstrwq_p_f32(to, sum, vctp32q((uint32_t)bands));
+    NN_BARRIER();
 #else
     for (int32_t b = 0; b < 4 && b < bands; b++) {
       to[b] = offset;
@@ -127,6 +136,7 @@ NN_ALWAYS_INLINE void nn_mel_logs(const float *from, float *to, int32_t count, f
     const float level = nn_float_log2(*from++ + offset) + gain;
     *to++ = level < least ? least : level;
   }
+  NN_BARRIER();
 }
 
 /* The products of x with four interleaved rows. */
@@ -135,7 +145,9 @@ NN_ALWAYS_INLINE void nn_mel_dot4(const float *x, const float *rows, int32_t cou
   float32x4_t sum = vdupq_n_f32(0.0f);
   for (int32_t i = 0; i < count; i++, rows += 4)
     sum = vaddq_f32(sum, vmulq_n_f32(vldrwq_f32(rows), x[i]));
+  NN_BARRIER();
   vstrwq_f32(sums, sum);
+  NN_BARRIER();
 #else
   for (int32_t k = 0; k < 4; k++) {
     sums[k] = 0.0f;
