@@ -1,0 +1,603 @@
+"""The models of the sweep. A series is one kind of layer, which can be written in any size."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from typing import NamedTuple
+from unittest import mock
+
+import numpy as np
+from onnx import TensorProto, helper
+
+import tinymlaas
+from tests.integration.compiler.test_front_ends import end_of
+from tests.support.random_trees import Ensembles
+from tests.unit.compiler import rounded_networks
+from tests.unit.compiler.banded_models import draw_banded
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.operators.networks import KIND
+from tests.unit.compiler.operators.options import FullyConnectedOptions, SoftmaxOptions
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
+from tests.unit.project.project import ROOT
+from tinymlaas.compiler.layers import ExternalCallLayer
+from tinymlaas.compiler.layers.history import HistoryLayer
+from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
+from tinymlaas.compiler.pipeline import to_decomposed_graph, to_graph, to_program
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.front_ends.image_front_end import image_front_end
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import inspect
+from tinymlaas.samples.features.extraction import Extractor
+from tinymlaas.samples.features.image import preprocess
+
+# The benchmarks are scripts, which import each other by their bare names.
+with mock.patch.object(sys, "path", [*sys.path, str(ROOT / "benchmarks")]):
+    from layer_cases import OF_POSITIVES, WRITERS, Layers
+
+Tensors = Sequence[np.ndarray]
+INFERENCES = 2
+"""Of each module, one after the other."""
+_FLOAT_TOLERANCE = 1e-4  # of the largest output
+_INTEGERS = ("int8", "int16")
+_USUAL_TYPES = (*_INTEGERS, "float32")
+
+
+class Sides(NamedTuple):
+    """The sizes of a layer. Each series uses those that it has."""
+
+    height: int
+    width: int
+    # Of the input: channels, taps or the length of a row.
+    depth: int
+    # Of the output: channels or units. Some series take it as the length of their window.
+    count: int
+
+
+@dataclass(frozen=True, eq=False)
+class Example:
+    """Inputs for each inference, and the reference's outputs.
+
+    An integer output may be off by `steps`, and a float by `_FLOAT_TOLERANCE`.
+    """
+
+    inputs: Sequence[Tensors]
+    outputs: Sequence[Tensors]
+    steps: int = 0
+
+    def find_difference(self, outputs: Sequence[Tensors]) -> str:
+        """Return how a module's `outputs` are wrong; nothing if they are right."""
+        for inference, pair in enumerate(zip(outputs, self.outputs, strict=True)):
+            for actual, expected in zip(*pair, strict=True):
+                distance = abs(actual.astype(float).ravel() - expected.ravel())
+                is_float = expected.dtype.kind == "f"
+                tolerance = (
+                    _FLOAT_TOLERANCE * max(abs(expected).max(), 1) if is_float else self.steps
+                )
+                if (wrong := np.flatnonzero(~(distance <= tolerance))).size:
+                    index = wrong[0]
+                    return (
+                        f"inference {inference}: {wrong.size} of {distance.size} elements differ; "
+                        f"element {index} is {actual.flat[index]}, not {expected.flat[index]}"
+                    )
+        return ""
+
+
+class ModelFile:
+    """A TFLite or ONNX file, whose reference is TFLM, LiteRT or onnxruntime."""
+
+    def __init__(self, data: bytes, *, positive_inputs: bool = False) -> None:
+        self._inspection = inspect(data, "model")
+        self._positive_inputs = positive_inputs
+
+    def lower(self, switches: Switches) -> Program:
+        model = self._inspection
+        if model.format is ModelFormat.ONNX:
+            graph = to_decomposed_graph(model.model, switches)
+        else:
+            graph = to_graph(model.model, model.format, switches)
+        return to_program(graph, switches, model.summary)
+
+    @cached_property
+    def example(self) -> Example:
+        model = self._inspection
+        rng = np.random.default_rng(0)
+        reference = open_reference(model.model, model.format, model.summary.dtype)
+        inputs = [
+            [
+                _draw_input(rng, spec, positive=self._positive_inputs)
+                for spec in model.summary.inputs
+            ]
+            for _ in range(INFERENCES)
+        ]
+        return Example(inputs, [*map(reference.run, inputs)], steps=int(not reference.exact))
+
+
+@dataclass(frozen=True, eq=False)
+class HandMadeProgram:
+    """A program with a layer that no model file becomes. `compute` is its reference."""
+
+    program: Program
+    compute: Callable[[np.ndarray], np.ndarray]
+    """Takes the inputs of all inferences, stacked, and returns their outputs."""
+
+    def lower(self, switches: Switches) -> Program:
+        return self.program
+
+    @cached_property
+    def example(self) -> Example:
+        (number,) = self.program.inputs
+        rng = np.random.default_rng(0)
+        inputs = np.stack(
+            [_draw_input(rng, self.program.values[number]) for _ in range(INFERENCES)]
+        )
+        return Example(inputs[:, None], np.asarray(self.compute(inputs))[:, None])
+
+
+Specimen = ModelFile | HandMadeProgram
+
+
+@dataclass(frozen=True, eq=False)
+class Series:
+    """A kind of layer. Its `long_sides` are also tried at the limits of instructions."""
+
+    name: str
+    write: Callable[[Sides], Specimen]
+    long_sides: Sequence[str] = ("depth",)
+
+
+def _draw_input(
+    rng: np.random.Generator, tensor: TensorSpec | Value, *, positive: bool = False
+) -> np.ndarray:
+    dtype = np.dtype(tensor.dtype.value)
+    if dtype.kind == "f":
+        return rng.uniform(0.05 if positive else -2, 2, tensor.shape).astype(dtype)
+    limits = np.iinfo(dtype)
+    return rng.integers(1 if positive else limits.min, limits.max + 1, tensor.shape).astype(dtype)
+
+
+# Layers of TFLite. Each function adds its layer to a graph, and returns the result.
+
+
+def _image(graph: Layers, sides: Sides):
+    return graph.input(1, sides.height, sides.width, sides.depth)
+
+
+def _convolution(window, stride, graph: Layers, sides: Sides, **how):
+    return graph.conv(_image(graph, sides), sides.count, window, stride, sides.count % 2, **how)
+
+
+def _depthwise(window, stride, graph: Layers, sides: Sides):
+    return graph.conv(_image(graph, sides), None, window, stride, sides.count % 2)
+
+
+def _long_depthwise(graph: Layers, sides: Sides):
+    x = graph.input(1, 1, sides.count + sides.width, sides.depth)
+    return graph.conv(x, None, (1, sides.count), same=False)
+
+
+def _grouped(graph: Layers, sides: Sides):
+    x = graph.input(1, sides.height, sides.width, 2 * sides.depth)
+    return graph.grouped(x, 2 * sides.count, 2, (1 + sides.height % 2 * 2,) * 2)
+
+
+def _transposed(graph: Layers, sides: Sides):
+    return graph.upsample(_image(graph, sides), sides.count, 2 + sides.height % 2 * 2)
+
+
+def _dense(graph: Layers, sides: Sides):
+    return graph.dense(graph.input(1, sides.depth), sides.count, sides.width % 2)
+
+
+def _deep_dense(graph: Layers, sides: Sides):
+    return graph.dense(graph.input(1, 32 + sides.depth), sides.count, sides.width % 2)
+
+
+def _dense_rows(graph: Layers, sides: Sides):
+    return graph.dense(graph.input(sides.width, sides.depth), sides.count, sides.height % 2)
+
+
+def _product(graph: Layers, sides: Sides, *, turned: bool):
+    shape = (sides.count, sides.depth) if turned else (sides.depth, sides.count)
+    left = graph.input(1, sides.width, sides.depth)
+    return graph.matmul(left, graph.input(1, *shape), turned=turned)
+
+
+def _lstm(graph: Layers, sides: Sides):
+    return graph.lstm(graph.input(1, sides.height, sides.depth), sides.count)
+
+
+def _svdf(graph: Layers, sides: Sides):
+    return graph.svdf(graph.input(1, sides.depth), sides.count, sides.width)
+
+
+def _long_pool(kind: str, graph: Layers, sides: Sides):
+    return graph.pool(graph.input(1, 2, 2 * sides.count, sides.depth), (1, sides.count), kind)
+
+
+def _softmax(graph: Layers, sides: Sides):
+    return graph.softmax(graph.input(sides.height, sides.depth))
+
+
+def _flat(name: str, graph: Layers, sides: Sides):
+    """Write a layer of the benchmarks with just `depth` elements."""
+    return WRITERS[name](graph, 1, 1, sides.depth).result
+
+
+def _of_image(name: str, graph: Layers, sides: Sides):
+    """Write a layer of the benchmarks."""
+    return WRITERS[name](graph, sides.height, sides.width, sides.depth).result
+
+
+def _standardise(graph: Layers, sides: Sides):
+    x = graph.input(1, sides.height, sides.depth)
+    centred = graph.binary("SUB", x, graph.mean(x, 2, keep=True))
+    variance = graph.mean(graph.binary("MUL", centred, centred), 2, keep=True)
+    factor = graph.function("RSQRT", graph.binary("ADD", variance, 0.1))
+    return graph.binary("MUL", centred, factor)
+
+
+def _quantise(graph: Layers, sides: Sides):
+    return graph.converted("QUANTIZE", graph.input(1, sides.depth), "int8")
+
+
+def _tflite(
+    name: str, add_layer: Callable, dtypes: Sequence[str], long_sides: str = "depth"
+) -> Iterator[Series]:
+    def write(dtype: str, sides: Sides) -> ModelFile:
+        graph = Layers(np.random.default_rng(sides), dtype)
+        data = graph.file(add_layer(graph, sides))
+        return ModelFile(data, positive_inputs=name in OF_POSITIVES)
+
+    for dtype in dtypes:
+        yield Series(f"{name} {dtype}", partial(write, dtype), long_sides.split())
+
+
+def _weighted_layers() -> Iterator[Series]:
+    all_sides = "depth count width"
+    for window, stride in (((1, 1), 1), ((3, 3), 1), ((3, 3), 2), ((1, 5), 1)):
+        name = f"CONV_2D {window[0]}x{window[1]}/{stride}"
+        yield from _tflite(name, partial(_convolution, window, stride), _USUAL_TYPES, all_sides)
+    dilated = partial(_convolution, (2, 3), 1, dilation=2)
+    yield from _tflite("CONV_2D dilated", dilated, _USUAL_TYPES, all_sides)
+    yield from _tflite("CONV_2D 3x3/1", partial(_convolution, (3, 3), 1), ["uint8"])
+    yield from _tflite("CONV_2D groups", _grouped, _USUAL_TYPES, "depth count")
+    for window, stride in (((3, 3), 1), ((3, 3), 2), ((5, 5), 1), ((1, 3), 1), ((3, 1), 1)):
+        name = f"DEPTHWISE_CONV_2D {window[0]}x{window[1]}/{stride}"
+        yield from _tflite(name, partial(_depthwise, window, stride), _USUAL_TYPES, "depth width")
+    yield from _tflite("DEPTHWISE_CONV_2D 1-D", _long_depthwise, _USUAL_TYPES, "count")
+    yield from _tflite("TRANSPOSE_CONV", _transposed, _INTEGERS, "depth count")
+    yield from _tflite("FULLY_CONNECTED", _dense, _USUAL_TYPES, "depth count")
+    yield from _tflite("FULLY_CONNECTED deep", _deep_dense, ["int8"], "depth count")
+    yield from _tflite("FULLY_CONNECTED rows", _dense_rows, _USUAL_TYPES, all_sides)
+    yield from _tflite("BATCH_MATMUL", partial(_product, turned=False), _USUAL_TYPES, all_sides)
+    turned = partial(_product, turned=True)
+    yield from _tflite("BATCH_MATMUL turned", turned, _USUAL_TYPES, all_sides)
+    yield from _tflite("LSTM", _lstm, ["int8"])
+    yield from _tflite("SVDF", _svdf, ["int8"], all_sides)
+
+
+# Layers of the benchmarks, by their names there.
+_FLAT_LAYERS = {
+    "ADD": _USUAL_TYPES,
+    "MUL": _USUAL_TYPES,
+    "DIV": ["float32"],
+    "LOGISTIC": _USUAL_TYPES,
+    "TANH": _USUAL_TYPES,
+    "LEAKY_RELU": ["int16", "float32"],
+    "HARD_SWISH": ["float32"],
+    "EXP": ["float32"],
+    "SQRT": ["float32"],
+    "QUANTIZE": _INTEGERS,
+    "DEQUANTIZE": _INTEGERS,
+    "CAST": ["float32"],
+}
+_IMAGE_LAYERS = {
+    "MAX_POOL_2D 2x2/2": _USUAL_TYPES,
+    "MAX_POOL_2D 3x3/2": _USUAL_TYPES,
+    "AVERAGE_POOL_2D 3x3": (*_USUAL_TYPES, "uint8"),
+    "AVERAGE_POOL_2D global": _USUAL_TYPES,
+    "MEAN of pixels": _USUAL_TYPES,
+    "MEAN of rows": ["int8"],
+    "SUM of channels": ["int8", "float32"],
+    "RESIZE_BILINEAR": ["int8"],
+    "RESIZE_NEAREST_NEIGHBOR": ["int8"],
+    "ADD": ["int8"],
+    "SUB": ["int8"],
+    "SQUARED_DIFFERENCE": ["int8"],
+    "ADD by channel": ["int8", "float32"],
+    "MUL by channel": ["int8", "float32"],
+    "SUB by pixel": ["int8", "float32"],
+    "MUL by pixel": ["int8"],
+    "ADD to each row": ["int8"],
+    "MAXIMUM": ["int8"],
+    "PRELU": ["int8", "float32"],
+    "HARD_SWISH": ["int8"],
+    "CONCATENATION": ["int8"],
+    "PAD": _USUAL_TYPES,
+    "STRIDED_SLICE": ["int8"],
+    "TRANSPOSE": _USUAL_TYPES,
+    "GATHER": ["int8"],
+    "ARG_MAX": ["int8", "float32"],
+    "REDUCE_MAX": ["int8"],
+    "SELECT_V2 by GREATER": ["int8"],
+    "L2_NORMALIZATION": ["int8"],
+    "LOG_SOFTMAX": ["int8"],
+}
+
+
+def _softmax_int8(sides: Sides) -> ModelFile:
+    """With a smaller scale, TFLM would abort on long rows: it takes only sums below 512."""
+    model = Model()
+    shape = (sides.height, sides.depth)
+    x = model.input(T(shape, "int8", 0.1, 3))
+    shares = T(shape, "int8", 1 / 256, -128)
+    model.outputs.append(model.op("SOFTMAX", (x,), shares, SoftmaxOptions(1.0)))
+    return ModelFile(model.to_bytes())
+
+
+def _prelu_with_constant_slopes(sides: Sides) -> ModelFile:
+    model = Model()
+    shape = (1, sides.height, sides.width, sides.depth)
+    slopes = np.random.default_rng(sides).integers(-127, 128, (1, 1, sides.depth))
+    operands = model.input(T(shape, *KIND)), model.add(T(slopes.shape, "int8", 0.003, 0, slopes))
+    model.outputs.append(model.op("PRELU", operands, T(shape, "int8", 0.7 * KIND[1], -60)))
+    return ModelFile(model.to_bytes())
+
+
+def _dense_of_int8_weights(weights: np.ndarray, rows: int, *kind) -> ModelFile:
+    model = Model()
+    count, depth = weights.shape
+    x = model.input(T((rows, depth), *kind))
+    operands = x, model.add(T(weights.shape, "int8", 0.003, 0, weights)), -1
+    result = T((rows, count), *kind)
+    model.outputs.append(model.op("FULLY_CONNECTED", operands, result, FullyConnectedOptions(0)))
+    return ModelFile(model.to_bytes())
+
+
+def _dynamic_range(sides: Sides) -> ModelFile:
+    weights = np.random.default_rng(sides).integers(-127, 128, (sides.count, sides.depth))
+    return _dense_of_int8_weights(weights, sides.height, "float32")
+
+
+def _draw_bands(sides: Sides, channels: int) -> np.ndarray:
+    return draw_banded(np.random.default_rng(sides), channels, 12 * (sides.depth + 4), sides.depth)
+
+
+def _banded_int8(sides: Sides) -> ModelFile:
+    return _dense_of_int8_weights(np.rint(127 * _draw_bands(sides, 16)), 1, *KIND)
+
+
+def _computed_weights(sides: Sides) -> ModelFile:
+    model = Model()
+    operands = (
+        model.input(T((sides.height, sides.depth), *KIND)),
+        model.input(T((sides.count, sides.depth), "int8", 0.002, 0)),
+        model.add(T((sides.count,), "int32", 0.002 * KIND[1], 0, np.arange(sides.count))),
+    )
+    result = T((sides.height, sides.count), *KIND)
+    model.outputs.append(model.op("FULLY_CONNECTED", operands, result, FullyConnectedOptions(0)))
+    return ModelFile(model.to_bytes())
+
+
+def _other_tflite_layers() -> Iterator[Series]:
+    for name, dtypes in _FLAT_LAYERS.items():
+        yield from _tflite(name, partial(_flat, name), dtypes)
+    for name, dtypes in _IMAGE_LAYERS.items():
+        yield from _tflite(f"{name} of an image", partial(_of_image, name), dtypes, "depth width")
+    for kind in ("MAX", "AVERAGE"):
+        yield from _tflite(f"{kind}_POOL_2D 1-D", partial(_long_pool, kind), ["int8"], "count")
+    yield from _tflite("SOFTMAX", _softmax, ["int16", "float32"])
+    yield Series("SOFTMAX int8", _softmax_int8)
+    yield from _tflite("QUANTIZE", _quantise, ["float32"])
+    yield from _tflite("layer normalisation", _standardise, ["int8"])
+    yield Series("PRELU with constant slopes", _prelu_with_constant_slopes, ("depth", "width"))
+    yield Series("dynamic range", _dynamic_range)
+    yield Series("banded int8", _banded_int8, ())
+    yield Series("computed weights", _computed_weights)
+    yield Series("detection", lambda n: ModelFile(detector("float32", max_detections=n.depth)), ())
+
+
+# Layers of ONNX.
+
+
+def _banded_floats(sides: Sides) -> bytes:
+    bands = _draw_bands(sides, 160)
+    net = Net(1, bands.shape[1])
+    return net.model(net("MatMul", "x", bands.T))
+
+
+def _recurrent(kind: str, sides: Sides) -> bytes:
+    return rounded_networks.recurrent(kind, sides.depth, sides.count)
+
+
+def _rounded_dense(sides: Sides) -> bytes:
+    dense = rounded_networks.dense(16 + sides.depth, 16 + sides.count)
+    return rounded_networks.with_int8_weights(dense)
+
+
+def _rounded_lstm(sides: Sides) -> bytes:
+    lstm = rounded_networks.recurrent("LSTM", 16 + sides.depth, 8 + sides.count)
+    return rounded_networks.with_int8_weights(lstm)
+
+
+def _layer_norm(sides: Sides) -> bytes:
+    net = Net(sides.height, sides.depth)
+    return net.model(net("LayerNormalization", "x", *net.weights(2, sides.depth)))
+
+
+def _distances(sides: Sides) -> bytes:
+    net = Net(1, sides.depth)
+    differences = net("Sub", "x", net.weights(sides.count, 1, sides.depth))
+    return net.model(net("ReduceSum", net("Abs", differences), [-1], keepdims=0))
+
+
+def _svm(sides: Sides) -> bytes:
+    rng = np.random.default_rng(sides)
+    node = helper.make_node(
+        "SVMRegressor",
+        ["x"],
+        ["y"],
+        domain="ai.onnx.ml",
+        kernel_type="RBF",
+        kernel_params=[0.5 / sides.depth, 0.0, 3.0],
+        n_supports=sides.count,
+        support_vectors=rng.normal(size=sides.count * sides.depth).tolist(),
+        coefficients=rng.normal(size=sides.count).tolist(),
+        rho=[0.1],
+    )
+    x = helper.make_tensor_value_info("x", TensorProto.FLOAT, [1, sides.depth])
+    y = helper.make_tensor_value_info("y", TensorProto.FLOAT, [1, 1])
+    opsets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
+    graph = helper.make_graph([node], "svm", [x], [y])
+    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
+
+
+def _trees(sides: Sides) -> bytes:
+    """The multiples of 15 are the seeds for which onnxruntime has the types and operators."""
+    return Ensembles(15 * sides.depth, 1).model.SerializeToString()
+
+
+def _spectrum(sides: Sides) -> bytes:
+    length = 4 + 2 * sides.depth
+    net = Net(1, length + 2, 1)
+    spectrum = net("STFT", "x", np.int64(2), np.hanning(length), np.int64(length), onesided=1)
+    return net.model(spectrum)
+
+
+def _filter_bank(sides: Sides) -> bytes:
+    net = Net(1, 64, 1)
+    spectrum = net("STFT", "x", np.int64(8), np.hanning(64), np.int64(64), onesided=1)
+    power = net("ReduceSum", net("Mul", spectrum, spectrum), np.array([-1]), keepdims=0)
+    middles = np.linspace(0, 32, 8 + sides.depth)[:, None]
+    filters = np.maximum(1 - abs(np.arange(33) - middles) / 2, 0)
+    return net.model(net("MatMul", power, filters.T))
+
+
+def _assignments(sides: Sides) -> bytes:
+    """Assign to a constant row, and to one that the input chooses."""
+    net = Net(4, sides.depth)
+    row = net("Relu", net("Slice", "x", [0], [1], [0]))
+    position = net("Cast", net("Slice", row, [0], [1], [1]), to=TensorProto.INT64)
+    return net.model(net("ScatterND", net("ScatterND", "x", [[2]], row), position, row))
+
+
+def _top(sides: Sides) -> bytes:
+    net = Net(sides.height, sides.depth)
+    return net.model(*net("TopK", "x", [min(sides.depth, sides.count)], results=2))
+
+
+def _suppression(sides: Sides) -> bytes:
+    """No box is suppressed, so that onnxruntime's result has the module's fixed shape."""
+    net = Net(1, sides.depth, 4)
+    net.inputs["scores"] = (1, 1, sides.depth)
+    return net.model(net("NonMaxSuppression", "x", "scores", [min(sides.depth, 3)], [1.0], [-9.0]))
+
+
+def _copy(sides: Sides) -> bytes:
+    net = Net(1, sides.depth)
+    return net.model(net("Flatten", "x"))
+
+
+def _onnx(name: str, write: Callable[[Sides], bytes], long_sides: str = "") -> Series:
+    return Series(name, lambda sides: ModelFile(write(sides)), long_sides.split())
+
+
+def _onnx_layers() -> Iterator[Series]:
+    yield _onnx("banded float32", _banded_floats)
+    yield _onnx("LSTM float32", partial(_recurrent, "LSTM"), "depth")
+    yield _onnx("GRU float32", partial(_recurrent, "GRU"), "depth")
+    yield _onnx("dense with int8 weights", _rounded_dense, "depth count")
+    yield _onnx("LSTM with int8 weights", _rounded_lstm, "depth")
+    yield _onnx("LayerNormalization", _layer_norm, "depth")
+    yield _onnx("distances", _distances, "depth count")
+    yield _onnx("SVM", _svm, "depth count")
+    yield _onnx("trees", _trees)
+    yield _onnx("spectrum", _spectrum)
+    yield _onnx("filter bank", _filter_bank)
+    yield _onnx("assignments", _assignments)
+    yield _onnx("TopK", _top)
+    yield _onnx("NonMaxSuppression", _suppression)
+    yield _onnx("copy", _copy)
+
+
+# Layers that no model file becomes.
+
+
+def _only_front_end(front_end) -> Program:
+    features = Value("features", front_end.feeds.shape, front_end.feeds.dtype)
+    return prepend_feature_extraction(Program({0: features}, (), (0,), (0,)), front_end)
+
+
+_MFCC = {"kind": "mfcc", "like": "kaldi", "coefficients": 4}
+_MICRO = {"kind": "micro", "high": 3800}
+
+
+def _signal(kind: dict, sides: Sides, *, fpu: bool = True) -> HandMadeProgram:
+    keys = kind | {"sample_rate": 8000, "hop": 20}
+    keys |= {"window": 24 + sides.width, "bands": 4 + sides.depth}
+    front_end = end_of(keys, 2, ("float32", None), fpu=fpu)
+
+    def extract(clips: np.ndarray) -> list[np.ndarray]:
+        return [Extractor(front_end)([clip])[0] for clip in clips]
+
+    return HandMadeProgram(_only_front_end(front_end), extract)
+
+
+def _camera(sides: Sides) -> HandMadeProgram:
+    keys = {"kind": "image", "format": "rgb565-le", "width": 4 + 2 * sides.width, "height": 4}
+    keys["deviation"] = 255
+    feeds = TensorSpec(name="x", shape=(1, 4, 3 + sides.depth, 3), dtype="float32")
+    front_end = image_front_end(tinymlaas.read_features(keys), feeds)
+    compute = partial(preprocess, front_end.features, feeds=feeds)
+    return HandMadeProgram(_only_front_end(front_end), compute)
+
+
+def _history(sides: Sides) -> HandMadeProgram:
+    fresh = Value("fresh", (sides.height, sides.depth), DType.INT8)
+    shape = (sides.height, INFERENCES * sides.depth)
+    history = replace(fresh, shape=shape, initial=np.zeros(shape, np.int8))
+    step = Step(HistoryLayer(*shape, sides.depth, primed=False), (0,), (1,), "history")
+    program = Program({0: fresh, 1: history}, (step,), (0,), (1,))
+
+    def shift(inputs: np.ndarray) -> list[np.ndarray]:
+        columns = np.hstack([history.initial, *inputs])
+        return [columns[:, (n + 1) * sides.depth :][:, : shape[1]] for n in range(INFERENCES)]
+
+    return HandMadeProgram(program, shift)
+
+
+def _external_call(sides: Sides) -> HandMadeProgram:
+    loop = f"for (int i = 0; i < {sides.depth}; i++) y[i] = -x[i];"
+    layer = ExternalCallLayer(
+        function="negate",
+        definitions=(("negate", f"static void negate(const float *x, float *y) {{ {loop} }}"),),
+        arguments=(("const float", "in", 0), ("float", "out", 0)),
+        inputs=1,
+        outputs=1,
+        scratch_bytes=0,
+        alignment=4,
+        preserved=(),
+    )
+    tensor = Value("x", (sides.depth,), DType.FLOAT32)
+    program = Program({0: tensor, 1: tensor}, (Step(layer, (0,), (1,), "call"),), (0,), (1,))
+    return HandMadeProgram(program, np.negative)
+
+
+SERIES = (
+    *_weighted_layers(),
+    *_other_tflite_layers(),
+    *_onnx_layers(),
+    Series("features in floats", partial(_signal, _MFCC), ()),
+    Series("features of TFLM's micro front end", partial(_signal, _MICRO), ()),
+    Series("features in fixed point", partial(_signal, _MFCC, fpu=False), ()),
+    Series("camera", _camera, ()),
+    Series("history", _history, ()),
+    Series("external call", _external_call, ()),
+)
