@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import os
 import re
 import tempfile
 import traceback
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 
@@ -19,17 +21,23 @@ from tests.fuzz.graphs import converted, extreme_sums, onnx_moves, tflite_moves,
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
+from tests.integration.compiler.int8_graphs import P4, S3
 from tests.integration.compiler.operators.simulate import CORES
 from tests.support import libraries
 from tests.unit.compiler.operators.running import Oracle
+from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
-from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
 from tinymlaas.contract.job.pool_messages import QuantiseTask
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.reference import IntegerReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
+from tinymlaas.settings import from_environment
+from tinymlaas.system import tool_paths
+from tinymlaas.targets.xtensa import runs_on_xtensa
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module
@@ -52,7 +60,24 @@ KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
 TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
 TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
-_SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
+TARGETS |= {"s3": S3, "p4": P4}
+REAL_CORES = ("m0+", "m4", "m55", "rv32", "s3", "p4")
+"""For these the cross compilers build a case, and it runs with the core's own instructions."""
+_SIMULATED = 0.55  # the share of cases that do, beside all those for vector kernels
+_BY_ZIG = 0.25  # of these cases; zig has no Xtensa
+_DEVICE_OPTIONS = (
+    *[{}] * 8,
+    {"weights-block": "on"},
+    {"weights-block": "on", "steps": "layers"},
+    {"steps": "layers"},
+    {"weights": "ram"},
+    {"packing": "huffman"},
+    {"unaligned": "off"},
+    {"flash-cache": "16k"},
+    {"max-ram": "3000"},
+    {"fast-ram": "1024"},
+    {"vector-unit": "off"},
+)
 _GUARD = 256
 # Of every 20 negative seeds, these are used.
 _CYCLE = 20
@@ -61,6 +86,8 @@ _UNLIKE_UNITS = (9,)
 _BROADCASTS = (3,)
 _BANDED = (11,)
 _UNGUARDED = (1, 5, 7, 13, 17)
+_FOR_VECTORS = (2, 6, 14, 18)
+_NEGATED = (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_BROADCASTS, *_BANDED, *_UNGUARDED, *_FOR_VECTORS)
 _MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
 _REFUSING_SECTION = "### What only TFLM runs"
 
@@ -69,7 +96,8 @@ _REFUSING_SECTION = "### What only TFLM runs"
 class Case:
     """A graph, and how it is compiled. The first of `KERNELS` that takes it is used.
 
-    A right module of a `verified` case must also pass the product's own verification.
+    A right module of a `verified` case must also pass the product's own verification, which does
+    not get the `device_options`. Without a `toolchain`, the environment chooses one.
     """
 
     graph: Graph
@@ -78,11 +106,13 @@ class Case:
     simulated: bool = False
     verified: bool = False
     int8_weights: bool = False
+    device_options: dict[str, str] = field(default_factory=dict)
+    toolchain: str = ""
 
     def __str__(self) -> str:
-        where = f"{self.target}{', simulated' * self.simulated}"
+        where = f"{self.target}{', simulated' * self.simulated} {self.toolchain}".rstrip()
         opset = f"opset {self.graph.opset}, " if hasattr(self.graph, "opset") else ""
-        return f"{opset}for {where} {self.options}\n{self.graph}"
+        return f"{opset}for {where} {self.options | self.device_options}\n{self.graph}"
 
 
 @dataclass(frozen=True)
@@ -98,7 +128,7 @@ def list_seeds(first: int, count: int) -> Iterator[int]:
     """Yield `count` seeds of grown graphs, and after some of them also their negative."""
     for seed in range(first, first + count):
         yield seed
-        if seed % _CYCLE in (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_UNGUARDED, *_BROADCASTS, *_BANDED):
+        if seed % _CYCLE in _NEGATED:
             yield -seed
 
 
@@ -117,6 +147,7 @@ def drawn(seed: int) -> Case:
     int8_weights = seed < 0 and -seed % _CYCLE in _UNLIKE_UNITS
     unguarded = seed < 0 and -seed % _CYCLE in _UNGUARDED
     broadcasts = seed < 0 and -seed % _CYCLE in _BROADCASTS
+    for_vectors = seed < 0 and -seed % _CYCLE in _FOR_VECTORS
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, converted.FORMS[seed % len(converted.FORMS)])
     elif int8_weights:
@@ -124,6 +155,8 @@ def drawn(seed: int) -> Case:
     elif unguarded:
         moves = pick(onnx_moves, tflite_moves, tflite_moves)
         graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
+    elif for_vectors:
+        graph = tflite_moves.grown_for_vectors(rng)
     elif broadcasts:
         graph = tflite_moves.grown_with_broadcasts(rng)
     elif seed < 0 and -seed % _CYCLE in _BANDED:
@@ -134,12 +167,20 @@ def drawn(seed: int) -> Case:
         graph = extreme_sums.draw_graph(rng)
     options = {"objective": pick("latency", "latency", "flash", "ram")}
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
-    if broadcasts:  # only this objective has their kernels
+    if broadcasts or for_vectors:  # only this objective has their kernels
         options = {"objective": "latency"}
     verified = unguarded or seed >= FIRST_CONVERTED
     case = Case(graph, options=options, verified=verified, int8_weights=int8_weights)
-    if rng.random() < _SIMULATED:
-        return replace(case, target=pick("m4", "m55"), simulated=True)
+    if for_vectors or rng.random() < _SIMULATED:
+        target = pick("m55", "m55", "m55", "s3", "p4", "m4") if for_vectors else pick(*REAL_CORES)
+        by_zig = rng.random() < _BY_ZIG and target != "s3"
+        return replace(
+            case,
+            target=target,
+            simulated=True,
+            device_options=pick(*_DEVICE_OPTIONS),
+            toolchain=tool_paths.ZIG if by_zig else "",
+        )
     target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
     return replace(case, target=target)
 
@@ -151,11 +192,12 @@ def verdict(case: Case) -> Verdict:
         graph.reference()(graph.samples()[0])
     except NoReference as error:
         return Verdict(NO_REFERENCE, str(error))
-    with tempfile.TemporaryDirectory() as name:
+    toolchain = {tool_paths.VARIABLE: case.toolchain} if case.toolchain else {}
+    with tempfile.TemporaryDirectory() as name, mock.patch.dict(os.environ, toolchain):
         try:
             model, warned = _prepare_file(case)
             task, compiled = _compiled(case, model, folder := Path(name))
-            ways = (task.kernels, *_kernels(folder), *["simulated"] * case.simulated)
+            ways = (task.kernels, *_kernels(folder), *[f"on {case.target}"] * case.simulated)
             got = (_simulated if case.simulated else run_here)(
                 task, compiled, folder, graph.samples()
             )
@@ -231,7 +273,7 @@ def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Comp
             summary=found.summary,
             target=TARGETS[case.target],
             kernels=kernels,
-            options=options_for(case, native.describe().options),
+            options=options_for(case, native.describe().options) | case.device_options,
         )
         try:
             if reasons := native.supports(task).reasons:
@@ -239,6 +281,8 @@ def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Comp
             return task, native.compile(task, found.model, folder)
         except UnsupportedModel as error:
             refusal = error
+    if any(WAY_ON.removeprefix("compile ") in reason for reason in refusal.reasons):
+        return _compiled(replace(case, device_options={}), model, folder)  # as it advises
     raise refusal
 
 
@@ -292,9 +336,12 @@ def run_here(
 
 
 def _simulated(task: CompileTask, compiled: Compiled, folder: Path, samples):
-    cache = Path(_cache.name)
+    cache = from_environment().toolchain_cache
     library = build_library(job_files.read(folder), compiled, "net", task.target, cache=cache)
-    return run_module(library, "net", task.target, compiled, samples, cache=cache).outputs
+    result = run_module(library, "net", task.target, compiled, samples, cache=cache)
+    if result.machine == OTHER_CORE and runs_on_xtensa(task.target):
+        raise CompilerCrashed("clang rejects it for Xtensa, so only its plain C ran, on RV32")
+    return result.outputs
 
 
 def unlike_tflm(graph: TfliteGraph, got) -> str:
@@ -314,6 +361,3 @@ def unlike_tflm(graph: TfliteGraph, got) -> str:
                 if ours.tobytes() != theirs.tobytes():
                     return f"sample {number}: {name} has other bits than in {reference}"
     return ""
-
-
-_cache = tempfile.TemporaryDirectory()  # of the harness's objects

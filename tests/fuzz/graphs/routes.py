@@ -31,7 +31,9 @@ def judge_on_both_routes(numbers: Iterable[int]) -> Iterator[tuple[int, Verdict,
         for number in numbers:
             if (case := apart(cases.drawn, number)) is None:
                 continue
-            case = replace(case, target=TARGETS[number % len(TARGETS)], simulated=True)
+            case = replace(
+                case, target=TARGETS[number % len(TARGETS)], simulated=True, toolchain=""
+            )
             died = Verdict(CRASHED, "the process died or hung")
             by_gcc, by_zig = (apart(_judge, (case, route)) or died for route in ROUTES)
             yield number, by_gcc, by_zig

@@ -21,7 +21,8 @@ _QUICK = 60
 
 
 def test_random_graphs_compile_to_correct_outputs():
-    found = {number: verdict(drawn(number)) for number in cases.list_seeds(0, _QUICK)}
+    seeds = cases.list_seeds(0, _QUICK)
+    found = {number: verdict(replace(drawn(number), simulated=False)) for number in seeds}
     # `python -m tests.fuzz.graphs --only NUMBER` shrinks one.
     assert not {number: each for number, each in found.items() if each.kind in FAULTS}
     right = [each for each in found.values() if each.kind == RIGHT]
@@ -31,6 +32,18 @@ def test_random_graphs_compile_to_correct_outputs():
         cases.SUPPLIED,
         cases.WITH_BANDS,
     }
+
+
+@pytest.mark.parametrize("count", [6, pytest.param(200, marks=pytest.mark.slow)])
+def test_random_graphs_are_right_on_real_cores(count):
+    all_cases = {number: drawn(number) for number in cases.list_seeds(0, count)}
+    verdicts = {number: verdict(case) for number, case in all_cases.items() if case.simulated}
+    assert not {number: v for number, v in verdicts.items() if v.kind in FAULTS}
+    if count > _QUICK:
+        ways = [way for v in verdicts.values() if v.kind == RIGHT for way in v.ways]
+        counts = [ways.count(f"on {core}") for core in cases.REAL_CORES]
+        assert min(counts) > 0
+        assert sum(counts) >= len(all_cases) / 2
 
 
 def test_graph_generation_is_deterministic_per_seed():

@@ -8,6 +8,7 @@ from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGrower as G
 
 _SAME, _VALID = 0, 1
+_MAX_VECTOR_SIDE = 33  # two vectors of int8, and one more
 
 
 def ranked(n: G, x: str, rank: int) -> str:
@@ -411,4 +412,34 @@ def grown_with_broadcasts(rng: np.random.Generator) -> Graph:
     n.most_elements = 12_000
     n.input([n.pick(1, 1, 2), n.between(5, 12), n.between(5, 12), n.between(3, 33)])
     n.grow((by_channel, by_channel, with_own_mean, arithmetic), n.between(2, 5))
+    return n.graph
+
+
+def any_conv(n: G, x: str) -> str:
+    """Add a convolution to any number of channels."""
+    depth = n.shape(x := ranked(n, x, 4))[3]
+    count = n.between(1, _MAX_VECTOR_SIDE)
+    size = n.pick(1, 1, 3)
+    operands = n.weights(count, size, size, depth), n.weights(count)
+    return n("CONV_2D", x, *operands, table="Conv2D", strideH=1, strideW=1, **fused(n))
+
+
+def any_dense(n: G, x: str) -> str:
+    count = n.between(1, _MAX_VECTOR_SIDE)
+    operands = n.weights(count, n.shape(x)[-1]), n.weights(count)
+    return n("FULLY_CONNECTED", x, *operands, table="FullyConnected", keepNumDims=True, **fused(n))
+
+
+def softmax(n: G, x: str) -> str:
+    return n("SOFTMAX", x, table="Softmax", beta=1.0)
+
+
+def grown_for_vectors(rng: np.random.Generator) -> Graph:
+    """Return a graph of int8 whose layers get vector kernels, with any remainder of a vector."""
+    n = G(rng, quantised=True)
+    n.most_elements = 12_000
+    n.input([1, n.between(3, 10), n.between(3, 10), n.between(1, _MAX_VECTOR_SIDE)])
+    moves = (any_conv, any_conv, any_dense, depthwise, three_taps, pool, resized, transposed_conv)
+    moves += (softmax, softmax, softmax, activation, arithmetic, by_channel, mean, layer_norm)
+    n.grow(moves, n.between(2, 5))
     return n.graph
