@@ -122,8 +122,15 @@ class _Shaken:
                 results = run(given)
             if not exact or self._graph.rounds(node):
                 results = [self._result(node, each) for each in results]
+            if _plain(node) == "sub" and given and given[0].dtype.kind == "f":
+                results = [self._cancel(results[0], given[0])]
             values.update(zip(node.outputs, results, strict=True))
         return [values[name] for name in self._graph.outputs]
+
+    def _cancel(self, difference: np.ndarray, operand: np.ndarray) -> np.ndarray:
+        """A difference that is only rounding may be exactly 0, which random errors never give."""
+        is_rounding = np.abs(difference) < _CLOSE * self._graph.rounding * np.abs(operand)
+        return np.where(is_rounding, np.zeros_like(difference), difference)
 
     def _result(self, node: Node, array: np.ndarray) -> np.ndarray:
         if array.dtype.kind == "f":

@@ -398,6 +398,9 @@ def resized(n: G, x: str) -> str:
     }
     if n.chance(0.5):
         scales = [1, 1, *(n.pick(0.5, 1, 1.5, 2.0, 3) for _ in shape[2:])]
+        has_fraction = (np.multiply(shape, scales) % 1).any()
+        if has_fraction and how["coordinate_transformation_mode"] == "align_corners":
+            raise NoReference("ONNX and onnxruntime disagree, so the product refuses it")
         return n.moved("Resize", x, "", np.array(scales, "f4"), **how)
     return n.moved("Resize", x, "", "", [*shape[:2], *(n.between(1, 8) for _ in shape[2:])], **how)
 
