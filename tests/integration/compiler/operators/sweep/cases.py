@@ -23,7 +23,7 @@ from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import KERNELS, Kernel, generic_kernel, list_kernels
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
-from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target, isa_of
+from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target
 from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
 from tinymlaas.compiler.kernels.normalisation import layer_norm
@@ -67,6 +67,8 @@ _OPTIONS = (
 # Only these reach some rows.
 _RARE_OPTIONS = ("convolution=winograd", "library=esp-nn")
 _LEVELS = ("-O2", "-O2", "-O2", "-Os")
+_HELIUM = re.compile(r"mve|HELIUM|\bvldr")
+_ASSEMBLY = re.compile(r'__asm( volatile)?\((?!"" ?:)|nn_vfp\.h|nn_xtensa_fpu\.h')
 
 
 class Extent(StrEnum):
@@ -359,19 +361,22 @@ def _count_bytes(program: Program) -> int:
     return weight_bytes + sum(value.nbytes for value in program.values.values())
 
 
-def _read_source(code: KernelCode) -> str:
-    library, _ = inline_library_files([name for name in code.library if name.endswith(".c")])
-    return "".join([*code.includes, *code.library, library, code.source()]) + "".join(
-        snippet.text for snippet in code.snippets
-    )
+def _read_source(code: KernelCode, *, with_library: bool) -> str:
+    """Return a kernel's C, with the names of the files that it includes."""
+    parts = [*code.includes, *code.library, code.source()]
+    parts += [snippet.text for snippet in code.snippets]
+    if with_library:
+        parts.append(inline_library_files([n for n in code.library if n.endswith(".c")])[0])
+    return "".join(parts)
 
 
 def _has_vectors(case: SweepCase) -> bool:
     if case.row.kernel.family is KernelFamily.SIMD or uses_vector_unit(case.code):
         return True
-    has_helium = isa_of(case.context.target).family is Family.MVE
-    return has_helium and bool(re.search(r"mve|HELIUM|\bvldr", _read_source(case.code)))
+    has_helium = case.context.isa.family is Family.MVE
+    return has_helium and bool(_HELIUM.search(_read_source(case.code, with_library=True)))
 
 
 def _has_assembly(case: SweepCase) -> bool:
-    return bool(re.search(r"__asm|nn_vfp\.h|nn_xtensa_fpu\.h", _read_source(case.code)))
+    """The assembly in the library's C files is for Arm's DSP extension, and others skip it."""
+    return bool(_ASSEMBLY.search(_read_source(case.code, with_library=case.context.target.dsp)))
