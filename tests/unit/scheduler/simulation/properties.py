@@ -426,7 +426,9 @@ class Properties:
             ledgers = [json.loads(bucket[path].body) for path in paths]
             ledger = max(ledgers, key=lambda ledger: ledger["number"], default={"months": {}})
             counted = sum(month["jobs"] for month in ledger["months"].values())
-            if results > (world.policy.monthly.jobs or math.inf) and not world.schedule.faults:
+            is_served = world.policy.tenants is None or tenant in world.policy.tenants
+            is_over_quota = results > (world.policy.monthly.jobs or math.inf)
+            if is_served and is_over_quota and not world.schedule.faults:
                 yield f"tenant {tenant} exceeds its monthly limit"
             if not least <= counted <= results:
                 yield f"tenant {tenant} has {results} results, but its usage counts {counted}"
