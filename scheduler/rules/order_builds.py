@@ -13,6 +13,7 @@ from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import BuildTask
 from tinymlaas.contract.models.classes import check_classes
+from tinymlaas.contract.models.detectors import select_box_meanings
 from tinymlaas.contract.models.heads import ends_in_one_logit
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
@@ -94,7 +95,7 @@ def make_build_work_items(
         calibration=order.calibration.samples.digest if order.calibration else None,
         capable_compilers=_name_capable_compilers(descriptions, inspection.summary, device),
     )
-    check_classes(settings.module.classes, inspection.summary)
+    check_classes(settings.module.classes, inspection.summary, settings.module.box_meanings)
     compilers = {compiler.name: compiler for compiler in contenders}
     for job in make_candidate_jobs(inspection, contenders, settings, service_of):
         if isinstance(job, CandidateReport):  # rejected without a build
@@ -115,6 +116,11 @@ def _make_module_settings(
         detector=_header_detector_settings(order, inspection.summary),
         sensor=order.sensor,
         logit=ends_in_one_logit(inspection.summary, class_count, order.meanings or {}),
+        box_meanings=select_box_meanings(
+            inspection.summary,
+            order.meanings or {},
+            has_layout="box_layout" in order.build_options(),
+        ),
         **board_build_options(device) | order.build_options(),
     )
 

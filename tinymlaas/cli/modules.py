@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 _HITS = "Hits in a stream"
+_BOXES = "Boxes of an object detector"
 _NUMBERS = "Running the module again"
 _BOARD = "On a board"
 
@@ -115,6 +116,24 @@ def run(
         typer.Option(
             metavar="CLASS", rich_help_panel=_HITS, help="Never report this class; repeatable."
         ),
+    ] = None,
+    min_score: Annotated[
+        float | None,
+        typer.Option(
+            metavar="0.25", rich_help_panel=_BOXES, help="List the boxes whose score reaches this."
+        ),
+    ] = None,
+    max_iou: Annotated[
+        float | None,
+        typer.Option(
+            metavar="0.45",
+            rich_help_panel=_BOXES,
+            help="Drop a box that overlaps a better one of its class by more.",
+        ),
+    ] = None,
+    max_boxes: Annotated[
+        int | None,
+        typer.Option(metavar="100", rich_help_panel=_BOXES, help="Keep the best so many boxes."),
     ] = None,
     serial: Annotated[
         str | None,
@@ -201,6 +220,9 @@ def run(
             sequence=sequence,
             detector=detector,
             original=original,
+            min_score=min_score,
+            max_iou=max_iou,
+            max_boxes=max_boxes,
             meanings=options.checked(flag).meanings,
             **{name: options.checked(flag)[name] for name in READING},
             progress=progress,

@@ -29,6 +29,7 @@ from tinymlaas.targets.speed import with_estimated_time
 
 if TYPE_CHECKING:
     from tinymlaas.contract.front_ends.feature_keys import Features
+    from tinymlaas.evaluate.box_decoder import BoxLimits
     from tinymlaas.outputs.exporting import Export
     from tinymlaas.reports.module_display import ModuleDisplay
 
@@ -171,7 +172,15 @@ class CompiledModel:
 
     @python_interface
     def predict(
-        self, samples: object, *, output: str | int | None = None, sequence: bool = False
+        self,
+        samples: object,
+        *,
+        output: str | int | None = None,
+        sequence: bool = False,
+        boxes: bool = False,
+        min_score: float | None = None,
+        max_iou: float | None = None,
+        max_boxes: int | None = None,
     ) -> Any:
         """Run the module's compiled code in a simulator, and return its answer for each sample.
 
@@ -181,10 +190,21 @@ class CompiledModel:
         keeps state is reset before each sample, unless they are a `sequence`. The `sandbox` is as
         it was for `compile`. A module of `train` takes windows and recordings as that did.
 
+        With `boxes`, an object detector answers with a list of its objects, best first, exactly as
+        its C function gives them for `min_score` (0.25), `max_iou` (0.45) and room for `max_boxes`
+        (100). Each has `left`, `top`, `right`, `bottom`, `score`, `class_id` and `name`.
+
         Raises:
             UsageError: there is no such output, or the samples do not go with the module.
             Failure: no simulator here runs the module.
         """
+        if boxes or (min_score, max_iou, max_boxes) != (None, None, None):
+            from tinymlaas.evaluate.box_decoder import BoxLimits
+
+            if output is not None:
+                raise UsageError("`output` asks for raw values: leave it out to get boxes")
+            limits = BoxLimits.of(min_score, max_iou, max_boxes)
+            return self._predict(samples, None, sequence, limits)
         training = self.result.training
         manifest = self._require_content().archive.manifest
         if training is not None and training.stream is None:
@@ -204,7 +224,13 @@ class CompiledModel:
                 return predict_recordings(samples, training, run, scores=output is not None)
         return self._predict(samples, output, sequence)
 
-    def _predict(self, samples: object, output: str | int | None, sequence: bool) -> Any:
+    def _predict(
+        self,
+        samples: object,
+        output: str | int | None,
+        sequence: bool,
+        box_limits: BoxLimits | None = None,
+    ) -> Any:
         from tinymlaas.running import prediction
         from tinymlaas.running.modules import installed_compiler
 
@@ -223,6 +249,7 @@ class CompiledModel:
                 output=output,
                 sequence=sequence,
                 headings=content.headings,
+                box_limits=box_limits,
                 task=next(
                     (
                         evaluation.outputs[0].task

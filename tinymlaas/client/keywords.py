@@ -70,4 +70,5 @@ class Keywords(TypedDict, total=False):
     updatable: bool
     capacity: int | str | None
     int8_weights: bool
+    box_layout: Sequence[str] | str | None
     groups: Samples | None

@@ -403,7 +403,7 @@ def _make_job(
         inspection = inspection.with_features(order.features, manifest.target)
     except UsageError as error:
         raise OtherArchitecture(str(error).removeprefix("features: ")) from None
-    check_classes(order.classes or (), inspection.summary)
+    check_classes(order.classes or (), inspection.summary, record.box_meanings or record.meanings)
     return make_job(
         Candidate(description, PORTABLE, dict(manifest.compiler.options)),
         inspection,

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 
 import numpy as np
 
+from tinymlaas.contract.models.box_layout import BoxLayout
+from tinymlaas.contract.models.box_words import BoxOrder
 from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate import objects
 from tinymlaas.evaluate.jackknife import Replicates, replicate_masks
-from tinymlaas.evaluate.objects import Coordinates, Objects
+from tinymlaas.evaluate.objects import Objects
 from tinymlaas.evaluate.overlaps import count_per_class, overlap_share
 from tinymlaas.evaluate.truth import Array, Truth
 
@@ -20,36 +21,46 @@ _RECALLS = np.linspace(0, 1, 101)
 
 
 def box_figures(
-    truth: Truth | None, original: Array | None, module: Array, names: Sequence[str], folds: Array
+    truth: Truth | None,
+    original: Sequence[Array] | None,
+    module: Sequence[Array],
+    layout: BoxLayout,
+    class_count: int,
+    folds: Array,
 ) -> Replicates | None:
-    """Return the AP of each class, from outputs of (samples, candidates, channels)."""
-    reference = module if original is None else original
-    layout = objects.ScoreLayout.of(reference, names)
-    order = objects.guess_coordinates(reference)
-    decode = partial(objects.decode_boxes, layout=layout)
+    """Return the AP of each class, from all outputs of the two models; see `decode_boxes`."""
+    left_out = None
     if truth is not None:
-        expected = objects.true_boxes(truth, reference)
-        # Take the order of coordinates that matches most true boxes. The guess wins a tie.
-        order = max(
-            [order, *(candidate for candidate in Coordinates if candidate is not order)],
-            key=lambda candidate: int(
-                _match(decode(reference, candidate), expected, _IOUS[:1]).sum()
-            ),
-        )
+        expected = objects.true_boxes(truth, layout)
     elif original is not None:
-        expected = decode(original, order).best(objects.CONFIDENT)
+        expected = objects.decode_boxes(original, layout).best(objects.CONFIDENT)
         # Which of an object's boxes wins is chance, and no loss; so the original's choice holds.
-        decode = partial(decode, left_out=objects.find_duplicates(original, order, layout))
+        left_out = objects.find_duplicates(original, layout)
     else:
         return None
-    true_counts = count_per_class(expected.classes, expected.scores > 0, layout.classes)
+    class_count = max(class_count, layout.first_class + layout.scores.count)
+    if layout.class_numbers is not None:
+        class_count = max(class_count, int(expected.classes.max()) + 1)
+    true_counts = count_per_class(expected.classes, expected.scores > 0, class_count)
 
-    def precisions(rows: Array) -> Array:
-        return average_precisions(decode(rows, order), expected, true_counts, folds)
+    def precisions(outputs: Sequence[Array]) -> Array:
+        detections = objects.decode_boxes(outputs, layout, left_out)
+        return average_precisions(detections, expected, true_counts, folds)
 
     before = None if truth is None or original is None else precisions(original)
     counts = (true_counts > 0).sum(axis=0)
     return Replicates(MetricName.MAP, before, precisions(module), counts, original is not None)
+
+
+def with_order_of_truth(layout: BoxLayout, outputs: Sequence[Array], truth: Truth) -> BoxLayout:
+    """Return `layout` with the order of coordinates that matches most true boxes."""
+    expected = objects.true_boxes(truth, layout)
+    orders = dict.fromkeys((layout.order, *BoxOrder))  # its own wins a tie
+
+    def count_matches(variant: BoxLayout) -> int:
+        return int(_match(objects.decode_boxes(outputs, variant), expected, _IOUS[:1]).sum())
+
+    return max((layout.model_copy(update={"order": order}) for order in orders), key=count_matches)
 
 
 def peak_figures(

@@ -14,6 +14,7 @@ from itertools import chain
 
 import numpy as np
 
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Meaning,
@@ -24,6 +25,7 @@ from tinymlaas.contract.models.evaluation import (
     TaskName,
 )
 from tinymlaas.evaluate import anomalies, detections, overlaps, regression
+from tinymlaas.evaluate.box_layouts import LayoutClues, guess_box_layout
 from tinymlaas.evaluate.classes import (
     TrueAndPredictedClasses,
     class_metrics,
@@ -35,12 +37,10 @@ from tinymlaas.evaluate.meanings import (
     Array,
     Context,
     class_axis,
-    find_box_scores,
     infer_meanings,
-    score_channels,
     squeeze_inner,
 )
-from tinymlaas.evaluate.objects import COORDINATES
+from tinymlaas.evaluate.objects import read_maps
 from tinymlaas.evaluate.truth import TruthKind
 from tinymlaas.evaluate.values import error_metrics
 
@@ -89,7 +89,9 @@ def evaluate(
                 expected,
                 actual,
                 output_context,
-                _scores_beside(position, original, module),
+                position,
+                original,
+                module,
             )
             of_output = [*_MEASURES[meaning.task](case)]
             if (
@@ -128,7 +130,9 @@ class _Case:
     want: Array | None
     got: Array
     context: Context
-    scores: tuple[Array | None, Array] | None = None  # of boxes, if another output has them
+    position: int  # of this output
+    original_outputs: Sequence[Array] | None  # all, since a detector's may belong together
+    module_outputs: Sequence[Array]
 
     @property
     def known(self) -> Array:
@@ -164,17 +168,6 @@ class _Case:
         if self.want is not None:
             output = self.output.model_copy(update={"meaning": meaning or self.output.meaning})
             yield from error_metrics(output, self.want, self.got, self.context.dependence)
-
-
-def _scores_beside(
-    position: int, original: Sequence[Array] | None, module: Sequence[Array]
-) -> tuple[Array | None, Array] | None:
-    """Return both models' scores for the bare boxes of output `position`, if it has such."""
-    if (
-        score_output := find_box_scores(module if original is None else original, position)
-    ) is None:
-        return None
-    return None if original is None else original[score_output], module[score_output]
 
 
 def _measure_classes(case: _Case) -> Iterator[Metric]:
@@ -268,37 +261,28 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
 
 def _measure_boxes(case: _Case) -> Iterator[Metric]:
     """Measure an object detector: its mAP if boxes and scores are found, and its numeric error."""
-    reference = case.known
-    names = case.context.classes
     truth = case.context.truth if case.truth(TruthKind.BOXES) is not None else None
-    if case.scores is not None:
-        before = None
-        if case.want is not None and case.scores[0] is not None:
-            before = _join_boxes(case.want, case.scores[0])
-        after = _join_boxes(case.got, case.scores[1])
-        yield from case.metrics(detections.box_figures(truth, before, after, names, case.folds))
-    elif reference.ndim > 1:
-        score_layout = score_channels(reference)
-        # If the scores were not found, the shorter of the outer axes is taken for the channels.
-        axis = (
-            score_layout[0]
-            if score_layout
-            else min((reference.ndim - 1, 1), key=lambda candidate: reference.shape[candidate])
+    original = case.original_outputs
+    reference = case.module_outputs if original is None else original
+    class_count = len(case.context.classes)
+    layout = _find_recorded_layout(case)
+    if layout is None or layout.grid is not None:
+        clues = LayoutClues(class_count=class_count)
+        layout = guess_box_layout(reference, case.position, clues).layout
+        if layout is not None and truth is not None:
+            layout = detections.with_order_of_truth(layout, reference, truth)
+    if layout is not None:
+        yield from case.metrics(
+            detections.box_figures(
+                truth, original, case.module_outputs, layout, class_count, case.folds
+            )
         )
-        if reference.shape[axis] > COORDINATES:
-            shape = (len(reference), -1, reference.shape[axis])
-            before, after = case.both(lambda values: np.moveaxis(values, axis, -1).reshape(shape))
-            yield from case.metrics(detections.box_figures(truth, before, after, names, case.folds))
     yield from case.errors()
 
 
-def _join_boxes(boxes: Array, scores: Array) -> Array:
-    """Return rows of a box and its scores, from two outputs that have the same order of axes."""
-    scores = np.atleast_3d(squeeze_inner(scores))
-    if boxes.shape[2] != COORDINATES:
-        boxes = boxes.swapaxes(1, 2)
-    is_transposed = scores.shape[1] != boxes.shape[1]
-    return np.concatenate([boxes, scores.swapaxes(1, 2) if is_transposed else scores], axis=2)
+def _find_recorded_layout(case: _Case) -> BoxLayout | None:
+    layout = case.context.box_layout
+    return layout if layout is not None and layout.main_output == case.position else None
 
 
 def _measure_peaks(case: _Case) -> Iterator[Metric]:
@@ -306,9 +290,15 @@ def _measure_peaks(case: _Case) -> Iterator[Metric]:
     truth = case.context.truth
     names = case.context.classes
     truth = truth if case.truth(TruthKind.BOXES) is not None else None
+    layout = _find_recorded_layout(case)
+    layout = layout if layout is not None and layout.grid is not None else None
     has_background = output.axis is not None and class_axis(case.known) == output.axis  # as in FOMO
+    if layout is not None:
+        has_background = layout.has_background
 
     def as_maps(values: Array) -> Array:
+        if layout is not None:
+            return read_maps(values, layout)
         maps = values[:, None] if output.axis is None else np.moveaxis(values, output.axis, 1)
         maps = maps.reshape(*maps.shape[:2], -1, maps.shape[-1])[:, int(has_background) :]
         return _sigmoid(maps) if output.meaning is Meaning.LOGITS else maps

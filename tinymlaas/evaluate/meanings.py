@@ -18,6 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, OutputMeaning, TaskName
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.evaluate.dependence import Dependence
@@ -67,6 +68,7 @@ class Context:
         groups: A number for each sample's person, machine or recording.
         header_threshold: The anomaly threshold in the module's header.
         original_threshold: The original's anomaly threshold, if other samples have set it.
+        box_layout: The layout that a detector's module has recorded.
     """
 
     outputs: Sequence[str]
@@ -81,6 +83,7 @@ class Context:
     groups: Array | None = None
     header_threshold: float | None = None
     original_threshold: float | None = None
+    box_layout: BoxLayout | None = None
 
     @cached_property
     def dependence(self) -> Dependence:
@@ -195,19 +198,6 @@ def score_channels(values: Array) -> tuple[int, Array] | None:
         for axis in sorted((2, 1), key=lambda dim: values.shape[dim]):
             if _are_normalised_boxes(np.moveaxis(values, axis, -1)):
                 return axis, np.arange(values.shape[axis]) >= _COORDINATES
-    return None
-
-
-def find_box_scores(outputs: Sequence[Array], position: int) -> int | None:
-    """Return which output scores each box, if the output at `position` may hold boxes alone."""
-    sizes = list(squeeze_inner(outputs[position]).shape[1:])
-    if len(sizes) != 2 or sizes.count(_COORDINATES) != 1:
-        return None
-    sizes.remove(_COORDINATES)
-    for index, values in enumerate(map(squeeze_inner, outputs)):
-        fits = index != position and values.ndim <= 3 and sizes[0] in values.shape[1:]
-        if fits and values.dtype.kind == "f" and _are_scores(values) and values.ndim > 1:
-            return index
     return None
 
 

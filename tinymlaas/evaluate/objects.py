@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from enum import Enum, auto
 from typing import NamedTuple
 
 import numpy as np
 
+from tinymlaas.contract.models.box_layout import (
+    MAX_CLASS_NUMBER,
+    MAX_COORDINATE,
+    BoxLayout,
+    OutputChannels,
+)
+from tinymlaas.contract.models.box_words import BoxOrder
+from tinymlaas.contract.models.detectors import COORDINATES
 from tinymlaas.evaluate.truth import NO_BOX, Array, Truth
 
-COORDINATES = 4
 CONFIDENT = 0.25
 """The score from which firmware usually acts on a box."""
 NEIGHBOURS = 0.36
@@ -21,10 +27,8 @@ _SAME_OBJECT_IOU = 0.5
 # The most boxes of one sample, before and after non-maximum suppression.
 _MAX_CANDIDATES = 300
 _MAX_OBJECTS = 100
-# Coordinates up to this are shares of the frame; larger ones are pixels.
-_MAX_SHARE = 2.0
-# The weight of a cell's neighbourhood when cells with equal scores are ranked.
-_TIE_BREAK = 1e-3
+MAX_SHARE = 2.0
+"""Coordinates up to this are shares of the frame; larger ones are pixels."""
 
 
 class Objects(NamedTuple):
@@ -52,108 +56,102 @@ class Objects(NamedTuple):
         return Objects(boxes, scores[selection], self.classes[selection], places)
 
 
-class Coordinates(Enum):
-    """The orders in which detectors write a box."""
-
-    CENTRE_AND_SIZE = auto()
-    CORNERS = auto()
-    CORNERS_Y_FIRST = auto()
-
-
 def box_iou(single_boxes: Array, other_boxes: Array) -> Array:
     """Return the IoU of one box of each sample with all `other_boxes` of that sample."""
+    both, either = _intersection_and_union(single_boxes, other_boxes)
+    return np.asarray(both / np.maximum(either, 1e-30))
+
+
+def _intersection_and_union(single_boxes: Array, other_boxes: Array) -> tuple[Array, Array]:
     box = single_boxes[:, None]
     sides = np.minimum(box[..., 2:], other_boxes[..., 2:]) - np.maximum(
         box[..., :2], other_boxes[..., :2]
     )
     both = np.maximum(sides[..., 0], 0) * np.maximum(sides[..., 1], 0)
-    return np.asarray(both / np.maximum(_area(box) + _area(other_boxes) - both, 1e-30))
+    return both, _area(box) + _area(other_boxes) - both
 
 
-def guess_coordinates(rows: Array) -> Coordinates:
-    """Tell corners from centres and sizes; `rows` has the shape (samples, candidates, channels)."""
-    used = rows[(rows[..., :COORDINATES] != 0).any(axis=-1)]  # unused rows are filled with zeros
-    ordered = (used[:, 2] >= used[:, 0]) & (used[:, 3] >= used[:, 1])
-    corners = ordered.size and ordered.mean() > 0.99
-    return Coordinates.CORNERS if corners else Coordinates.CENTRE_AND_SIZE
+def read_channels(values: Array, channels: OutputChannels, candidates: int) -> Array:
+    """Return `channels` of an output's `values`, in the shape (samples, candidates, channels)."""
+    if channels.candidate_step == 1:
+        rows = values.reshape(len(values), -1, candidates).swapaxes(1, 2)
+    else:
+        rows = values.reshape(len(values), candidates, -1)
+    return rows[..., channels.first : channels.first + channels.count]
 
 
-class ScoreLayout(NamedTuple):
-    """How the channels after the coordinates give a score and one of `classes` classes.
+def _read_scores(values: Array, channels: OutputChannels, candidates: int) -> Array:
+    """Return what `read_channels` does, with 0 for each score that is negative or not finite."""
+    scores = read_channels(values, channels, candidates)
+    return np.where(np.isfinite(scores) & (scores > 0), scores, 0)
 
-    With `objectness`, the first of them multiplies the others, as in YOLOv5. If they are
-    `numbered`, they are one score and the number of its class.
+
+def read_maps(values: Array, layout: BoxLayout) -> Array:
+    """Return the scores in a grid's `values`, in the shape (samples, classes, rows, columns)."""
+    scores = _read_scores(values, layout.scores, layout.candidates).swapaxes(1, 2)
+    return scores.reshape(*scores.shape[:2], *(layout.grid or ()))
+
+
+def read_candidates(
+    outputs: Sequence[Array],
+    layout: BoxLayout,
+    min_objectness: float = 0.0,
+    coordinates: Array | None = None,
+) -> Objects:
+    """Return every candidate in a detector's real `outputs`; one that is no object scores 0.
+
+    `coordinates` replaces the output that has the boxes, for a result in another unit.
     """
-
-    classes: int
-    objectness: bool = False
-    numbered: bool = False
-
-    @staticmethod
-    def of(rows: Array, names: Sequence[str]) -> ScoreLayout:
-        """Find the layout of `rows`. Channels after the scores, such as key points, are left."""
-        rest = rows[..., COORDINATES:]
-        # Two channels are a score and a class number if the second holds whole numbers.
-        if rest.shape[-1] == 2 and 1 <= rest[..., 1].max() < 1 << 12:
-            numbers = rest[..., 1]
-            if np.abs(numbers - np.rint(numbers)).max() < 0.01 and numbers.mean() > CONFIDENT:
-                return ScoreLayout(max(round(float(numbers.max())) + 1, len(names)), numbered=True)
-        bounded = (rest.min(axis=(0, 1)) >= -0.05) & (rest.max(axis=(0, 1)) <= 1.05)
-        # The scores are the channels before the first one that leaves the range from 0 to 1.
-        count = max(int(np.cumprod(bounded).sum()), 1)
-        if names and len(names) in (count, count - 1):
-            return ScoreLayout(len(names), len(names) < count)
-        # Behind an objectness, cells without an object have a class too, since nothing trains them.
-        classed = (rest[..., 1:count].max(axis=-1, initial=0) > CONFIDENT).mean()
-        objectness = bool(classed > 0.5 and (rest[..., 0] > CONFIDENT).mean() < classed / 2)
-        return ScoreLayout(count - objectness, objectness)
+    assert layout.coordinates is not None  # noqa: S101 - for the type checker
+    count = layout.candidates
+    box_output = outputs[layout.main_output] if coordinates is None else coordinates
+    numbers = read_channels(box_output, layout.coordinates, count)
+    is_valid = np.asarray((np.abs(numbers) < MAX_COORDINATE).all(axis=-1))
+    boxes = to_corners(np.where(is_valid[..., None], numbers, 0), layout.order)
+    is_valid &= (boxes[..., 2:] > boxes[..., :2]).all(axis=-1)
+    class_scores = _read_scores(outputs[layout.scores.output], layout.scores, count)
+    scores = class_scores.max(axis=-1)
+    classes = class_scores.argmax(axis=-1) + layout.first_class
+    if (channel := layout.objectness) is not None:
+        objectness = _read_scores(outputs[channel.output], channel, count)[..., 0]
+        is_valid &= objectness >= min_objectness
+        with np.errstate(over="ignore"):
+            scores = scores * objectness
+    if (channel := layout.class_numbers) is not None:
+        rounded = np.floor(read_channels(outputs[channel.output], channel, count)[..., 0] + 0.5)
+        is_valid &= (rounded >= 0) & (rounded <= MAX_CLASS_NUMBER)
+        classes = np.where(is_valid, rounded, 0).astype(np.int64)
+    if layout.count_output is not None:
+        is_valid &= np.arange(count) < np.floor(outputs[layout.count_output].reshape(-1, 1) + 0.5)
+    return Objects(boxes, np.where(is_valid, scores, 0), classes)
 
 
 def decode_boxes(
-    rows: Array, coordinates: Coordinates, layout: ScoreLayout, left_out: Array | None = None
+    outputs: Sequence[Array], layout: BoxLayout, left_out: Array | None = None
 ) -> Objects:
-    """Return the objects in `rows` of (samples, candidates, channels), without duplicates.
+    """Return the objects that metrics count in a detector's `outputs`, without duplicates.
 
     `left_out` marks candidates to drop beforehand.
     """
-    candidates = _candidates(rows, coordinates, layout)
+    candidates = read_candidates(outputs, layout)
     if left_out is not None:
         candidates.scores[left_out] = 0
-    return _suppress(candidates.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
+    return suppress(candidates.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
 
 
-def find_duplicates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Array:
+def find_duplicates(outputs: Sequence[Array], layout: BoxLayout) -> Array:
     """Return which candidates `decode_boxes` drops for a better box of the same object."""
-    dropped = _candidates(rows, coordinates, layout).scores >= _MIN_SCORE
-    survivors = decode_boxes(rows, coordinates, layout)
+    dropped = read_candidates(outputs, layout).scores >= _MIN_SCORE
+    survivors = decode_boxes(outputs, layout)
     assert survivors.places is not None  # noqa: S101 - for the type checker
     dropped[np.nonzero(survivors.scores)[0], survivors.places[survivors.scores > 0]] = False
     return dropped
 
 
-def _candidates(rows: Array, coordinates: Coordinates, layout: ScoreLayout) -> Objects:
-    """Return every row as an object, before any is dropped; a box without area scores 0."""
-    rows = np.nan_to_num(rows, posinf=0.0, neginf=0.0)
-    boxes = rows[..., :COORDINATES]
-    rest = rows[..., COORDINATES:]
-    if coordinates is Coordinates.CENTRE_AND_SIZE:
-        boxes = _corners(boxes)
-    elif coordinates is Coordinates.CORNERS_Y_FIRST:
-        boxes = boxes[..., [1, 0, 3, 2]]
-    if layout.numbered:
-        scores = rest[..., 0]
-        classes = np.rint(rest[..., 1]).astype(np.int64)
-    else:
-        class_scores = rest[..., int(layout.objectness) :][..., : layout.classes]
-        scores = class_scores.max(axis=-1) * (rest[..., 0] if layout.objectness else 1)
-        classes = class_scores.argmax(axis=-1)
-    return Objects(boxes, np.where(_area(boxes) > 0, scores, 0), classes)
-
-
-def true_boxes(truth: Truth, rows: Array) -> Objects:
-    """Return the true boxes in the unit of a detector's `rows`: pixels, or shares of the frame."""
-    in_pixels = truth.frame and np.nanmax(rows[..., :COORDINATES]) > _MAX_SHARE
-    boxes = _corners(truth.values[..., 1:].astype(np.float64))
+def true_boxes(truth: Truth, layout: BoxLayout) -> Objects:
+    """Return the true boxes in the unit of a detector: pixels, or shares of the frame."""
+    in_pixels = truth.frame and not layout.in_shares
+    boxes = to_corners(truth.values[..., 1:].astype(np.float64), BoxOrder.CENTRE_AND_SIZE)
     # `frame` is a tuple, so twice it is (width, height, width, height).
     return _as_objects(truth, boxes * (truth.frame * 2 if in_pixels else 1))
 
@@ -161,16 +159,25 @@ def true_boxes(truth: Truth, rows: Array) -> Objects:
 def find_peaks(maps: Array, least: float) -> Objects:
     """Return the local maxima from `least` up in `maps` of (samples, classes, height, width)."""
     maps = np.nan_to_num(maps, posinf=0.0, neginf=0.0)
-    # Of equal cells, as where int8 saturates, the one in the middle wins.
-    ranked = maps + _TIE_BREAK * sum(_shifted(maps))
-    is_peak = maps >= least
-    for neighbour in _shifted(ranked):
-        is_peak &= ranked >= neighbour
+    return suppress(list_peaks(maps).best(least, _MAX_CANDIDATES), NEIGHBOURS)
+
+
+def list_peaks(maps: Array) -> Objects:
+    """Return each cell of finite `maps` as an object, which scores 0 unless it is a local maximum.
+
+    Of equal neighbours, as where int8 saturates, the one with the highest surroundings wins.
+    """
+    surroundings = np.zeros_like(maps)
+    with np.errstate(over="ignore"):
+        for neighbour in _shifted(maps):
+            surroundings += neighbour
+    is_peak = maps > 0
+    for neighbour, its_surroundings in zip(_shifted(maps), _shifted(surroundings), strict=True):
+        is_peak &= (maps > neighbour) | ((maps == neighbour) & (surroundings >= its_surroundings))
     classes, rows, columns = np.indices(maps.shape[1:]).reshape(3, -1)
     scores = np.where(is_peak, maps, 0).reshape(len(maps), -1)
     boxes = np.broadcast_to(_around_cells(columns, rows), (*scores.shape, COORDINATES))
-    peaks = Objects(boxes, scores, np.broadcast_to(classes, scores.shape))
-    return _suppress(peaks.best(least, _MAX_CANDIDATES), NEIGHBOURS)
+    return Objects(boxes, scores, np.broadcast_to(classes, scores.shape))
 
 
 def true_peaks(truth: Truth, height: int, width: int) -> Objects:
@@ -199,7 +206,10 @@ def _shifted(maps: Array) -> list[Array]:
     return [padded[..., y : y + height, x : x + width] for y in range(3) for x in range(3)]
 
 
-def _corners(boxes: Array) -> Array:
+def to_corners(boxes: Array, order: BoxOrder) -> Array:
+    """Return left, top, right and bottom of `boxes`, whose last axis has this `order`."""
+    if order is not BoxOrder.CENTRE_AND_SIZE:
+        return boxes if order is BoxOrder.CORNERS else boxes[..., [1, 0, 3, 2]]
     centres = boxes[..., :2]
     halves = boxes[..., 2:] / 2
     return np.concatenate([centres - halves, centres + halves], axis=-1)
@@ -210,14 +220,31 @@ def _area(boxes: Array) -> Array:
     return np.asarray(sides[..., 0] * sides[..., 1])
 
 
-def _suppress(candidates: Objects, overlap: float) -> Objects:
-    """Drop each object that overlaps a better one of its class, in all samples at once."""
-    boxes, scores, classes, _ = candidates
-    for rank in range(scores.shape[1] - 1):
-        alive = np.flatnonzero(scores[:, rank])
-        later = slice(rank + 1, None)
-        same = classes[alive, later] == classes[alive, rank, None]
-        scores[alive, later] *= ~same | (
-            box_iou(boxes[alive, rank], boxes[alive, later]) <= overlap
-        )
-    return candidates.best(_MIN_SCORE)
+def suppress(candidates: Objects, max_iou: float, max_count: int = _MAX_OBJECTS) -> Objects:
+    """Return up to `max_count` objects of each sample, by greedy non-maximum suppression.
+
+    The best candidate is taken, of equal ones the first. It drops those of its class that it
+    overlaps by more than `max_iou`, and so on. All samples are handled at once.
+    """
+    boxes, scores, classes, places = candidates
+    remaining = scores.copy()
+    samples = np.arange(len(scores))
+    winners: list[Array] = []
+    winner_scores = []
+    while not winners or (len(winners) < max_count and remaining.any()):
+        best = remaining.argmax(axis=1)
+        winners.append(best)
+        winner_scores.append(remaining[samples, best])
+        alive = np.flatnonzero(winner_scores[-1])
+        both, either = _intersection_and_union(boxes[alive, best[alive]], boxes[alive])
+        is_same_class = classes[alive] == classes[alive, best[alive], None]
+        is_duplicate = is_same_class & (both > 0) & (both > either * either.dtype.type(max_iou))
+        remaining[alive] = np.where(is_duplicate, 0, remaining[alive])
+        remaining[samples, best] = 0
+    selection = (samples[:, None], np.stack(winners, axis=1))
+    return Objects(
+        boxes[selection],
+        np.stack(winner_scores, axis=1),
+        classes[selection],
+        selection[1] if places is None else places[selection],
+    )

@@ -216,6 +216,7 @@ def make_rebuild_job(
             sensor=record.sensor,
             detector=detector or record.detector,
             logit=record.logit,
+            box_meanings=record.box_meanings,
             **parameters.build_options(),
         ),
         calibration=arithmetic.calibration if arithmetic else None,

@@ -15,6 +15,7 @@ from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.models.box_layout import DEFAULT_MAX_IOU, DEFAULT_MIN_SCORE
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
@@ -38,10 +39,15 @@ from tinymlaas.running.profiles import profile_of
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, read_stored_accuracy
+from tinymlaas.storage.box_pictures import BoxPicture, box_picture_key
+from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.targets import catalog
 
-POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
+POLICY = (
+    "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; "
+    "form-action 'none'"
+)
 _MAX_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
 _MAX_HORIZONTAL_CHARS = 3  # longer names stand upright above their columns
 _TEMPLATES = Templates()
@@ -67,10 +73,13 @@ def render_report(
     """
     winner = None if result.chosen is None else result.candidates[result.chosen]
     board = _find_board_profile(order)
-    facts: dict[str, Any] = dict.fromkeys(("manifest", "profile", "matrix", "signers", "training"))
+    facts: dict[str, Any] = dict.fromkeys(
+        ("manifest", "profile", "matrix", "signers", "training", "picture")
+    )
     names: Sequence[str] = order.classes or ()
     outputs: Sequence[TensorSpec] = ()
     if winner is not None and (digest := winner.module_digest) is not None:
+        pools = (pool,) if pool else pools_of(winner.compiler)
         with contextlib.suppress(ObjectNotFound):
             archive = archive or read_archive(store.get(keys.module_archive(digest)))
             facts["manifest"] = archive.manifest
@@ -80,6 +89,8 @@ def render_report(
                 facts["scaling"] = describe_scaling(profile, winner)
             record = read_record(archive)
             names = class_names_of(record) or names
+            if record.box_layout is not None:
+                facts["picture"] = _find_picture(winner.built_digest or digest, order, store, pools)
             if record.training is not None:
                 training = result.training or record.training  # only a result has the preview
                 facts["training"] = {
@@ -96,7 +107,6 @@ def render_report(
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
             service = service_digest()
-            pools = (pool,) if pool else pools_of(winner.compiler)
             criteria = order.criteria
             stored_accuracies = (
                 read_stored_accuracy(
@@ -133,9 +143,22 @@ def render_report(
         # `...` marks an argument that was an object in memory; see `find_typed_values`.
         objects=[name for name, value in (typed or {}).items() if value is ...],
         files=files,
+        min_score=DEFAULT_MIN_SCORE,
+        max_iou=DEFAULT_MAX_IOU,
         **candidate_table_values(result),
         **facts,
     )
+
+
+def _find_picture(
+    module: str, order: CompileOrder, store: ObjectStore, pools: Sequence[str]
+) -> BoxPicture | None:
+    """Return the sample with a detector's boxes that one of `pools` has stored, if any has."""
+    payloads = (order.data, order.calibration.samples if order.calibration else None)
+    files = [payload.digest for payload in payloads if payload is not None]
+    picture_keys = (box_picture_key(module, files, service_digest(), pool) for pool in pools)
+    pictures = (read_finished(store, key, BoxPicture) for key in picture_keys if files)
+    return next(filter(None, pictures), None)
 
 
 def _find_board_profile(order: CompileOrder) -> DeviceProfile | None:

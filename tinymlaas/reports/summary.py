@@ -86,7 +86,7 @@ def brief(
         yield _export_row(winner.coverage.export)
     yield "checked", _describe_verification(winner)
     if winner.checked or report_text.calls_users_cmsis_nn(winner):
-        yield from (("note", remark) for remark in winner.reasons)
+        yield from (("note", remark) for remark in winner.reasons if remark not in result.notes)
     if manifest is not None and (batch := _find_batch_size(manifest)) > 1:
         yield "note", Code.BATCH_ABOVE_ONE(batch=batch)
     if manifest is not None and differing_steps(manifest.front_end):

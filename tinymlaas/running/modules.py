@@ -27,12 +27,14 @@ from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.contract.results.report import CandidateReport, FileRun, RunReport
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
+from tinymlaas.evaluate.box_decoder import BoxLimits
 from tinymlaas.evaluate.limits import check_default_limits, describe_unproven_damage
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.boxes import find_decoder, require_decoder
 from tinymlaas.module.figures import report_module
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
@@ -449,6 +451,9 @@ def run_samples(
     progress: Progress | None = None,
     on_board: archive_run.BoardRun | None = None,
     sandbox: bool | None = None,
+    min_score: float | None = None,
+    max_iou: float | None = None,
+    max_boxes: int | None = None,
 ) -> RunReport:
     """Run the module at `path`, once its signature is verified, on the samples `data`.
 
@@ -466,6 +471,9 @@ def run_samples(
     which is run in the sandbox, it compares the two, also without labels. `meanings` say what the
     outputs are, as for `compile` (see docs/accuracy.md).
 
+    The result has an object detector's `boxes`, as its C function gives them for `min_score`
+    (0.25), `max_iou` (0.45) and room for `max_boxes` (100).
+
     With `on_board`, such as `archive_run.make_serial_runner(...)`, a board runs the samples in
     place of the simulator. `sandbox` is as for `compile`.
 
@@ -479,6 +487,8 @@ def run_samples(
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
     tensors = replace(archive_run.get_io_tensors(archive, quantised=quantised), keeps_foreign=True)
     record = read_record(archive, Path(path))
+    box_limits = BoxLimits.of(min_score, max_iou, max_boxes)
+    decoder = find_decoder(archive) if box_limits == BoxLimits() else require_decoder(archive)
     reading = Options(columns=columns, label_column=label_column, group_column=group_column)
     reading = replace(reading, file_pattern=file_pattern).checked()
     tensors = tensors.with_columns(reading["columns"], record.known_headings).with_sensor(
@@ -533,6 +543,7 @@ def run_samples(
             original=expected,
             meanings=stated_meanings or record.meanings,
             threshold=record.anomaly_threshold,
+            box_layout=record.box_layout,
         )
         accuracy_metric = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)
@@ -559,6 +570,7 @@ def run_samples(
         outputs=tuple(tuple(tuple(values) for values in sample) for sample in outputs),
         remarks=with_default_code(filter(None, remarks), "run-note"),
         hits=hits,
+        boxes=decoder and tuple(decoder.decode(x, box_limits) for x in module_run.outputs),
         labelled=len(judged_outputs) if len(judged_outputs) < len(module_run.outputs) else None,
         files=tuple(
             _per_file_results(

@@ -16,10 +16,12 @@ from tinymlaas.contract.models.evaluation import TaskName
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.box_decoder import BoxLimits
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.boxes import require_decoder
 from tinymlaas.running.batches import BatchRunner
 from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
@@ -54,11 +56,12 @@ def predict(
     sequence: bool,
     headings: Sequence[str],
     task: TaskName | None,
+    box_limits: BoxLimits | None = None,
 ) -> tuple[Any, Sequence[str]]:
     """Return what `CompiledModel.predict` does, and remarks on how the samples were read.
 
     `headings` are those of the table that the module was compiled with, and `task` is that of its
-    first output, if it is known.
+    first output, if it is known. With `box_limits`, the answers are a detector's boxes.
 
     Raises:
         UsageError: there is no such `output`, or the samples do not go with the module.
@@ -66,6 +69,7 @@ def predict(
     tensors = archive_run.get_io_tensors(archive)
     tensors = replace(tensors.with_columns(None, headings), any_labels=True)
     number = None if output is None else _find_output(tensors.outputs, output)
+    decoder = box_limits and require_decoder(archive)
     is_row = _is_named_row(samples)
     sample_source = samples.to_frame().T.infer_objects() if is_row else samples
     sample_source = name_inputs(sample_source, len(tensors.inputs))
@@ -82,15 +86,20 @@ def predict(
     done = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
         file, None
     )
-    values = list(map(_to_rows, stack_outputs(done.ran.outputs), tensors.outputs))
-    if number is not None:
-        values = [values[number]]
-    elif (classes := _find_classes(values, tensors, task)) is not None:
-        values = [classes]
-    if len(done.ran.outputs) == 1 and (
+    is_single = len(done.ran.outputs) == 1 and (
         is_row or _lacks_batch_axis(sample_source, tensors.inputs[0])
-    ):
-        values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
+    )
+    if decoder and box_limits:
+        box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in done.ran.outputs]
+        values: list[Any] = [box_lists[0] if is_single else box_lists]
+    else:
+        values = list(map(_to_rows, stack_outputs(done.ran.outputs), tensors.outputs))
+        if number is not None:
+            values = [values[number]]
+        elif (classes := _find_classes(values, tensors, task)) is not None:
+            values = [classes]
+        if is_single:
+            values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
     remarks = [*cuts, *done.loaded.remarks]
     remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
     if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:

@@ -13,12 +13,14 @@ from collections.abc import Mapping, Sequence
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.front_ends.stream import Detector
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.class_names import Decision
 from tinymlaas.toolchain.c_anomaly import header_code
+from tinymlaas.toolchain.c_boxes import boxes_code
 from tinymlaas.toolchain.c_camera import camera_header_code
 from tinymlaas.toolchain.c_helpers import (
     c_float_literal,
@@ -213,6 +215,7 @@ def generate_header(
     code_id: str | None = None,
     readings: Readings | None = None,
     graph_scale: Quantization | None = None,
+    box_layout: BoxLayout | None = None,
 ) -> str:
     """Generate a module's public C header, ``include/<name>.h``.
 
@@ -220,7 +223,8 @@ def generate_header(
     the user's names for inputs and outputs, by those of the tensors. `labels` are the numbers by
     which an output tells the `classes`, if these are not their places. `columns` are those of a
     table that do not hold plain numbers. A `decision` tells the best class. An updatable module has
-    a `code_id`. For `readings` and `graph_scale`, see `readings_code`.
+    a `code_id`. For `readings` and `graph_scale`, see `readings_code`. An object detector with a
+    `box_layout` gets a decoder.
     """
     upper = name.upper()
     in_use = WeightsInUse(name, code_id)
@@ -238,7 +242,7 @@ def generate_header(
     return _HEADER.format(
         helpers=steps_header(name, compiled)
         + readings_code(name, compiled, readings, graph_scale, in_use)
-        + in_use.guard(helpers)
+        + in_use.guard(helpers + boxes_code(name, outputs, box_layout))
         + camera_header_code(name, compiled)
         + stream_header_code(name, compiled, rate, detector, classes, in_use),
         name=name,

@@ -17,11 +17,13 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM, WITH_OUR_ONNX_READER
 from tinymlaas.contract.errors import (
     CompilerCrashed,
+    Rejection,
     UnsupportedModel,
     one_line,
 )
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import (
@@ -94,6 +96,11 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
 )
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
 from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
+from tinymlaas.workers.build.verification.detector_boxes import (
+    decide_layout,
+    describe_detector,
+    verify_decoder,
+)
 from tinymlaas.workers.build.verification.verification_stages import (
     LinkAndRunOutcome,
     VerificationStages,
@@ -121,6 +128,7 @@ class BuiltModule:
         threshold: Its anomaly threshold, if it has one.
         own_arithmetic: Set if it is judged by its loss in the model's task, and not verified.
         sample_work: Its mean and worst work over several inputs.
+        box_notes: A detector's layout in a sentence, or why it has no decoder.
         movable_weights: The arrays that the option ``weights=ram`` could copy into the arena.
     """
 
@@ -134,6 +142,7 @@ class BuiltModule:
     own_arithmetic: OwnArithmetic | None = None
     sample_work: SampleWork | None = None
     movable_weights: MovableWeights | None = None
+    box_notes: tuple[str, ...] = ()
 
 
 class Stages:
@@ -168,6 +177,7 @@ class Stages:
         self._scales: dict[str, Quantization] = {}  # of tensors whose summary has none
         self._model_members: dict[str, bytes] = {}  # empty unless the model is compressed
         self._updatable: UpdatableParts | None = None
+        self._box_layout: BoxLayout | None = None
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
 
     def prepare_reference(
@@ -250,6 +260,7 @@ class Stages:
             class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
         )
         graph_scale = self._scales.get(task.summary.inputs[0].name) if self._readings else None
+        box_notes = self._decide_box_layout(files)
         # The header has facts on which the library does not depend, so it is written again.
         header = c_interface.generate_header(
             task.name,
@@ -267,9 +278,36 @@ class Stages:
             code_id=self._updatable.code.code_id if self._updatable else None,
             readings=self._readings,
             graph_scale=graph_scale,
+            box_layout=self._box_layout,
         )
         library = replace(library, header=header.encode())
-        return self._pack_module(output, library, evidence, threshold)
+        box_notes += self._verify_box_decoder(files, library, compiled)
+        return replace(self._pack_module(output, library, evidence, threshold), box_notes=box_notes)
+
+    def _decide_box_layout(self, files: ModelFiles) -> tuple[str, ...]:
+        """Set the layout if the model is an object detector, and return the note on that."""
+        facts = describe_detector(self._job, len(self._classes))
+        if not facts.may_be_detector:
+            return ()
+        try:
+            golden = self._verification.load_reference(files).golden
+        except (Rejection, CompilerCrashed):  # a module that needs a reference has failed already
+            reason = "no reference runs the model, so its outputs are unknown"
+            return (Code.NO_BOXES(why=reason),) if facts.is_stated else ()
+        self._box_layout, note = decide_layout(facts, golden)
+        return (note,) if note else ()
+
+    def _verify_box_decoder(
+        self, files: ModelFiles, library: Library, compiled: Compiled
+    ) -> tuple[str, ...]:
+        if self._box_layout is None:
+            return ()
+        self._announce("checking the decoder of boxes")
+        golden = self._verification.load_reference(files).golden
+        note = verify_decoder(
+            self._job, library.header, compiled.outputs, self._box_layout, golden, self._cache
+        )
+        return (note,) if note else ()
 
     def _load_calibration(self, files: ModelFiles, file: UserFile | None, max_samples: int) -> None:
         """Select the compiler's samples, and run the reference on those that check its module."""
@@ -407,6 +445,9 @@ class Stages:
             readings=self._readings,
             stack_is_bound=evidence.stack_is_bound,
             input_costs=evidence.input_costs,
+            box_meanings=job.box_meanings,
+            box_words=job.task.build_options().get("box_layout"),
+            box_layout=self._box_layout,
             bounded_sums=read_by_us and is_static,
             updatable=self._updatable.code if self._updatable else None,
         )

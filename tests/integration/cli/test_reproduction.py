@@ -65,6 +65,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
         "--compiler native --objective flash=2,ram=1 --max-ram 8k",
     ),
     "section": (classifier, f"net.onnx {ONE_BUILD} --weights-section .qspi"),
+    "box-layout": (classifier, f"net.onnx {ONE_BUILD} --box-layout yolov8"),
     "updatable": (classifier, f"net.onnx {ONE_BUILD} --updatable --capacity 8k"),
     "int8-weights": (classifier, f"net.onnx {ONE_BUILD} --int8-weights"),
     "compressed": (

@@ -28,6 +28,7 @@ TYPED = {
     "anomaly-score": "on",
     "max-time": "20 ms",
     "weights-section": ".qspi",
+    "box-layout": "YOLOv5",
     "measure": "yes",
 }
 NATIVE = {
@@ -43,6 +44,7 @@ NATIVE = {
     "anomaly_score": True,
     "max_time": 0.02,
     "weights_section": ".qspi",
+    "box_layout": ["objectness", "xywh"],
     "measure": True,
 }
 
@@ -99,6 +101,7 @@ def test_cli_python_http_and_toml_options_give_the_same_order(door, given):
         "anomaly_score": True,
         "measure": True,
         "weights_section": ".qspi",
+        "box_layout": "xywh,objectness",
         "deadline": datetime(2100, 1, 2, 3, 4, 5, tzinfo=UTC),
         "race": {
             "weights": {"flash": 0.5, "ram": 2},

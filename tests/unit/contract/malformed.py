@@ -126,7 +126,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
         return wrong in (None, 5, -1, "x", "5")
     if key in {"updatable", "int8_weights"}:
         return wrong is None or wrong is True or wrong is False
-    if key == "capacity":
+    if key in {"capacity", "box_layout"}:
         return wrong is None
     if key == "file_pattern":
         return wrong in (None, "x", "5")

@@ -11,6 +11,7 @@ from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures, f
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector, window_of
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore
 from tinymlaas.contract.module.compiler import CompileTask
@@ -113,6 +114,7 @@ class ModuleSettings(BuildOptions):
     sensor: Sensor | None = omittable(None)
     detector: HeaderDetector | None = omittable(None)
     logit: bool = omittable(False)
+    box_meanings: dict[str, Meaning] = omittable({})
 
     def action_facts(self) -> dict[str, object]:
         """Return the settings' part of an action digest; those with their default have none."""
@@ -154,6 +156,8 @@ class CandidateJob(Model):
     detector: HeaderDetector | None = omittable(None)
     # Whether the header splits two classes at 0, and not at 0.5.
     logit: bool = omittable(False)
+    # The stated meanings of the outputs, if the model may be an object detector.
+    box_meanings: dict[str, Meaning] = omittable({})
     # The SHA-256 of the samples, for a compiler that quantises the model itself.
     calibration: Sha256 | None = omittable(None)
     # As in `Inspection`.

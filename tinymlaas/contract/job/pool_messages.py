@@ -311,9 +311,10 @@ class TaskSent(ExtendedEvent):
             "compare_features": True,
             "input_factors": True,
             "keeps_operators": True,
-            "job": dict.fromkeys(
-                ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
-            ),
+            "job": {
+                **dict.fromkeys(("compressed_from", "sensor", "logit", "calibration"), True),
+                **dict.fromkeys(("signature_names", "box_meanings"), True),
+            },
         },
         "signs_winners_only": True,
         "is_new_model": True,

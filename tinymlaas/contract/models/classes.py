@@ -16,6 +16,7 @@ from tinymlaas.contract.models.class_texts import NUMBER, NumberedNames, parse_c
 from tinymlaas.contract.text import decode_with_encoding, looks_like_cp1252
 
 if TYPE_CHECKING:
+    from tinymlaas.contract.models.evaluation import Meaning
     from tinymlaas.contract.models.model import ModelSummary
     from tinymlaas.contract.tensors import TensorSpec
 
@@ -29,10 +30,11 @@ MAX_SEPARATORS = 200_000  # each begins a part that takes memory; this is 48 for
 _SEPARATORS = "\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029\t,;'\"([{"
 _TOO_MANY = f"give up to {MAX_CLASSES:,} names, of {MAX_BYTES:,} bytes in all"
 _MAX_NAMES_SHOWN = 12
+TFLITE_DETECTION_OPERATOR = "CUSTOM.TFLite_Detection_PostProcess"
 # After these operators, an output holds only the best few classes, so its size does not tell how
 # many classes the model has.
-_DETECTION_OPERATORS = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression")
-_SELECTING_OPERATORS = (*_DETECTION_OPERATORS, "TopK", "TOPK_V2")
+_DETECTION_OPERATORS = (TFLITE_DETECTION_OPERATOR, "NonMaxSuppression")
+SELECTING_OPERATORS = (*_DETECTION_OPERATORS, "TopK", "TOPK_V2")
 # An SVM's class comes from votes; without probabilities it need not have the highest score.
 _OPERATORS_WITHOUT_CLASS_SCORES = (*_DETECTION_OPERATORS, "ai.onnx.ml.SVMClassifier")
 
@@ -191,13 +193,20 @@ def find_classification_output(summary: ModelSummary, count: int) -> int | None:
     return None if outputs[index].size in integer_sizes else index
 
 
-def check_classes(names: Sequence[str], summary: ModelSummary) -> None:
+def check_classes(
+    names: Sequence[str], summary: ModelSummary, meanings: Mapping[str, Meaning] | None = None
+) -> None:
     """Check that there is one class name per model score, unless the model outputs class ids.
+
+    The stated `meanings` may say that it is a detector, whose rows hold more than scores.
 
     Raises:
         UsageError: their count is not the model's.
     """
-    if not any(use.name in _SELECTING_OPERATORS for use in summary.operators):
+    from tinymlaas.contract.models.detectors import suits_detector
+
+    selects = any(use.name in SELECTING_OPERATORS for use in summary.operators)
+    if names and not selects and not suits_detector(len(names), summary, meanings or {}):
         check_names_match_scores(names, summary.outputs)
 
 

@@ -13,6 +13,7 @@ from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.front_ends.sensor import Readings, Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
@@ -175,6 +176,8 @@ class BuildFacts(Model):
     - `stack_is_bound`: true if the stated stack is computed from the code, and false if it is the
       deepest of all generated inputs. Older modules lack it, and state that of the golden inputs.
     - `input_costs`: how the time of an inference varies over the generated inputs.
+    - `box_meanings`, `box_words`: what the user has said of a detector's outputs.
+    - `box_layout`: how the header's ``NAME_boxes`` reads a detector's outputs.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -196,6 +199,9 @@ class BuildFacts(Model):
     bounded_sums: bool = omittable(False)
     stack_is_bound: bool | None = omittable(None)
     input_costs: InputCosts | None = omittable(None)
+    box_meanings: dict[str, Meaning] = omittable({})
+    box_words: str | None = omittable(None)
+    box_layout: BoxLayout | None = omittable(None)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

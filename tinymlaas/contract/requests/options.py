@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from tinymlaas.contract import quantities
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.box_words import parse_box_layout
 from tinymlaas.contract.quantities import (
     on_off,
     parse,
@@ -419,6 +420,10 @@ class Options:
         False, "Quantise only the weights, and keep float state; needs no samples.",
         "", INTEGERS, on_off, affects="model", wire_type=bool, label="Only int8 weights",
         for_quantiser=True,
+    )
+    box_layout: Sequence[str] | str | None = _option(
+        None, "How a detector writes its boxes, such as xywh,objectness; default: inferred.",
+        "WORDS", MODEL, parse_box_layout, affects="build", wire_type=str,
     )
     # fmt: on
 

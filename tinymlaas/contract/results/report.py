@@ -14,6 +14,7 @@ from tinymlaas.contract.coded_model import CodedModel, Sentence, Sentences
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.front_ends.stream import Hit, StreamTime
+from tinymlaas.contract.models.box_layout import DetectedBox
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Evaluation, Meaning
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.board_times import BoardTime
@@ -613,6 +614,8 @@ class RunReport(CodedModel):
     remarks: Sentences = omittable(())
     # What a detector has found, if one was given.
     hits: tuple[Hit, ...] | None = omittable(None)
+    # The objects of each sample, best first, if the module has a decoder of boxes.
+    boxes: tuple[tuple[DetectedBox, ...], ...] | None = omittable(None)
     # The clips or samples that `accuracy` is about, if they are fewer than `samples`.
     labelled: int | None = omittable(None)
     # The result for each file of a folder.

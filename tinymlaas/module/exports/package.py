@@ -20,6 +20,7 @@ from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.bridge import add_bridge_if_missing
 from tinymlaas.module.exports import esp32_memory, teensy
+from tinymlaas.module.exports.box_test import build_box_test
 from tinymlaas.module.exports.budget import describe_budget
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.exports.external_memory import describe_external_memory
@@ -139,6 +140,7 @@ def make_files(
         "digest": archive.digest,
         "budget": describe_budget(archive, calls_esp_nn=calls_esp_nn),
         "example": build_example(archive),
+        "box_test": build_box_test(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
         "extras": [f"extras/{path}" for path in extras],

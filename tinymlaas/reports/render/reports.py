@@ -11,6 +11,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from tinymlaas.contract.front_ends.stream import Hit
+from tinymlaas.contract.models.box_layout import DetectedBox
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import (
     IN_STRETCHES,
@@ -54,6 +55,7 @@ from tinymlaas.reports.terminal import printable
 
 _SAMPLES_SHOWN = 5
 _VALUES_SHOWN = 5
+_BOXES_SHOWN = 10
 _WRONG_SHOWN = 20
 _STYLES = {
     CandidateStatus.VERIFIED: "green",
@@ -357,6 +359,8 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
         table.add_row(
             "hits", Text("\n".join(_format_hit(hit, files) for hit in report.hits) or "none")
         )
+    elif report.boxes is not None:
+        _add_box_rows(table, report.boxes, files)
     elif files:
         for file_run in files[:_SAMPLES_SHOWN]:
             values = map(
@@ -368,8 +372,30 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
         for index, sample in enumerate(report.outputs[:_SAMPLES_SHOWN]):
             table.add_row(f"sample {index}", Text("\n".join(map(_format_output, outputs, sample))))
     stored = ", as the module's integers" if any(spec.quantization for spec in outputs) else ""
-    table.add_row("", f"--json has every output of every sample{stored}")
+    every_box = "" if report.boxes is None else "box and "
+    table.add_row("", f"--json has every {every_box}output of every sample{stored}")
     return table
+
+
+def _add_box_rows(
+    table: UncutTable, box_lists: Sequence[Sequence[DetectedBox]], files: Sequence[FileRun]
+) -> None:
+    names = [printable(file.file) for file in files] if len(files) == len(box_lists) else []
+    for index, boxes in enumerate(box_lists[:_SAMPLES_SHOWN]):
+        lines = [*names[index : index + 1], *_format_boxes(boxes)]
+        table.add_row("file" if names else f"sample {index}", Text("\n".join(lines)))
+
+
+def _format_boxes(boxes: Sequence[DetectedBox]) -> list[str]:
+    """Return a line for each of the best boxes of a sample."""
+    lines = [
+        f"{printable(box.label)} {box.score:.2f}: from ({box.left:.4g}, {box.top:.4g}) "
+        f"to ({box.right:.4g}, {box.bottom:.4g})"
+        for box in boxes[:_BOXES_SHOWN]
+    ]
+    if omitted_count := len(boxes) - len(lines):
+        lines.append(f"and {omitted_count:,} more")
+    return lines or ["no object"]
 
 
 def _format_hit(hit: Hit, files: Sequence[FileRun]) -> str:

@@ -153,6 +153,13 @@ class ImageExtractor:
         return [self._plan(inputs[0]).reshape(self._shape), *inputs[1:]]
 
 
+def frame_to_picture(keys: ImageFeatures, frame: Array) -> Array:
+    """Return the bytes of a whole frame as [height, width, channels], in colour if it has any."""
+    in_colour = keys.model_copy(update={"channels": "rgb"})
+    pixels = _decode_frame(in_colour, frame.reshape(keys.frame_shape).astype(np.int32))
+    return pixels.astype(np.uint8)
+
+
 def _decode_frame(keys: ImageFeatures, frame: Array) -> Array:
     """Return [height, width, channels] of a frame: red, green and blue, or grey."""
     if keys.format == "grey":

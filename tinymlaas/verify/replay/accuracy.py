@@ -71,7 +71,8 @@ def measure_archive_accuracy(
     read = partial(load_samples, manifest, data)
     loaded = read(tensors)
     accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
-    threshold = read_record(archive).anomaly_threshold
+    record = read_record(archive)
+    threshold = record.anomaly_threshold
     if loaded.answers is not None or threshold is not None:
         linked = sequence or manifest.is_streaming
         outputs = run_archive(
@@ -86,6 +87,7 @@ def measure_archive_accuracy(
             meanings=meanings,
             limits=limits,
             threshold=threshold,
+            box_layout=record.box_layout,
         )
         facts: dict[str, object] = {"samples": evaluation.samples, "evaluation": evaluation}
         if (accuracy_metric := get_accuracy_metric(evaluation)) is not None:

@@ -8,7 +8,9 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file, fields_of
 from tinymlaas.contract.front_ends.stream import scores_index, window_of
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import (
+    EVERY_OUTPUT,
     Evaluation,
     Meaning,
     Metric,
@@ -40,12 +42,13 @@ def evaluate_outputs(
     meanings: Mapping[str, Meaning] | None = None,
     limits: Sequence[MetricLimit] = (),
     threshold: AnomalyThreshold | None = None,
+    box_layout: BoxLayout | None = None,
 ) -> Evaluation:
     """Return the evaluation of a module's `outputs`, as it stores them, on the `loaded` samples.
 
     Of clips only one call is evaluated: see `find_peak_hops`, or else the last. `original` has an
-    array of real numbers for each output, with a row for each call of the module. `threshold` is
-    the one in its header.
+    array of real numbers for each output, with a row for each call of the module. `threshold` and
+    `box_layout` are those in its header.
 
     Raises:
         UsageError: one of the stated `meanings` does not suit the module's outputs.
@@ -56,6 +59,9 @@ def evaluate_outputs(
     stated_meanings = dict(meanings or {})
     if threshold is not None:
         stated_meanings.setdefault(tensors.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
+    if box_layout is not None and EVERY_OUTPUT not in stated_meanings:
+        meaning = Meaning.BOXES if box_layout.grid is None else Meaning.HEATMAP
+        stated_meanings.setdefault(tensors.outputs[box_layout.main_output].name, meaning)
     context = Context(
         outputs=[spec.name for spec in tensors.outputs],
         stated=stated_meanings,
@@ -68,6 +74,7 @@ def evaluate_outputs(
         head=tensors.head,
         groups=loaded.groups,
         header_threshold=threshold.value if threshold else None,
+        box_layout=box_layout,
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:

@@ -3,7 +3,7 @@
 import { $ } from "./dom.js";
 import { hint } from "./hints.js";
 
-const SECTIONS = ["recordings-shown", "accuracy", "training", "layers", "evaluation", "changes", "trade"];
+const SECTIONS = ["recordings-shown", "boxes", "accuracy", "training", "layers", "evaluation", "changes", "trade"];
 
 // `html` is from our own templates, which escape users' text. The page's policy would run no script in it.
 export function drawCharts(html) {

@@ -27,10 +27,11 @@ _FILES = {
     # From examples/digits/ and scripts/page_example.py, which the installed package lacks.
     **{f"example/{path.name}": (path, _BYTES) for path in _HERE.glob("example/*")},
 }
-# A report is shown in a frame, which inherits this policy, and its style is inline.
+# A report is shown in a frame, which inherits this policy, and its style and picture are inline.
 _POLICY = (
-    "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; img-src 'self'; "
-    "connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'"
+    "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; "
+    "img-src 'self' data:; connect-src 'self'; form-action 'none'; base-uri 'none'; "
+    "frame-ancestors 'none'"
 )
 
 

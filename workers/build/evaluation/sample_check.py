@@ -6,7 +6,7 @@ none of them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -26,6 +26,7 @@ from tinymlaas.samples.readers.sandboxed import read_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import sample_check_key
+from tinymlaas.storage.box_pictures import box_picture_key
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.verify.cycles.sample_work import measure_sample_work
 from tinymlaas.verify.harness_streams import Sample
@@ -34,6 +35,7 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.evaluation.box_picture import make_box_picture
 from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.output_verification import (
@@ -61,7 +63,8 @@ def plan_sample_check(
 ) -> CachedWork[SampleCheck]:
     """Return the work of comparing a module with the reference on the user's samples.
 
-    `module` is the digest of what `job` has built.
+    `module` is the digest of what `job` has built. For an object detector, the work also stores a
+    picture for the report.
 
     The work raises:
         Failure: the module crashed or computes wrong numbers, or a tool failed.
@@ -70,9 +73,16 @@ def plan_sample_check(
 
     def compare() -> SampleCheck:
         archive = read_archive(tools.store.get(keys.module_archive(module)))
-        return compare_on_samples(archive, job, files, tools)
 
-    key = sample_check_key(module, [file.digest for file in files], service, tools.pool)
+        def store_picture(samples: Sequence[Sample], outputs: Sequence[Sample]) -> None:
+            if (picture := make_box_picture(archive, digests, samples, outputs)) is not None:
+                picture_key = box_picture_key(module, digests, service, tools.pool)
+                tools.store.put_if_absent(picture_key, picture.model_dump_json().encode())
+
+        return compare_on_samples(archive, job, files, tools, on_verified=store_picture)
+
+    digests = [file.digest for file in files]
+    key = sample_check_key(module, digests, service, tools.pool)
     return CachedWork(key, SampleCheck, compare, reads=[keys.module_archive(module)])
 
 
@@ -83,8 +93,12 @@ def compare_on_samples(
     tools: BuildTools,
     *,
     shows_layers: bool = True,
+    on_verified: Callable[[Sequence[Sample], Sequence[Sample]], None] | None = None,
 ) -> SampleCheck:
-    """Compare a module on samples. Only if it `shows_layers` may the model be compiled again."""
+    """Compare a module on samples. Only if it `shows_layers` may the model be compiled again.
+
+    If it passes, `on_verified` gets the samples that were run, and the module's outputs for them.
+    """
 
     def say(stage: str) -> None:
         tools.progress.stage(archive.digest[:12], stage)
@@ -147,6 +161,8 @@ def compare_on_samples(
         verifier.verify_arenas(reference, view, simulation.arenas)
     except Rejection as error:  # no fault of the samples, so only this candidate is lost
         raise Failure(*error.reasons) from error
+    if on_verified is not None:
+        on_verified(reference.samples, simulation.outputs)
     if is_its_own_reference(job, reference):
         remarks.append("on your samples the module was compared with TFLM, whose kernels it uses")
 

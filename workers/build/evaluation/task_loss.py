@@ -120,6 +120,7 @@ def _measure_task_loss(
         meanings=criteria.meanings,
         limits=criteria.limits,
         threshold=read_record(archive).anomaly_threshold,
+        box_layout=read_record(archive).box_layout,
     )
     loss = judging.summarise_loss(evaluation)
     return SampleCheck(

@@ -23,13 +23,14 @@ from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.timing import WORK_PATH
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.module_layout import DetectorFacts
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_files import PROVEN_FILE
-from tinymlaas.module.golden_vectors import encode_golden
+from tinymlaas.module.golden_vectors import Vectors, encode_golden
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import class_names_of, encode_record, read_record
 from tinymlaas.module.updatable import read_layout, require_updatable
@@ -54,6 +55,7 @@ from tinymlaas.workers.build.updates.image_of_weights import (
 )
 from tinymlaas.workers.build.updates.weights_cost import NewWeightsRun, check_cost
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.detector_boxes import decide_layout
 from tinymlaas.workers.build.verification.output_verification import Verifier, promises_exactness
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
@@ -128,6 +130,7 @@ def make_new_weights(
     verdict, inputs, simulation, self_test_outputs = _verify(
         module, job, files, probe_compiler, tools
     )
+    _check_box_layout(record, job, verdict.golden)
     module = _with_results(module, verdict, simulation)
     run = NewWeightsRun(stored, module, simulation, cache, inputs if files.summary.trees else ())
     notes = (*verdict.coverage.notes, *check_cost(run, max_seconds))
@@ -220,6 +223,22 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
     if new.detector is not None and new.detector.smooth > max_hops:
         raise UnsupportedModel(
             f"--detector: the firmware can smooth over {max_hops} hops: take fewer, or {_ADVICE}"
+        )
+
+
+def _check_box_layout(record: ModuleRecord, job: CandidateJob, golden: Vectors) -> None:
+    """Refuse a detector that clearly writes its boxes otherwise than the header reads them."""
+    if (in_header := record.box_layout) is None:
+        return
+    facts = DetectorFacts(
+        job.task.summary, len(record.classes), record.box_meanings, record.box_words
+    )
+    in_model = decide_layout(facts, golden).layout
+    if in_model is not None and in_model != in_header:
+        names = [output.name for output in job.task.summary.outputs]
+        raise UnsupportedModel(
+            f"the model does not suit the module's header: its {in_model.describe(names)}, and the "
+            f"module's {in_header.describe(names)}; {_ADVICE}"
         )
 
 

@@ -238,6 +238,7 @@ def test_http_and_python_clients_send_the_same_order() -> None:
         "ram_size": "128k",
         "max_time": "20ms",
         "weights_section": ".qspi",
+        "box_layout": "xywh,objectness",
         **{"updatable": True, "capacity": "64k"},
         "int8_weights": True,
     }

@@ -42,6 +42,7 @@ VALUES = {
     "state": ["auto", {"h": "hn", "c": "cn"}],
     "features": [SIGNAL, IMAGE],
     "weights_section": [".qspi"],
+    "box_layout": ["yolov5", ["xyxy", "pixels"]],
     **{"updatable": [True], "capacity": ["64k", 30_001]},
     "int8_weights": [True],
     **{"label_column": [1, "Activity (id)"], "group_column": ["who"]},

@@ -1,0 +1,92 @@
+"""Measures a detector's `NAME_boxes`: its cycles, bytes and stack.
+
+    python benchmarks/boxes.py [--board mps3-an547]
+
+The output is that of YOLO11 for 192×192 pixels and 80 classes. It shows ten objects, each in ten
+boxes. Cycles are modelled. The exit status is 1 if the function takes more than 1,500 bytes.
+"""
+
+from __future__ import annotations
+
+import argparse
+import io
+import sys
+
+from elftools.elf.constants import SH_FLAGS
+from elftools.elf.elffile import ELFFile
+
+from tinymlaas.contract.models.box_layout import BoxLayout, OutputChannels
+from tinymlaas.contract.models.box_words import BoxOrder
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
+from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.evaluate.box_decoder import BoxLimits
+from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.targets import catalog
+from tinymlaas.targets.speed import estimate_cycles
+from tinymlaas.toolchain.c_interface import generate_header
+from tinymlaas.verify.box_check import BoxCase, BoxProbe
+
+_CANDIDATES = 756
+_CLASSES = 80
+_ROOM = 100
+_MAX_BYTES = 1500
+_ALL_CHANNELS = OutputChannels(output=0, count=4 + _CLASSES, channel_step=_CANDIDATES)
+_LAYOUT = BoxLayout(
+    candidates=_CANDIDATES,
+    coordinates=_ALL_CHANNELS.part(0, 4),
+    scores=_ALL_CHANNELS.part(4, _CLASSES),
+    order=BoxOrder.CENTRE_AND_SIZE,
+    in_shares=True,
+    scale=(192, 192),
+)
+_TYPES = {DType.INT8: Quantization(scale=1 / 255, zero_point=-128), DType.FLOAT32: None}
+_LINE = "{:<8} {:>8} {:>6} {:>10} {:>6} {:>6}"
+
+
+def _count_code_bytes(library: bytes) -> int:
+    """Return the flash of the probe's object that holds the decoder and the call of it."""
+    objects = (ELFFile(io.BytesIO(b"\x7fELF" + rest)) for rest in library.split(b"\x7fELF")[1:])
+    return max(
+        sum(
+            part["sh_size"]
+            for part in file.iter_sections()
+            if part["sh_flags"] & SH_FLAGS.SHF_ALLOC
+        )
+        for file in objects
+    )
+
+
+def main() -> int:
+    """Print the table."""
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--board", default="mps3-an547")
+    board = catalog.get(parser.parse_args().board)
+    target = board.capability_class().model_copy(update={"accelerator": ""})
+    print(_LINE.format("output", "objects", "found", "cycles", "bytes", "stack"))
+    sizes = []
+    for dtype, quantization in _TYPES.items():
+        shape = (1, 4 + _CLASSES, _CANDIDATES)
+        spec = TensorSpec(name="y", shape=shape, dtype=dtype, quantization=quantization)
+        outputs = (ArenaTensor(spec=spec, offset=0),)
+        compiled = Compiled(
+            compiler="none",
+            version="1",
+            entry="run",
+            inputs=(),
+            outputs=outputs,
+            arena=ArenaPlan(size=spec.nbytes),
+            weight_bytes=0,
+        )
+        header = generate_header("yolo", compiled, box_layout=_LAYOUT).encode()
+        probe = BoxProbe.build("yolo", header, outputs, _LAYOUT.outputs, target, _ROOM)
+        sizes.append(_count_code_bytes(probe.library.library))
+        for objects in (0, 10):
+            scene = make_scene(_LAYOUT, [spec], seed=0, objects=objects, copies=10)
+            (boxes,), run = probe.run([BoxCase(scene, BoxLimits(max_boxes=_ROOM))], traced=True)
+            cycles = f"{estimate_cycles(run.work.total, board):,}" if run.work else "unknown"
+            print(_LINE.format(dtype, objects, len(boxes), cycles, sizes[-1], run.stack_bytes))
+    return int(max(sizes) > _MAX_BYTES)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

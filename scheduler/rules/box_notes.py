@@ -1,0 +1,25 @@
+"""Tells the user whether the module of an object detector gives boxes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tinymlaas.contract.codes import Code, code_of
+from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.results.report import CandidateReport
+
+_BOX_CODES = (Code.BOX_LAYOUT.code, Code.BOX_LAYOUT_OPEN.code, Code.NO_BOXES.code)
+_MEANING_OF_TASK = {TaskName.DETECTION: "boxes", TaskName.PEAKS: "heatmap"}
+
+
+def box_notes(winner: CandidateReport) -> Iterator[str]:
+    """Yield what the `winner`'s build has said of its boxes, as notes on the whole job.
+
+    A build does not see the user's samples. If only these show a detector, say how to get boxes.
+    """
+    build_notes = [note for note in winner.reasons if code_of(note) in _BOX_CODES]
+    yield from build_notes
+    outputs = winner.evaluation.outputs if winner.evaluation and not build_notes else ()
+    for output in outputs[:1]:
+        if output.task in _MEANING_OF_TASK and not output.stated:
+            yield Code.NO_BOXES(why=f"to get one, give --meaning {_MEANING_OF_TASK[output.task]}")

@@ -1,0 +1,130 @@
+"""From a detector and pictures to the same boxes in firmware, `run`, `predict` and the report."""
+
+from __future__ import annotations
+
+import subprocess
+import zipfile
+
+import numpy as np
+import pytest
+from PIL import Image
+
+import tinymlaas
+from tests.support.detectors import colour_detector
+from tinymlaas.contract.errors import UsageError
+
+pytestmark = pytest.mark.slow
+
+# The model's 64×64 pixels have borders of 8 above and below, and each covers two of the frame.
+CAMERA = """kind = "image"
+format = "rgb888"
+width = 128
+height = 96
+deviation = 255
+resize = "letterbox"
+"""
+ORDER = ("compile", "cam.onnx", "--board", "host", "--compiler", "native", "--first")
+LABELS = ("--labels", "red,green,<b>blue")
+SQUARES = [(8, 16, 40, 48, 0), (80, 56, 112, 88, 2)]
+FIRMWARE = r"""
+#include <stdio.h>
+#include "cam_golden.h"
+
+static _Alignas(CAM_ARENA_ALIGN) uint8_t arena[CAM_ARENA_BYTES];
+static void print(const char *text) { fputs(text, stderr); }
+
+int main(void) {
+  cam_box boxes[10];
+  if (cam_self_test(arena) != 0) return 1;
+  if (cam_golden(arena, print) != 0) return 2;
+  if (fread(cam_input(0), CAM_INPUT0_BYTES, 1, stdin) != 1 || cam_invoke() != 0) return 3;
+  const int32_t count = cam_boxes(cam_output(CAM_BOXES_OUTPUT), 0.25f, 0.45f, boxes, 10);
+  for (const cam_box *box = boxes; box != boxes + count; box++) {
+    printf("%.9g %.9g %.9g %.9g %.9g %d\n", box->left, box->top, box->right, box->bottom,
+           box->score, (int)box->class_id);
+  }
+  cam_golden_prediction(print);
+  return 0;
+}
+"""
+
+
+@pytest.fixture
+def frame(cli, monkeypatch):
+    for name, value in cli.environment.items():
+        monkeypatch.setenv(name, value)
+    pixels = np.zeros((96, 128, 3), np.uint8)
+    for left, top, right, bottom, colour in SQUARES:
+        pixels[top:bottom, left:right, colour] = 255
+    (cli.home / "photos").mkdir()
+    Image.fromarray(pixels).save(cli.home / "photos/squares.png")
+    (cli.home / "camera.toml").write_text(CAMERA)
+    (cli.home / "cam.onnx").write_bytes(colour_detector())
+    return pixels
+
+
+def run_firmware(folder, frame):
+    (folder / "main.c").write_text(FIRMWARE)
+    includes = {f"-I{header.parent}" for header in folder.rglob("*.h")}
+    sources = ["main.c", *map(str, folder.glob("src/*.c"))]
+    flags = ["-O2", "-Wall", "-Wextra", "-Werror"]
+    subprocess.run(["gcc", *flags, *includes, *sources, "-lm"], cwd=folder, check=True)
+    return subprocess.run(
+        [folder / "a.out"], input=frame.tobytes(), capture_output=True, check=False
+    )
+
+
+def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, frame):
+    camera = ("--features", "camera.toml", "--data", "photos")
+    made = cli(*ORDER, *LABELS, *camera, "--report", "report.html", "--json")
+    (note,) = (note for note in made.json["notes"] if "_boxes" in note)
+    assert "corners in the frame's pixels: output 'output0' has 169 boxes" in note
+
+    (boxes,) = cli("run", "cam-host.zip", "photos", "--json").json["boxes"]
+    rows = [[*box.values()][:6] for box in boxes]
+    assert sorted((*row[:4], row[5]) for row in rows) == SQUARES
+    assert "red 1.00: from (8, 16) to (40, 48)" in cli("run", "cam-host.zip", "photos").out
+    assert (
+        len(cli("run", "cam-host.zip", "photos", "--max-iou", "1", "--json").json["boxes"][0]) > 2
+    )
+    predicted = tinymlaas.load(cli.home / "cam-host.zip").predict(frame, boxes=True)
+    assert [box.model_dump() for box in predicted] == boxes
+
+    page = (cli.home / "report.html").read_text()
+    assert '<rect x="8.00" y="16.00" width="32.00" height="32.00"/>' in page
+    assert "&lt;b&gt;blue" in page
+
+    assert cli("export", "cam-host.zip", "--as", "cmake", "-o", "exported").status == 0
+    (header,) = (cli.home / "exported").rglob("cam.h")
+    folder = header.parent.parent
+    firmware = run_firmware(folder, frame)
+    assert firmware.returncode == 0
+    assert np.array_equal(np.array(firmware.stdout.split(), "f4"), np.float32(rows).ravel())
+    assert b"from (8.000, 16.000) to (40.000, 48.000)" in firmware.stderr
+    header.write_text(header.read_text().replace("- both) * max_iou", "- both) * (max_iou + 1)"))
+    assert run_firmware(folder, frame).returncode == 1  # the self-test sees the duplicates
+
+
+def test_an_open_layout_gives_no_function_until_an_option_settles_it(cli, frame):
+    (cli.home / "cam.onnx").write_bytes(colour_detector(gain=0.1))  # all scores are near 0.5
+    made = cli(*ORDER, "--meaning", "boxes")
+    assert "--box-layout classes or --box-layout objectness" in made.err
+    assert b"cam_boxes" not in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")
+    with pytest.raises(UsageError, match="gives no boxes"):
+        tinymlaas.load(cli.home / "cam-host.zip").predict(np.zeros((3, 64, 64)), boxes=True)
+    assert cli(*ORDER, "--box-layout", "YOLOv5", "--labels", "a,b").status == 0
+    assert b"cam_boxes" in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")
+    rebuilt = cli("rebuild", "cam-host.zip", "--model", "cam.onnx")
+    assert rebuilt.status == 0, rebuilt.err
+    assert "--labels has 5 names" in cli(*ORDER, "--meaning", "boxes", "--labels", "a,b,c,d,e").err
+
+
+def test_new_weights_must_keep_the_layout_of_the_header(cli, frame):
+    order = ("compile", "cam.onnx", "--board", "nucleo-f446re", "--updatable", "--first", *LABELS)
+    assert "_boxes function gives" in cli(*order).err
+    update = ("image", "new.onnx", "--for", "cam-nucleo-f446re.zip", "-o", "new.tmi")
+    (cli.home / "new.onnx").write_bytes(colour_detector(gain=20))
+    updated = cli(*update)
+    assert updated.status == 0, updated.err
+    (cli.home / "new.onnx").write_bytes(colour_detector(unit=1))
+    assert "does not suit the module's header" in cli(*update).err

@@ -1,0 +1,122 @@
+"""``NAME_boxes`` gives the boxes of Python's decoder, bit for bit, on real and simulated cores."""
+
+import subprocess
+from itertools import product
+
+import numpy as np
+import pytest
+
+from tests.integration.module.exports.test_strict_warnings import STRICT_WARNINGS
+from tests.support.detectors import EXPORTS, make_export
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
+from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.targets import catalog
+from tinymlaas.toolchain.c_interface import generate_header
+from tinymlaas.verify.box_check import BoxCase, check_decoder
+from tinymlaas.verify.run import RunFailed
+
+HOST = CapabilityClass(core=Core.HOST)
+ROOM = 80
+
+
+def build_header(export, dtype):
+    specs = export.specs(dtype)
+    layout = export.decide(dtype).layout
+    # The outputs lie in reverse order, so that the function must look before its pointer too.
+    offsets = np.cumsum([0, *(spec.nbytes // 16 * 16 + 16 for spec in reversed(specs))]).tolist()
+    outputs = [ArenaTensor(spec=x, offset=n) for x, n in zip(specs, offsets[-2::-1], strict=True)]
+    compiled = Compiled(
+        compiler="none",
+        version="1",
+        entry="run",
+        inputs=(),
+        outputs=outputs,
+        arena=ArenaPlan(size=offsets[-1]),
+        weight_bytes=0,
+    )
+    header = generate_header("net", compiled, box_layout=layout).encode()
+    return header, outputs, BoxDecoder(layout, specs)
+
+
+def random_bytes(spec, random):
+    return (
+        random.integers(256, size=spec.nbytes, dtype=np.uint8).view(spec.dtype).reshape(spec.shape)
+    )
+
+
+def list_cases(decoder):
+    """Return scenes with ties, saturated scores, NaN, no object and too many, and sheer noise."""
+    random = np.random.default_rng(1)
+    cases = []
+    scenes = ((0, 1), (1, 1), (5, 9), (40, 3), (120, 1))
+    limits = (BoxLimits(0.25, 0.5, ROOM), BoxLimits(0, 1, ROOM), BoxLimits(0.5, 0, 3))
+    for seed, ((objects, copies), limit) in enumerate(product(scenes, limits)):
+        outputs = make_scene(
+            decoder.layout, decoder.specs, seed, objects, copies, with_nan=seed % 2
+        )
+        cases.append(BoxCase(outputs, limit))
+    for limit in (*limits, BoxLimits(float("nan"), 0.5, 3), BoxLimits(2, 0.5, 3)):
+        outputs = make_scene(decoder.layout, decoder.specs, 0, 120, 1)
+        for number in {decoder.layout.main_output, decoder.layout.scores.output}:
+            outputs[number] = random_bytes(decoder.specs[number], random)
+        cases.append(BoxCase(outputs, limit))
+    return cases
+
+
+def check(kind, dtype, target, cache, *, transposed):
+    export = make_export(kind)
+    header, outputs, decoder = build_header(export.transposed() if transposed else export, dtype)
+    cases = list_cases(decoder)
+    check_decoder("net", header, outputs, decoder, cases, target, cache)
+    counts = {len(decoder.decode(*case)) for case in cases}
+    assert {0, 1, 3} < counts
+    assert max(counts) > 32  # more than one pass finds
+
+
+@pytest.fixture(scope="module")
+def cache(tmp_path_factory):
+    return tmp_path_factory.mktemp("objects")
+
+
+@pytest.mark.parametrize("kind", EXPORTS)
+@pytest.mark.parametrize("dtype", ["float32", "int8"])
+def test_c_gives_the_boxes_of_python_on_the_host(kind, dtype, cache):
+    check(kind, dtype, HOST, cache, transposed=dtype == "int8")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", EXPORTS)
+@pytest.mark.parametrize(
+    ("board", "dtype", "transposed"),
+    [
+        ("nucleo-f446re", "float32", True),
+        ("nucleo-f446re", "int8", False),
+        ("esp32-s3-devkitc-1", "float32", False),
+        ("esp32-s3-devkitc-1", "uint8", True),
+        ("mps3-an547", "int16", True),
+    ],
+)
+def test_c_gives_the_boxes_of_python_on_simulated_cores(kind, board, dtype, transposed, cache):
+    check(kind, dtype, catalog.get(board).capability_class(), cache, transposed=transposed)
+
+
+def test_the_check_finds_a_decoder_that_keeps_duplicates(cache):
+    header, outputs, decoder = build_header(make_export("yolov8"), "int8")
+    broken = header.replace(b"- both) * max_iou", b"- both) * (max_iou + 1.0f)")
+    with pytest.raises(RunFailed, match="other boxes than Python"):
+        check_decoder("net", broken, outputs, decoder, list_cases(decoder), HOST, cache)
+
+
+@pytest.mark.parametrize("kind", EXPORTS)
+def test_the_header_compiles_without_a_warning_and_costs_nothing_unused(kind, tmp_path):
+    (tmp_path / "unused.c").write_text('#include "net.h"\n')
+    warnings = [f"-W{name}" for name in (*STRICT_WARNINGS, "error", "conversion", "cast-align")]
+    for dtype, level in (("float32", "-O0"), ("int8", "-O2")):
+        (tmp_path / "net.h").write_bytes(build_header(make_export(kind), dtype)[0])
+        subprocess.run(["gcc", level, *warnings, "-c", "unused.c"], cwd=tmp_path, check=True)
+        assert not subprocess.check_output(["nm", "unused.o"], cwd=tmp_path)
+    subprocess.run(
+        ["g++", "-Wall", "-Werror", "-fsyntax-only", "unused.c"], cwd=tmp_path, check=True
+    )

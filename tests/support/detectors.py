@@ -1,0 +1,194 @@
+"""Makes the outputs of object detectors in the layouts that people export, and tiny such models."""
+
+from dataclasses import dataclass, field
+
+import numpy as np
+from onnx import TensorProto, helper, numpy_helper
+
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.model import ModelSummary, OperatorUse
+from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
+
+WIDTH = 96
+HEIGHT = 64
+SAMPLES = 5
+DETECTION_OPERATOR = "CUSTOM.TFLite_Detection_PostProcess"
+
+
+def empty_boxes(random, per_cell=1, strides=(8, 16, 32)):
+    """Return centres and sizes in pixels, as a head predicts them around each of its cells."""
+    cells = [
+        ((column + 0.5) * stride, (row + 0.5) * stride, 2 * stride, 2 * stride)
+        for stride in strides
+        for _ in range(per_cell)
+        for row in range(HEIGHT // stride)
+        for column in range(WIDTH // stride)
+    ]
+    return np.array(cells) + random.normal(0, 1, (SAMPLES, len(cells), 4))
+
+
+def to_corners(boxes):
+    return np.concatenate(
+        [boxes[..., :2] - boxes[..., 2:] / 2, boxes[..., :2] + boxes[..., 2:] / 2], axis=-1
+    )
+
+
+def to_shares(boxes):
+    return boxes / [WIDTH, HEIGHT, WIDTH, HEIGHT]
+
+
+def low_scores(random, boxes, count):
+    return random.uniform(0, 0.01, (*boxes.shape[:2], count))
+
+
+def softmax_with_background(random, shape):
+    powers = np.exp(random.normal(0, 1, shape) + 6 * (np.arange(shape[-1]) == 0))
+    return powers / powers.sum(axis=-1, keepdims=True)
+
+
+@dataclass
+class DetectorOutputs:
+    """A detector's outputs on pictures without objects, each with the samples first."""
+
+    outputs: list
+    operators: tuple = ()
+    meanings: dict = field(default_factory=dict)
+
+    def transposed(self):
+        """Return the export with the channels of each output first, and not last."""
+        moved = [np.moveaxis(x, -1, 1) if x.ndim > 2 else x for x in self.outputs]
+        return DetectorOutputs(moved, self.operators, self.meanings)
+
+    def specs(self, dtype="float32"):
+        return [_describe(f"y{n}", values, dtype) for n, values in enumerate(self.outputs)]
+
+    def decide(self, dtype="float32", names=0, words=None, meanings=None) -> LayoutDecision:
+        specs = self.specs(dtype)
+        summary = ModelSummary.model_construct(
+            inputs=(TensorSpec(name="x", shape=(1, HEIGHT, WIDTH, 3), dtype="float32"),),
+            outputs=tuple(specs),
+            operators=[OperatorUse(name=x, dtype="float32", indices=(0,)) for x in self.operators],
+        )
+        facts = DetectorFacts(
+            summary, names, self.meanings if meanings is None else meanings, words
+        )
+        return facts.decide(list(map(_round, self.outputs, specs)))
+
+
+def _describe(name, values, dtype):
+    shape = (1, *values.shape[1:])
+    if values.dtype.kind == "i":
+        return TensorSpec(name=name, shape=shape, dtype=values.dtype.name)
+    if dtype == "float32":
+        return TensorSpec(name=name, shape=shape, dtype=dtype)
+    limits = np.iinfo(dtype)
+    low = min(values.min(), 0)
+    high = 255 if values.ndim == 1 else max(values.max(), 1)  # one number is a count
+    scale = float(np.float32((high - low) / (limits.max - limits.min)))
+    steps = Quantization(scale=scale, zero_point=limits.min - round(low / scale))
+    return TensorSpec(name=name, shape=shape, dtype=dtype, quantization=steps)
+
+
+def _round(values, spec):
+    scale = spec.quantization.scale if spec.quantization else None
+    return (np.rint(values / scale) * scale if scale else values)[:, None]
+
+
+def _yolov5(random):
+    boxes = to_shares(empty_boxes(random, per_cell=3))
+    classes = random.uniform(0.1, 0.5, (*boxes.shape[:2], 3))
+    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 1), classes])])
+
+
+def _yolov8(random):
+    boxes = to_shares(empty_boxes(random))
+    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])])
+
+
+def _numbered(random):
+    boxes = to_corners(to_shares(empty_boxes(random)))[:, random.permutation(126)[:50]]
+    classes = random.integers(3, size=(SAMPLES, 50, 1))
+    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 1), classes])], ("TopK",))
+
+
+def _separate(random):
+    boxes = empty_boxes(random)
+    return DetectorOutputs([low_scores(random, boxes, 3), boxes])
+
+
+def _ssd(random):
+    boxes = to_corners(to_shares(empty_boxes(random)))[..., [1, 0, 3, 2]]
+    return DetectorOutputs([boxes, softmax_with_background(random, (*boxes.shape[:2], 4))])
+
+
+def _with_labels(random):
+    boxes = empty_boxes(random)
+    labels = random.integers(3, size=boxes.shape[:2])
+    return DetectorOutputs([boxes, labels, low_scores(random, boxes, 1)[..., 0]])
+
+
+def _detection_operator(_):
+    """It has found nothing. The order is that of TensorFlow 2."""
+    shapes = [(40,), (40, 4), (), (40,)]
+    return DetectorOutputs([np.zeros((SAMPLES, *shape)) for shape in shapes], (DETECTION_OPERATOR,))
+
+
+def _fomo(random):
+    grid = softmax_with_background(random, (SAMPLES, HEIGHT // 8, WIDTH // 8, 4))
+    return DetectorOutputs([grid], meanings={"*": Meaning.HEATMAP})
+
+
+EXPORTS = {
+    "yolov5": _yolov5,
+    "yolov8": _yolov8,
+    "numbered": _numbered,
+    "separate": _separate,
+    "ssd": _ssd,
+    "with labels": _with_labels,
+    "detection operator": _detection_operator,
+    "fomo": _fomo,
+}
+"""All have three classes."""
+
+
+def make_export(kind, seed=0) -> DetectorOutputs:
+    return EXPORTS[kind](np.random.default_rng(seed))
+
+
+def colour_detector(gain=24.0, unit=64) -> bytes:
+    """Return a model in YOLOv8's layout that finds red, green and blue squares of 16 pixels.
+
+    It takes 64×64 pixels from 0 to 1, and has a candidate at every fourth pixel. Its coordinates
+    count `unit` pixels.
+    """
+    side = 64
+    cells = (side - 16) // 4 + 1
+    weights = np.zeros((7, 3, 16, 16), "f4")
+    weights[4:] = (gain * (2 * np.eye(3) - 1) / 256)[..., None, None]
+    rows, columns = np.indices((cells, cells)).reshape(2, -1) * 4 + 8
+    places = np.zeros((1, 7, cells * cells), "f4")
+    places[0, :4] = np.stack([columns, rows, 0 * rows + 16, 0 * rows + 16]) / unit
+    constants = {
+        "weights": weights,
+        "bias": np.array([0] * 4 + [-0.7 * gain] * 3, "f4"),
+        "shape": np.array([1, 7, -1]),
+        "is_score": np.array([0] * 4 + [1] * 3, "f4").reshape(1, 7, 1),
+        "places": places,
+    }
+    nodes = [
+        helper.make_node("Conv", ["images", "weights", "bias"], ["logits"], strides=[4, 4]),
+        helper.make_node("Reshape", ["logits", "shape"], ["rows"]),
+        helper.make_node("Sigmoid", ["rows"], ["shares"]),
+        helper.make_node("Mul", ["shares", "is_score"], ["scores"]),
+        helper.make_node("Add", ["scores", "places"], ["output0"]),
+    ]
+    graph = helper.make_graph(
+        nodes,
+        "colours",
+        [helper.make_tensor_value_info("images", TensorProto.FLOAT, [1, 3, side, side])],
+        [helper.make_tensor_value_info("output0", TensorProto.FLOAT, [1, 7, cells * cells])],
+        [numpy_helper.from_array(value, name) for name, value in constants.items()],
+    )
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
+    return model.SerializeToString()

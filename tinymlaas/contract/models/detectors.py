@@ -1,0 +1,78 @@
+"""Tells from a model's summary alone whether it may be an object detector."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, sizes_by_layout
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.models.model import ModelSummary
+
+COORDINATES = 4
+OBJECT_MEANINGS = (Meaning.BOXES, Meaning.HEATMAP)
+NUMBERED_CHANNELS = COORDINATES + 2
+"""The length of a row that ends in a score and a class number."""
+TRAILING_CHANNELS = (32, 51)
+"""What YOLO has after its scores: the coefficients of a mask, or COCO's 17 key points."""
+_MIN_IMAGE_SIDE = 16
+
+
+def long_axes(shape: Sequence[int]) -> tuple[int, ...]:
+    """Return `shape` without its axes of length 1."""
+    return tuple(size for size in shape if size != 1)
+
+
+def find_image_size(summary: ModelSummary) -> tuple[int, int] | None:
+    """Return the width and height of the network's first input, or None if that is no image."""
+    if isinstance(summary.front_end, ImageFrontEnd):
+        keys = summary.front_end.features
+        return keys.input_width or keys.width, keys.input_height or keys.height
+    inputs = summary.network().inputs
+    sizes = sizes_by_layout(inputs[0].shape) if inputs else {}
+    return next(((width, height) for height, width, _ in sizes.values()), None)
+
+
+def looks_like_detector(summary: ModelSummary) -> bool:
+    """Return whether a model takes an image, and has an output with rows that may hold boxes."""
+    size = find_image_size(summary)
+    if size is None or min(size) < _MIN_IMAGE_SIDE or summary.streams:
+        return False
+    has_camera = isinstance(summary.front_end, ImageFrontEnd)
+    # Three axes may as well be a sequence, and computed features are a spectrum.
+    if not has_camera and (summary.front_end is not None or len(summary.inputs[0].shape) != 4):
+        return False
+    shapes = (long_axes(output.shape) for output in summary.outputs if len(output.shape) == 3)
+    return any(len(shape) == 2 and max(shape) >= COORDINATES for shape in shapes)
+
+
+def select_box_meanings(
+    summary: ModelSummary, meanings: Mapping[str, Meaning], *, has_layout: bool
+) -> dict[str, Meaning]:
+    """Return the stated `meanings` if they can change the module's header, and otherwise none.
+
+    If a model `has_layout` from ``--box-layout``, its outputs are boxes unless they are a heat map.
+    """
+    if any(meaning in OBJECT_MEANINGS for meaning in meanings.values()):
+        return dict(meanings)
+    if has_layout:
+        return {**meanings, EVERY_OUTPUT: Meaning.BOXES}
+    return dict(meanings) if looks_like_detector(summary) else {}
+
+
+def suits_detector(count: int, summary: ModelSummary, meanings: Mapping[str, Meaning]) -> bool:
+    """Return whether a model may be a detector of `count` classes."""
+    shapes = [long_axes(output.shape) for output in summary.outputs]
+    sizes = {size for shape in shapes if len(shape) > 1 for size in shape}
+    if Meaning.HEATMAP in meanings.values():  # the names may leave the background out
+        return count + 1 in sizes or (count == 1 and any(len(shape) == 2 for shape in shapes))
+    if Meaning.BOXES not in meanings.values() and not looks_like_detector(summary):
+        return False
+    if COORDINATES in sizes and len(shapes) > 1:  # the scores are an output of their own
+        return count + 1 in sizes or any(len(shape) == 1 for shape in shapes)
+    row_lengths = (
+        COORDINATES + count + extra_channels for extra_channels in (0, 1, *TRAILING_CHANNELS)
+    )
+    return not sizes.isdisjoint((*row_lengths, NUMBERED_CHANNELS))

@@ -1,0 +1,81 @@
+"""Makes up outputs of a detector that show objects, to test its decoder.
+
+A module's own test inputs are noise, in which a trained detector finds nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from tinymlaas.contract.models.box_layout import BoxLayout, OutputChannels
+from tinymlaas.contract.models.box_words import BoxOrder
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.evaluate.objects import read_channels
+from tinymlaas.evaluate.truth import Array
+
+# Few different scores make ties likely. The highest saturates a quantised output.
+_SCORES = (0.125, 0.375, 0.5, 0.625, 0.75, 0.875, 1.0)
+_PICTURE_PIXELS = 64
+_NUMBERED_CLASSES = 3
+_DAMAGED_SHARE = 0.1
+
+
+def make_scene(
+    layout: BoxLayout,
+    specs: Sequence[TensorSpec],
+    seed: int,
+    objects: int,
+    copies: int = 2,
+    *,
+    with_nan: bool = False,
+) -> list[Array]:
+    """Return all outputs, as a module stores them, with up to `copies` boxes for each object.
+
+    All other elements are 0 as real numbers. `with_nan` makes some floats NaN or infinite.
+    """
+    random = np.random.RandomState(seed)  # NumPy promises that its numbers never change
+    outputs = [np.zeros((1, spec.size)) for spec in specs]
+
+    def view(channels: OutputChannels) -> Array:
+        return np.asarray(read_channels(outputs[channels.output], channels, layout.candidates)[0])
+
+    count = min(objects * copies, layout.candidates)
+    owners = np.arange(count) // copies
+    places = random.permutation(layout.candidates)[:count]
+    if layout.grid is not None:  # the copies are neighbours
+        places = (places[owners * copies] + np.arange(count) % copies) % layout.candidates
+    class_count = _NUMBERED_CLASSES if layout.class_numbers else layout.scores.count
+    classes = random.randint(class_count, size=objects)[owners]
+    scores = random.choice(_SCORES, count)
+    if layout.class_numbers is None:
+        view(layout.scores)[places, classes] = scores
+    else:
+        view(layout.scores)[places, 0] = scores
+        view(layout.class_numbers)[places, 0] = classes
+    if layout.objectness is not None:
+        view(layout.objectness)[places, 0] = random.choice(_SCORES[2:], count)
+    if layout.count_output is not None:
+        outputs[layout.count_output][:] = layout.candidates - seed % 2
+    if layout.coordinates is not None:
+        centres = random.uniform(0.2, 0.8, (objects, 2))[owners]
+        centres += random.uniform(-0.03, 0.03, (count, 2))
+        sizes = random.uniform(0.1, 0.3, (objects, 2))[owners]
+        boxes = np.hstack([centres, sizes])
+        if layout.order is not BoxOrder.CENTRE_AND_SIZE:
+            boxes = np.hstack([centres - sizes / 2, centres + sizes / 2])
+        view(layout.coordinates)[places] = boxes * (1 if layout.in_shares else _PICTURE_PIXELS)
+    for values, spec in zip(outputs, specs, strict=True):
+        if with_nan and spec.dtype is DType.FLOAT32:
+            is_damaged = (values != 0) & (random.random_sample(values.shape) < _DAMAGED_SHARE)
+            values[is_damaged] = random.choice([np.nan, np.inf, -np.inf], is_damaged.sum())
+    return [_to_stored(values, spec) for values, spec in zip(outputs, specs, strict=True)]
+
+
+def _to_stored(real: Array, spec: TensorSpec) -> Array:
+    if spec.quantization is not None:
+        limits = np.iinfo(spec.dtype.value)
+        steps = np.rint(real / spec.quantization.scale) + spec.quantization.zero_point
+        real = steps.clip(limits.min, limits.max)
+    return real.astype(spec.dtype.value).reshape(spec.shape)

@@ -1,0 +1,44 @@
+"""Generates ``NAME_boxes``, the inline C function that decodes an object detector's outputs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+from tinymlaas.contract.models.box_layout import MAX_CLASS_NUMBER, MAX_COORDINATE, BoxLayout
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.toolchain.c_helpers import c_float_literal
+
+BATCH = 32
+"""The candidates that one pass over the output sorts. Each takes eight bytes of stack."""
+STACK_BYTES = 512
+"""The bound that the header states, and that verification checks."""
+_TEMPLATE = Path(__file__).with_name("c_boxes.h.j2")
+
+
+def boxes_code(name: str, outputs: Sequence[TensorSpec], layout: BoxLayout | None) -> str:
+    """Return the decoder for a module's C header; empty without a `layout`."""
+    if layout is None:
+        return ""
+    import jinja2
+
+    environment = jinja2.Environment(  # noqa: S701 - C, not HTML
+        trim_blocks=True, keep_trailing_newline=True, undefined=jinja2.StrictUndefined
+    )
+    environment.filters["c_float"] = c_float_literal
+    environment.tests["float_output"] = lambda number: outputs[number].dtype is DType.FLOAT32
+    # The names come from the model: they must not end the comment that contains them.
+    safe_names = [re.sub(r"[^A-Za-z0-9_.:;,\-]", "_", output.name) for output in outputs]
+    description = layout.describe(safe_names).replace("×", " x ")
+    return environment.from_string(_TEMPLATE.read_text("utf-8")).render(
+        name=name,
+        NAME=name.upper(),
+        layout=layout,
+        description=f"{description[0].upper()}{description[1:]}.",
+        specs=outputs,
+        batch=BATCH,
+        stack_bytes=STACK_BYTES,
+        max_class=MAX_CLASS_NUMBER,
+        max_coordinate=MAX_COORDINATE,
+    )
