@@ -35,6 +35,7 @@ from tinymlaas.scheduler.jobs.job import FarmJob, read_order
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.rules.box_notes import box_notes
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes, own_defect_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
     report_loss_or_nearest_miss,
@@ -126,6 +127,7 @@ def end_event(
         notes = tuple(note for note in notes if not Code.WEAK_CHECK.matches(note))
     winner = result.candidates[result.chosen] if result and result.chosen is not None else None
     notes += winner.coverage.notes if winner and winner.coverage else ()
+    notes += tuple(box_notes(winner)) if winner else ()
     notes += winner.doubts if winner and winner.doubts else ()
     if result and winner:
         quantised = result.quantisation.evaluation if result.quantisation else None

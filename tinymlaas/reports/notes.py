@@ -17,6 +17,8 @@ _WARNINGS = frozenset(
         Code.DIVISION_FAULT,
         Code.UNRUN_WRAPPER,
         Code.OWN_COMPILER_DEFECT,
+        Code.BOX_LAYOUT_OPEN,
+        Code.NO_BOXES,
         Code.MIXES_ROWS,
         Code.TIME_TAKEN_FOR_BATCH,
         Code.TIME_MARGIN_NARROW,

@@ -189,12 +189,13 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
 
 def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> CandidateReport:
     report = report_module(product.manifest, product.work, product.coverage, product.own_arithmetic)
+    remarks = (Message(product.remark, "candidate-note"),) if product.remark else ()
     return report.model_copy(
         update={
             "compiler": job.compiler,
             "kernels": job.task.kernels,
             "options": job.task.options,
-            "reasons": (Message(product.remark, "candidate-note"),) if product.remark else (),
+            "reasons": (*remarks, *product.box_notes),
             "module_digest": digest,
             "built_digest": digest,
             "sandbox": sandbox.sandbox_kind(),
