@@ -129,7 +129,7 @@ class Folder:
         for file in selected_files:
             try:
                 # A note is packed, and the same files must give the same bytes in any place.
-                with open_wav(file, path_text(file.relative_to(path).as_posix())) as wav:
+                with open_wav(file, name_inside(path, file)) as wav:
                     entries.append(_WavEntry(file, wav.rate, wav.frames))
             except UsageError as error:
                 notes.append(bad_files.leave_out(error, file.parent))
@@ -689,8 +689,7 @@ def read_log_bytes(path: Path) -> bytes:
     Raises:
         UsageError: it cannot be read, or is too large.
     """
-    is_empty = path.is_file() and not path.stat().st_size
-    return b"\n" if is_empty else read_input(path, "log", MAX_OUT_BYTES)
+    return read_input(path, "log", MAX_OUT_BYTES) or b"\n"
 
 
 def _pack_labels(folder: Folder | PictureFolder | LogFolder) -> dict[str, Any]:

@@ -29,6 +29,11 @@ _WINDOW_POINTS = 1 << 14
 _BLOCK = 1 << 17  # products that are computed at once
 
 
+@lru_cache(maxsize=16)
+def _find_step(rate: float, target_rate: float) -> Fraction:
+    return (Fraction(rate) / Fraction(target_rate)).limit_denominator(1 << 20)
+
+
 class Resampler:
     """Computes any part of a signal at the `target_rate` from the samples around that part.
 
@@ -43,13 +48,11 @@ class Resampler:
                 f"{name}: cannot be resampled from {rate:,.10g} Hz to {target_rate:,.10g} Hz: the "
                 f"rates may differ by a factor of at most {MAX_RATIO:,}"
             )
-        self._step = (Fraction(float(rate)) / Fraction(float(target_rate))).limit_denominator(
-            1 << 20
-        )
+        self._step = _find_step(float(rate), float(target_rate))
 
     def out_length(self, samples: int) -> int:
         """Return the length after resampling of a signal that has `samples` samples."""
-        return ceil(samples / self._step)
+        return -(-samples * self._step.denominator // self._step.numerator)
 
     def resample_range(
         self, read: Callable[[int, int], Array], length: int, first: int, count: int

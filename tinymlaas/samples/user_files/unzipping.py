@@ -38,6 +38,7 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
         UsageError: it is damaged, unsafe or too large, or there is no room for its files.
     """
     folder = parent / (Path(name).stem.strip(".") or "data")
+    last_parent = None
     try:
         with open_zip(data, limits) as archive:
             for member, parts in _list_paths(archive, limits):
@@ -47,7 +48,9 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
                 if _is_folder(member):
                     path.mkdir(parents=True, exist_ok=True)
                     continue
-                path.parent.mkdir(parents=True, exist_ok=True)
+                if parts[:-1] != last_parent:
+                    path.parent.mkdir(parents=True, exist_ok=True)
+                    last_parent = parts[:-1]
                 with archive.open(member) as source, path.open("xb") as target:
                     shutil.copyfileobj(source, target)
     except (FileExistsError, NotADirectoryError):

@@ -108,7 +108,7 @@ def label_files(
     Raises:
         UsageError: about half are in a subfolder, or Edge Impulse's list cannot be read.
     """
-    loose = [file for file in files if file.parent == folder]
+    loose = [file for file in files if find_subfolder(folder, file) is None]
     if len(loose) > 2 * (len(files) - len(loose)):
         if stray_folders := sorted(
             {str(find_subfolder(folder, x)) for x in files if x.parent != folder}
@@ -124,7 +124,8 @@ def label_files(
         notes.append(describe_left_out([file.name for file in loose], "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
     outer = {file: str(find_subfolder(folder, file)) for file in files}
-    inner = {file: find_subfolder(folder / outer[file], file) or "" for file in files}
+    outer_folders = {name: folder / name for name in set(outer.values())}
+    inner = {file: find_subfolder(outer_folders[outer[file]], file) or "" for file in files}
     if not all(inner.values()) or len(set(inner.values())) < 2:
         return FileLabels(files, outer, _find_people(files))
     return _choose_level(files, outer, inner, classes or (), notes, are_long=are_long)

@@ -168,7 +168,8 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     """
     if table.lacking and _find_input_columns(table, size, signal, name) is None:
         raise UnfitLog(f"{name}: {table.lacking[0]}")
-    table = replace(table, remarks=(*table.remarks, *table.lacking))
+    if table.lacking:
+        table = replace(table, remarks=(*table.remarks, *table.lacking))
     if not table.columns:
         return _take_label_at_end(table, size, signal)
     roles = _find_roles_by_heading(table)

@@ -59,13 +59,18 @@ _MAX_HEADING_CHARS = 200
 _AXIS = tuple(map(re.compile, (r"(?<![a-z])[xyz](?![a-z])", r"[xyz](?![a-z])", r"^[xyz]")))
 
 
-@lru_cache(maxsize=256)
+# All logs of a data set have the same few headings.
+_cached = lru_cache(maxsize=256)
+
+
+@_cached
 def _split_words(heading: str) -> tuple[str, ...]:
     parted = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", heading[:_MAX_HEADING_CHARS]).casefold()
     parted = re.sub(r"\b(time|timestamp)(ms|us|ns)\b", r"\1 \2", parted)
     return tuple(re.findall(r"[^\W_]+", parted))
 
 
+@_cached
 def _is_named_by(heading: str, names: frozenset[str]) -> bool:
     words = set(_split_words(_BRACKETS.sub("", heading[:_MAX_HEADING_CHARS])))
     return bool(words & names) and words <= names.union(_BESIDE_TIME, _UNITS)
@@ -96,6 +101,7 @@ def mentions_stamp(heading: str) -> bool:
     return not _STAMP_WORDS.isdisjoint(_split_words(heading))
 
 
+@_cached
 def is_take(heading: str) -> bool:
     """Return whether the heading suggests the number of a take, as ``sample_id`` does."""
     return _TAKE.fullmatch("".join(_split_words(heading))) is not None
@@ -106,17 +112,20 @@ def begins_like_time(heading: str) -> bool:
     return _FIRST_TIME.fullmatch(heading) is not None
 
 
+@_cached
 def has_time_unit(heading: str) -> bool:
     """Return whether the heading ends with a unit of time in brackets, as ``Aika (s)`` does."""
     match = re.search(r"[(\[](\w+)[)\]]$", heading[-_MAX_HEADING_CHARS:].casefold())
     return match is not None and _UNITS.get(match[1], "min") != "min"
 
 
+@_cached
 def time_unit(heading: str) -> str | None:
     """Return the key of `SECONDS_IN` for the unit in a time stamp's heading, if it has one."""
     return next((_UNITS[word] for word in reversed(_split_words(heading)) if word in _UNITS), None)
 
 
+@_cached
 def may_be_label(heading: str) -> bool:
     """Return whether the heading suggests classes, as ``activity`` does; it may name an input."""
     return _LABEL.fullmatch("".join(_split_words(heading))) is not None
@@ -124,15 +133,21 @@ def may_be_label(heading: str) -> bool:
 
 def find_group_heading(headings: Sequence[str]) -> int | None:
     """Return the position of the heading that most suggests groups, as ``subject`` does."""
-    keys = ["".join(_split_words(heading)) for heading in headings]
-    return next(
-        (position for sign in _GROUPS for position, x in enumerate(keys) if sign.fullmatch(x)), None
-    )
+    ranks = [*map(_rank_group_heading, headings)]
+    best_rank = min(ranks, default=len(_GROUPS))
+    return ranks.index(best_rank) if best_rank < len(_GROUPS) else None
+
+
+@_cached
+def _rank_group_heading(heading: str) -> int:
+    """Return the index of the first of `_GROUPS` that matches, or else their count."""
+    key = "".join(_split_words(heading))
+    return next((rank for rank, sign in enumerate(_GROUPS) if sign.fullmatch(key)), len(_GROUPS))
 
 
 def is_subject(heading: str) -> bool:
     """Return whether the heading names people or machines; ``session`` may only number takes."""
-    return any(sign.fullmatch("".join(_split_words(heading))) for sign in _GROUPS[:-1])
+    return _rank_group_heading(heading) < len(_GROUPS) - 1
 
 
 def find_heading(headings: Sequence[str], name: str) -> list[int]:

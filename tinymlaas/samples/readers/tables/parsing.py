@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -150,8 +149,8 @@ def read_table(
         and bool(np.isfinite(values).all()),
     )
     table = _with_text_roles(table, body, replace(dialect, gaps=signal.label_is_value))
-    if log:
-        table = replace(table, takes=number_takes(lines, line_numbers, marks, damage))
+    if log and (takes := number_takes(lines, line_numbers, marks, damage)) is not None:
+        table = replace(table, takes=takes)
     if is_capture and signal.finds_takes:
         table = _divide_by_named_takes(table, body, dialect)
     if is_capture:
@@ -273,12 +272,11 @@ def _find_short_rows(body: Sequence[str], form: Dialect, rows: int) -> list[int]
 
 def _are_all_whole(body: Sequence[str], form: Dialect, rows: int) -> bool:
     """Return whether the count of its separators shows each of the `rows` to have all its cells."""
-    if form.separator == SPACE or any(map(str.count, body, itertools.repeat('"'))):
+    if form.separator == SPACE or '"' in "".join(body):
         return False
-    counts = Counter(map(str.count, body, itertools.repeat(form.separator)))
-    return (
-        counts[form.width - 1] >= rows and counts.keys() <= {0, form.width - 1} and form.width > 1
-    )
+    counts = [*map(str.count, body, itertools.repeat(form.separator))]
+    whole_count = counts.count(form.width - 1)
+    return whole_count >= rows and whole_count + counts.count(0) == len(body) and form.width > 1
 
 
 def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
@@ -297,6 +295,8 @@ def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
 
 def _without_rows(table: Table, odd: Sequence[int], damage: DamagedLines) -> Table:
     """Leave out the `odd` rows if they are few, and record them and the other `damage`."""
+    if not odd and damage == DamagedLines():
+        return table
     if 0 < len(odd) * captures.ROWS_PER_DAMAGED_LINE <= len(table.values):
         damage = replace(damage, lost=damage.lost | {int(table.lines[row]): 1 for row in odd})
         table = table.keep_rows(np.delete(np.arange(len(table.values)), odd))

@@ -63,6 +63,7 @@ _MESSAGE_SIGN = re.compile(
     re.IGNORECASE,
 )
 _INTEGER = re.compile("-?[0-9]+")
+_DIGITS_AS_ZEROS = str.maketrans("123456789", "0" * 9)
 _ALIKE_ROWS = 3
 _MAX_BOOT_LINES = 1000
 _USUAL_HEADER_LINES = 5
@@ -244,8 +245,16 @@ def _without_alike_rows(head: list[tuple[int, str]]) -> list[tuple[int, str]]:
     widths = {(separator, line.count(separator)) for separator in SEPARATORS for line in lines}
     if len(widths) > len(SEPARATORS) or not any(count for _, count in widths):
         return head
-    shapes = _INTEGER.sub("0", "\n".join([line for _, line in head[1:]])).split("\n")
+    shapes = _zero_integers("\n".join([line for _, line in head[1:]])).split("\n")
     return head[: len(lines)] if len(set(shapes)) == 1 else head
+
+
+def _zero_integers(text: str) -> str:
+    """Return `text` with 0 for each `_INTEGER`; the regular expression takes far longer."""
+    text = text.translate(_DIGITS_AS_ZEROS)
+    while "00" in text:
+        text = text.replace("000", "0").replace("00", "0")
+    return text.replace("-0", "0")
 
 
 def _is_filled(line: str) -> bool:

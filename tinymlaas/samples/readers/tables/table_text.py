@@ -72,9 +72,10 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
     data = b"".join(parts)
     text = decode_text(data, is_complete=at_end)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    if log and _CONTROL.search(text):
+    may_have_noise = not log or _CONTROL.search(text)
+    if log and may_have_noise:
         text = _replace_noise(text)
-    if control := _CONTROL.search(text[:_BLOCK]):
+    if may_have_noise and (control := _CONTROL.search(text[:_BLOCK])):
         line = text.count("\n", 0, control.start()) + 1
         raise NotText(
             f"line {line} has the control character {control[0]!a}: save it as plain text"

@@ -110,7 +110,7 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
     else:
         return table
     starts = find_interruptions(stamps, unit, rate)
-    if not _are_long_enough(starts, len(stamps)):
+    if not len(starts) or not _are_long_enough(starts, len(stamps)):
         return table
     if (recording_numbers := number_recordings(table.groups, table.takes)) is not None:
         within = np.count_nonzero(recording_numbers[starts] == recording_numbers[starts - 1])

@@ -190,7 +190,7 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
     shorter ones. A known `rate` decides if it suits the steps within packets, or the count.
     """
     steps = stamps[1:] - stamps[:-1]
-    if len(steps) < _MIN_PAUSES or not steps.max() > 3 * abs(steps.mean()) > 0:
+    if len(steps) < _MIN_PAUSES or not steps.max() > 3 * abs(steps.sum() / len(steps)) > 0:
         return None
     is_pause = steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, 0.8)
     if is_pause.sum() < _MIN_PAUSES:
@@ -227,8 +227,9 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
 
 def runs_backwards(stamps: Array) -> bool:
     """Return whether a log has its newest row first."""
-    steps = np.diff(stamps)
-    return bool((steps < 0).sum() > (steps > 0).sum())
+    earlier = stamps[:-1]
+    later = stamps[1:]
+    return bool(np.count_nonzero(later < earlier) > np.count_nonzero(later > earlier))
 
 
 def is_unix_time(values: Array) -> bool:
@@ -255,6 +256,8 @@ def _find_usual_step(steps: Array, share: float) -> float:
 
 def _mean_period(steps: Array, usual_step: float) -> tuple[float, int]:
     """Return a log's mean sampling period, ignoring gaps, and the rows that it was measured on."""
+    if steps.min() > 0 and steps.max() <= _GAP_FACTOR * usual_step:  # as in most logs
+        return float(steps.sum()) / len(steps), len(steps)
     ticks = np.flatnonzero(steps)
     regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP_FACTOR * usual_step)
     between = regular[1:] & regular[:-1]

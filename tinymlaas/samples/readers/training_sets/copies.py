@@ -115,33 +115,34 @@ def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
 
 
 def _cut_out_repeats(
-    data: DataSet, runs: Sequence[Runs], *, across_splits: bool
+    data: DataSet, runs: Sequence[Runs] | None, *, across_splits: bool
 ) -> _UniqueReadings:
     """Give each run to the first recording that has it, and cut it out of the later ones."""
     recordings = list(data.recordings)
-    counts = np.bincount(np.concatenate([recording_runs.ids for recording_runs in runs]))
-    if counts.max(initial=0) < 2:
+    if runs is None:
         return _UniqueReadings(recordings)
+    run_count = 1 + max(int(recording_runs.ids.max(initial=0)) for recording_runs in runs)
     has_groups = has_named_groups(data)
     series = _number_series(recordings, runs, has_groups=has_groups)
     is_test = np.array([is_for_testing(candidate.split) for candidate in recordings])
     usual_length = np.median([len(_get_original(candidate)) for candidate in recordings])
     # The recording that owns each run: row 0 is for training, and row 1 for the test. With
     # `across_splits`, all recordings use row 1.
-    owners = np.full((2, len(counts)), _NO_OWNER)
+    owners = np.full((2, run_count), _NO_OWNER)
     parts = [[original] for original in recordings]
     unique = _UniqueReadings()
-    for index in _rank_owners(recordings, runs, len(counts)):
+    for index in _rank_owners(recordings, runs, run_count):
         recording = recordings[index]
         own_runs = runs[index]
         owner = owners[int(is_test[index] or across_splits)]
         earlier = owner[own_runs.ids]
         is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[index])
         is_shared = _mark_readings(own_runs, is_seen, len(_get_original(recording)))
-        if is_shared.sum() < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
+        shared_count = np.count_nonzero(is_shared)
+        if shared_count < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
             owner[own_runs.ids[~is_seen]] = index
             continue
-        partners = np.unique(earlier[is_seen])
+        partners = _sort_distinct(earlier[is_seen])
         if is_test[partners].any() and not is_test[index]:
             unique.copies_of_test.add(recording.file)
         else:
@@ -178,10 +179,12 @@ def _drop_remnants(unique: _UniqueReadings) -> None:
 
 def _mark_readings(runs: Runs, is_selected: Array, length: int) -> Array:
     """Mark the readings that lie in a run for which `is_selected` holds."""
+    if not is_selected.any():
+        return np.zeros(length, bool)
     # With +1 at each start and -1 at each end, the running sum counts the runs over each reading.
     depth = np.zeros(length + 1, np.int16)
-    np.add.at(depth, runs.starts[is_selected], 1)
-    np.add.at(depth, runs.ends[is_selected], -1)
+    np.add.at(depth, runs.starts[is_selected], np.int16(1))
+    np.subtract.at(depth, runs.ends[is_selected], np.int16(1))
     return depth[:-1].cumsum(dtype=np.int16) > 0
 
 
@@ -243,7 +246,7 @@ def _rank_owners(
         holders = smallest_holder[own_ids]
         is_held = holders != _NO_OWNER
         smallest_holder[own_ids[~is_held]] = number
-        sources = [classes[files[holder]] for holder in np.unique(holders[is_held])]
+        sources = [classes[files[holder]] for holder in _sort_distinct(holders[is_held])]
         is_whole_class = len(sources) > max(_MAJORITY_SHARE * files_of_class[classes[file]], 1)
         if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MAJORITY_SHARE):
             combined.add(file)
@@ -273,10 +276,12 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
     if len(files) < 2 or unique.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
         return
     hashes = {
-        file: np.unique(hash_rows(_join(file_recordings)))
+        file: _sort_distinct(hash_rows(_join(file_recordings)))
         for file, file_recordings in files.items()
     }
     distinct_hashes, counts = np.unique(np.concatenate([*hashes.values()]), return_counts=True)
+    if counts.max() < 2:
+        return
 
     def is_repeated(file: str) -> bool:
         is_elsewhere = counts[distinct_hashes.searchsorted(hashes[file])] > 1
@@ -306,6 +311,8 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
         if hits.mean() < _MAX_CHANCE_HITS and is_repeated(file):
             counts[distinct_hashes.searchsorted(hashes[file])] -= 1
             dropped.add(file)
+    if not dropped:
+        return
     is_copied = np.zeros(len(distinct_hashes), bool)
     for file in dropped:
         is_copied[distinct_hashes.searchsorted(hashes.pop(file))] = True
@@ -316,6 +323,12 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
         if is_copied[distinct_hashes.searchsorted(file_hashes)].any()
     )
     unique.kept = [x for x in unique.kept if x.file not in dropped or is_for_testing(x.split)]
+
+
+def _sort_distinct(numbers: Array) -> Array:
+    """Return what `np.unique` does, which takes several times as long for integers."""
+    ranked = np.sort(numbers)
+    return np.concatenate([ranked[:1], ranked[1:][ranked[1:] != ranked[:-1]]])
 
 
 def _join(recordings: Sequence[Recording]) -> Array:

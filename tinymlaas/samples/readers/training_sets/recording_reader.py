@@ -291,7 +291,8 @@ class RecordingReader:
 
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
         with open_wav(file.path) as wav:
-            samples = np.concatenate(list(wav.mono_blocks(self.rate, max_samples)))
+            blocks = list(wav.mono_blocks(self.rate, max_samples))
+            samples = np.concatenate(blocks) if blocks[1:] else blocks[0]
             original = None
             if self.rate and wav.rate != self.rate:
                 self.add_note(file.name, resampled_note(wav.rate, self.rate))

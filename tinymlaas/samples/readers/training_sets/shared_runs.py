@@ -25,6 +25,8 @@ _MAX_RUNS = 1 << 21
 _MIN_GRID_STEPS = 4  # equal differences between a signal's values, which show its resolution
 _MIN_COARSE_FACTOR = 3
 _CHUNK_READINGS = 1 << 16
+_PEEKED_READINGS = 1024
+_POSITIONS = np.arange(_CHUNK_READINGS + _MAX_RUN_READINGS + _MIN_RUN_READINGS)
 _BASE = 0x9E3779B97F4A7C15  # odd, so it has an inverse modulo 2**64
 
 
@@ -39,16 +41,18 @@ class Runs:
 
 def hash_rows(readings: Array) -> Array:
     """Return 64 bits for each reading."""
-    words = (readings.astype(np.float32) + np.float32(0)).view(np.uint32)  # -0.0 becomes 0.0
+    # Adding 0 turns -0.0 into 0.0.
+    words = (readings.astype(np.float32, copy=False) + np.float32(0)).view(np.uint32)
     hashes = np.ones(len(words), np.uint64)
     for axis in words.T:
-        hashes = (hashes ^ axis) * np.uint64(_BASE)
+        hashes ^= axis
+        hashes *= np.uint64(_BASE)
         hashes ^= hashes >> np.uint64(29)
     return hashes
 
 
-def find_runs(signals: Sequence[Array]) -> list[Runs]:
-    """Return the runs of each of the `signals`, which have the shape [readings, axes]."""
+def find_runs(signals: Sequence[Array]) -> list[Runs] | None:
+    """Return the runs of each of the `signals` [readings, axes]; None if no run occurs twice."""
     smallest_steps = np.array([_find_smallest_steps(signal) for signal in signals])
     usual_resolution = _measure_resolution(smallest_steps)
     hasher = _RunHasher(signals)
@@ -56,10 +60,14 @@ def find_runs(signals: Sequence[Array]) -> list[Runs]:
         hasher.hash_signal(signal, _adapt_resolution(usual_resolution, signal, smallest))
         for signal, smallest in zip(signals, smallest_steps, strict=True)
     ]
-    hashes = np.concatenate([runs.ids for runs in hashed])
-    ids = np.arange(len(hashes))
-    if _has_repeats(hashes):
-        ids = np.unique(hashes, return_inverse=True)[1]
+    if not _has_repeats([runs.ids for runs in hashed]):
+        return None
+    hashed = [
+        hasher.finish_runs(runs, len(signal)) for runs, signal in zip(hashed, signals, strict=True)
+    ]
+    if not _has_repeats([runs.ids for runs in hashed]):
+        return None
+    ids = np.unique(np.concatenate([runs.ids for runs in hashed]), return_inverse=True)[1]
     parts = np.split(ids, np.cumsum([len(runs.ids) for runs in hashed[:-1]], dtype=int))
     return [
         Runs(ids_of_signal, x.starts, x.ends)
@@ -77,40 +85,79 @@ class _RunHasher:
         self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
 
     def hash_signal(self, signal: Array, resolution: Array) -> Runs:
+        """Return the runs of a `signal`, with hashes as `ids`."""
         firsts = range(0, len(signal), _CHUNK_READINGS)
         chunks = [self._hash_chunk(signal, first, resolution) for first in firsts]
-        hashes = np.concatenate([chunk.ids for chunk in chunks])
-        starts = np.concatenate([chunk.starts for chunk in chunks])
-        ends = np.concatenate([chunk.ends for chunk in chunks])
-        is_kept = ~_is_periodic(hashes, starts)
-        if self._stride > 1:  # the runs beside the kept ones are probably shared too
-            starts = np.maximum(starts - 4 * self._stride, 0)
-            ends = np.minimum(ends + 4 * self._stride, len(signal))
-        return Runs(hashes[is_kept], starts[is_kept], ends[is_kept])
+        if len(chunks) == 1:
+            return chunks[0]
+        return Runs(
+            np.concatenate([chunk.ids for chunk in chunks]),
+            np.concatenate([chunk.starts for chunk in chunks]),
+            np.concatenate([chunk.ends for chunk in chunks]),
+        )
+
+    def finish_runs(self, runs: Runs, length: int) -> Runs:
+        """Drop the periodic `runs` of a signal of this `length`, and widen the others."""
+        is_kept = ~_is_periodic(runs.ids, runs.starts)
+        # The runs beside the kept ones are probably shared too.
+        margin = 4 * self._stride if self._stride > 1 else 0
+        starts = np.maximum(runs.starts[is_kept] - margin, 0)
+        ends = np.minimum(runs.ends[is_kept] + margin, length)
+        return Runs(runs.ids[is_kept], starts, ends)
 
     def _hash_chunk(self, signal: Array, first: int, resolution: Array) -> Runs:
         """Return the runs that start in the chunk at reading `first`, with hashes as `ids`."""
-        readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS].astype(np.float32)
-        # A value carries about as many bits as it takes to write its distance from a straight line.
-        bends = np.abs(np.diff(readings, 2, axis=0)) / resolution
-        bits = np.frexp(np.fmin(bends + 0.5, (1 << _MAX_VALUE_BITS) - 1))[1].sum(axis=1)
-        totals = np.concatenate([[0], bits.cumsum()])
-        count = min(len(bits), _CHUNK_READINGS)
-        starts = np.arange(count)
-        ends = np.searchsorted(totals, totals[:count] + _RUN_BITS) + 2
-        ends = np.maximum(ends, starts + _MIN_RUN_READINGS)
-        fits = ends <= np.minimum(starts + _MAX_RUN_READINGS, len(readings))
+        readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS]
+        readings = readings.astype(np.float32, copy=False)
+        ends = _find_run_ends(_count_bits(readings, resolution))[:_CHUNK_READINGS]
         sums = np.zeros(len(readings) + 1, np.uint64)
-        sums[1:] = (hash_rows(readings) * self._powers[: len(readings)]).cumsum()
+        np.cumsum(hash_rows(readings) * self._powers[: len(readings)], out=sums[1:])
         # Arithmetic is modulo 2**64. The inverse power makes a hash independent of the run's
         # position.
-        hashes = (sums.take(ends, mode="clip") - sums[:count]) * self._inverses[:count]
+        hashes = sums.take(ends, mode="clip")
+        hashes -= sums[: len(ends)]
+        hashes *= self._inverses[: len(ends)]
         # NumPy divides by one number, and selects by indices, far faster than with % and a mask.
-        upper_halves = hashes >> np.uint64(32)
-        kept_runs = np.flatnonzero(
-            fits & (upper_halves // self._stride * self._stride == upper_halves)
+        upper_halves = (hashes >> np.uint64(32)).astype(np.uint32)
+        starts = np.flatnonzero(upper_halves // self._stride * self._stride == upper_halves)
+        ends = ends[starts]
+        fits = ends <= np.minimum(starts + _MAX_RUN_READINGS, len(readings))
+        starts = starts[fits]
+        return Runs(
+            hashes[starts],
+            (starts + first).astype(np.int32),
+            (ends[fits] + first).astype(np.int32),
         )
-        return Runs(hashes[kept_runs], starts[kept_runs] + first, ends[kept_runs] + first)
+
+
+def _count_bits(readings: Array, resolution: Array) -> Array:
+    """Return the information in each of the `readings` but the first two.
+
+    A value carries about as many bits as it takes to write its distance from a straight line.
+    """
+    slopes = readings[1:] - readings[:-1]
+    bends = (slopes[1:] - slopes[:-1]) / resolution
+    np.abs(bends, out=bends)
+    bends += 0.5
+    np.fmin(bends, (1 << _MAX_VALUE_BITS) - 1, out=bends)
+    # The exponent, as `np.frexp` gives it in five times as long.
+    layout = np.finfo(bends.dtype)
+    bits = (bends.view(f"i{bends.itemsize}") >> layout.nmant) + layout.minexp
+    return np.asarray(bits[:, 0] if bits.shape[1] == 1 else bits.sum(axis=1))
+
+
+def _find_run_ends(bits: Array) -> Array:
+    """Return the reading after each run: the first at which the run has enough of the `bits`."""
+    totals = np.zeros(len(bits) + 1, np.int32)
+    np.cumsum(bits, out=totals[1:])
+    # This is np.searchsorted(totals, goals). A stable sort merges the two sorted lists in linear
+    # time, and then a goal's place, less the goals before it, counts the smaller totals.
+    goals = totals[:-1] + _RUN_BITS
+    order = np.argsort(np.concatenate([goals, totals]), kind="stable")
+    ends = np.flatnonzero(order < len(goals))
+    ends -= _POSITIONS[: len(goals)]
+    ends += 2
+    return np.maximum(ends, _POSITIONS[_MIN_RUN_READINGS:][: len(goals)], out=ends)
 
 
 def _list_steps(signal: Array) -> Array:
@@ -121,6 +168,13 @@ def _list_steps(signal: Array) -> Array:
 
 def _find_smallest_steps(signal: Array) -> Array:
     """Return each axis's smallest difference of values; infinity if it never moves."""
+    if len(signal) > 2 * _PEEKED_READINGS:
+        # A converter's values are multiples of a power of two. If a few show it, none need a sort.
+        steps = _find_smallest_steps(signal[:_PEEKED_READINGS])
+        if (np.frexp(steps)[0] == 0.5).all():
+            counts = signal[:_CHUNK_READINGS].astype(np.float32, copy=False) / steps
+            if (counts == np.rint(counts)).all():
+                return steps
     steps = _list_steps(signal)
     return np.asarray(np.where(steps > 0, steps, np.float32("inf")).min(axis=0, initial=np.inf))
 
@@ -150,15 +204,16 @@ def _adapt_resolution(usual_resolution: Array, signal: Array, smallest: Array) -
     return resolution
 
 
-def _has_repeats(hashes: Array) -> bool:
+def _has_repeats(hashes: Sequence[Array]) -> bool:
     """Return whether any two are equal. Usually none are, and a sort of indices is far slower."""
-    ranked = np.sort(hashes)
+    ranked = np.concatenate(hashes)
+    ranked.sort()
     return bool((ranked[1:] == ranked[:-1]).any())
 
 
 def _is_periodic(hashes: Array, starts: Array) -> Array:
     """Mark the runs that come again soon or often within their recording."""
-    if not _has_repeats(hashes):
+    if not _has_repeats([hashes]):
         return np.zeros(len(hashes), bool)
     order = np.argsort(hashes, kind="stable")
     ranked = hashes[order]

@@ -477,9 +477,9 @@ def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
     collected = []
     value_count = 0
     for recording in recordings:
-        collected.append(
-            replace(recording, readings=recording.readings.astype(np.float32, copy=False))
-        )
+        readings = recording.readings.astype(np.float32, copy=False)
+        is_same = readings is recording.readings
+        collected.append(recording if is_same else replace(recording, readings=readings))
         if (value_count := value_count + recording.readings.size) > MAX_VALUES:
             raise UsageError(
                 f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
