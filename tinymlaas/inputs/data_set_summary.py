@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from os import PathLike
 from pathlib import Path
@@ -25,16 +25,14 @@ if TYPE_CHECKING:
 _DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
     file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.WAV
 )
-_MODEL_MEMBERS = frozenset(
-    (
-        "MLmodel",
-        "saved_model.pb",
-        "saved_model.pbtxt",
-        "model.weights.h5",
-        "manifest.json",
-        "data.pkl",
-    )
+# These include recordings that must be converted first: reading them as a data set says how.
+_SAMPLE_SUFFIXES = _DATA_SUFFIXES + file_types.list_suffixes(
+    file_types.PICTURE, file_types.CBOR, file_types.OTHER_AUDIO
 )
+# The folder of such a file is one model, with all that is in it.
+_MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
+# Modules and PyTorch's files have these, but so have many projects.
+_ARCHIVE_MEMBERS = ("manifest.json", "data.pkl")
 _BESIDE_MODEL = re.compile(
     r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
     re.IGNORECASE,
@@ -48,14 +46,10 @@ def is_data_set(path: Path) -> bool:
 
     try:
         if path.is_dir():
-            is_known = not _MODEL_MEMBERS.isdisjoint(child.name for child in path.iterdir())
-            return not (
-                is_known or _is_only_a_model(descendant.name for descendant in path.rglob("*"))
-            )
+            return _holds_samples([x.relative_to(path).parts for x in path.rglob("*")])
         if path.suffix.lower() == ".zip":
             with zipfile.ZipFile(path) as archive:
-                names = [re.split(r"[/\\]", member)[-1] for member in archive.namelist()]
-            return _MODEL_MEMBERS.isdisjoint(names) and not _is_only_a_model(names)
+                return _holds_samples([tuple(re.split(r"[/\\]", x)) for x in archive.namelist()])
         if path.suffix.lower() == ".txt" and path.is_file():
             with path.open("rb") as file:
                 return not _BOOSTER_TEXT.match(file.read(64))
@@ -64,18 +58,23 @@ def is_data_set(path: Path) -> bool:
     return path.suffix.lower() in _DATA_SUFFIXES
 
 
-def _is_only_a_model(names: Iterable[str]) -> bool:
-    """Return whether the file `names` include a model, and no data files such as pictures."""
+def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
+    """Return whether a folder with these `paths`, each in its parts, is not just a model's.
+
+    A project's repository often has both its recordings and the model that was trained on them.
+    """
     from tinymlaas.frameworks.model_folders import find_kind
 
-    has_model = False
-    for name in names:
-        if name.lower().endswith(
-            (*_DATA_SUFFIXES, *file_types.PICTURE.suffixes)
-        ) and not _BESIDE_MODEL.search(name):
-            return False
-        has_model = has_model or find_kind(name) is not None
-    return has_model
+    model_folders = {parts[:-1] for parts in paths if parts[-1] in _MODEL_MEMBERS}
+    sample_count = sum(
+        parts[-1].lower().endswith(_SAMPLE_SUFFIXES)
+        and not _BESIDE_MODEL.search(parts[-1])
+        and not any(parts[:depth] in model_folders for depth in range(len(parts)))
+        for parts in paths
+    )
+    if model_folders or any(parts[-1] in _ARCHIVE_MEMBERS for parts in paths):
+        return sample_count > 1  # a packed model may bring an example of its input
+    return bool(sample_count) or not any(find_kind(parts[-1]) for parts in paths)
 
 
 def to_read_options(options: Options, axes: int | str | None = None) -> ReadOptions:
