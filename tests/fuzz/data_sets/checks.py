@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import chain, groupby
 from pathlib import Path
 
@@ -26,7 +27,22 @@ EXPLAINED = "refused with the cause"
 
 def read_case(case: Case, folder: Path) -> DataSet:
     write_files(case, folder)
-    return read_for_training(folder, None, ReadOptions(), Training())
+    return read_for_training(folder, None, _follow_advice(case), Training())
+
+
+def _follow_advice(case: Case) -> ReadOptions:
+    return ReadOptions(label_column=case.advice.removeprefix("--label-column ") or None)
+
+
+def _list_advice_faults(case: Case, folder: Path) -> Iterator[tuple[str, str]]:
+    if not case.advice:
+        return
+    try:
+        messages = read_for_training(folder, None, ReadOptions(), Training()).notes
+    except UsageError as error:
+        messages = error.reasons
+    if not any(case.advice in message for message in messages):
+        yield "the advice is wrong", "\n".join(messages)
 
 
 def check_case(case: Case, folder: Path) -> tuple[str, str]:
@@ -35,13 +51,19 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
         data = read_case(case, folder)
     except UsageError as error:
         return EXPLAINED if case.cause and case.cause in str(error) else "refused", str(error)
-    return next(chain(_list_faults(case, data), _list_index_faults(data, folder)), (READ, ""))
+    faults = chain(
+        _list_faults(case, data),
+        _list_advice_faults(case, folder),
+        _list_index_faults(case, data, folder),
+    )
+    return next(faults, (READ, ""))
 
 
-def _list_index_faults(data: DataSet, folder: Path) -> Iterator[tuple[str, str]]:
+def _list_index_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tuple[str, str]]:
     index = IndexFile("index.csv", write_index(data))
     try:
-        again = read_for_training(folder, None, ReadOptions(index=index), Training())
+        options = replace(_follow_advice(case), index=index)
+        again = read_for_training(folder, None, options, Training())
     except UsageError as error:
         yield "its index is refused", str(error)
         return

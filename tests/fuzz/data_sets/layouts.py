@@ -63,7 +63,8 @@ class Layout:
 
     Attributes:
         oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
-            "marks", "list of labels", "label tracks", "long names", or a style of `PRINTED`.
+            "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
+            "class of 0 or 1", or a style of `PRINTED`.
     """
 
     file_per: str
@@ -85,6 +86,7 @@ class Case:
         named: What the notes must mention.
         told: What a note must say about a guess.
         cause: What a refusal must mention; None if the set must be read.
+        advice: The option that a message must suggest, and with which the set is read rightly.
     """
 
     session: Session
@@ -95,6 +97,7 @@ class Case:
     named: list[str] = field(default_factory=list)
     told: str = ""
     cause: str | None = None
+    advice: str = ""
 
 
 def draw_layout(random: Random, session: Session) -> Layout:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import numpy as np
+
 from tests.fuzz.data_sets import layouts
 from tests.fuzz.data_sets.layouts import Case, Line
 
@@ -23,6 +25,9 @@ def add_oddity(case: Case, random: Random) -> None:
         "label tracks": has_path_labels and (is_timed or layout.style == "wav"),
         "long names": has_path_labels and not session.takes[0].person,
         "printed": layout.style in ("plotter", "bare") and len(session.axes) > 1,
+        "joined takes": layout.file_per == "class" and layout.style != "wav",
+        "bursts": layout.file_per == "class" and has_headings,
+        "class of 0 or 1": layout.file_per == "session" and len(session.axes) > 1,
     }
     if layout.file_per == "session" or layout.divider == "number":
         suitable["sensors in turn"] = False
@@ -38,6 +43,44 @@ def add_oddity(case: Case, random: Random) -> None:
         case.told = "sensors accel, gyro were joined"
     elif layout.oddity == "long names":
         _lengthen_names(case)
+    elif layout.oddity == "joined takes":
+        _record_smooth_takes(case, random, {})
+        case.told = "jumps after each"
+    elif layout.oddity == "bursts":
+        _record_smooth_takes(case, random, {"clock": "time_ms"})
+        session.period_ms = 1
+        for number, take in enumerate(session.takes):
+            take.start_ms = 5000 + 2000 * number
+        case.told = "bursts of"
+    elif layout.oddity == "class of 0 or 1":
+        _alternate_two_classes(case)
+
+
+def _record_smooth_takes(case: Case, random: Random, columns: dict[str, str]) -> None:
+    """Make the takes smooth and of one length, with nothing between them but these `columns`."""
+    session = case.session
+    case.layout.divider = ""
+    case.layout.columns = columns | {axis: axis for axis in session.axes}
+    numbers = np.random.default_rng(random.getrandbits(32))
+    length = random.choice((64, 100, 119))
+    shape = (length, len(session.axes))
+    for take in session.takes:
+        waves = 600 * np.sin(np.arange(length)[:, None] / 9 + numbers.uniform(0, 7, shape[1]))
+        # A hand ends each gesture elsewhere than it begins the next.
+        level = numbers.normal(0, 200, shape[1]) + 2500 * (take.number % 2)
+        counts = np.rint(level + waves + numbers.normal(0, 10, shape))
+        take.readings = counts / 10**session.decimals + 0.0
+
+
+def _alternate_two_classes(case: Case) -> None:
+    """Write the classes as 0 and 1, under a heading that does not say what they are."""
+    for number, take in enumerate(case.session.takes):
+        take.label = str(number % 2)
+    case.layout.columns["label"] = "grazing"
+    case.layout.columns.pop("battery", None)
+    if "take" in case.layout.columns:  # under an unknown heading, it might hold the labels too
+        case.layout.columns["take"] = "take"
+    case.advice = "--label-column grazing"
 
 
 def _lengthen_names(case: Case) -> None:

@@ -210,3 +210,70 @@ def test_folders_of_classes_win_over_columns_of_occasional_marks(tmp_path):
         write(tmp_path / label / "1.csv", "x,y,z,button,led", *to_lines(noise(seed), marks))
     data = read(tmp_path)
     assert (data.classes, data.axes) == (("idle", "wave"), ("x", "y", "z"))
+
+
+def vibrate(seconds: np.ndarray) -> np.ndarray:
+    return np.round(np.sin(2 * np.pi * seconds[:, None] * [1.13, 0.71, 1.57]), 4)
+
+
+@pytest.mark.parametrize("burst_rate", [1000, 2000])
+def test_bursts_are_told_from_packets_by_the_jumps_of_their_signal(burst_rate, tmp_path):
+    rows = np.arange(2000)
+    seconds = rows // 100 * 2 + rows % 100 / burst_rate
+    stamps = np.floor(seconds * 1000 + 1e-6)
+    lines = to_lines(stamps, vibrate(seconds * 13))
+    bursts = read(write(tmp_path / "bursts.csv", "time_ms,x,y,z", *lines))
+    assert (bursts.rate, list_lengths(bursts)) == (burst_rate, [100] * 20)
+    assert any("give --rate 50" in note for note in bursts.notes)
+    assert list_lengths(read(tmp_path / "bursts.csv", rate=50)) == [2000]
+    lines = to_lines(stamps, vibrate(rows / 50))
+    packets = read(write(tmp_path / "packets.csv", "time_ms,x,y,z", *lines))
+    assert (packets.rate, list_lengths(packets)) == (50, [2000])
+
+
+def test_evenly_stamped_noise_with_long_pauses_is_read_as_bursts(tmp_path):
+    data = read(write_packets(tmp_path / "log.csv", 100, 1, 2000))
+    assert (data.rate, list_lengths(data)) == (1000, [100] * 20)
+
+
+def gesture(seed: int, length: int = 119) -> np.ndarray:
+    return vibrate(np.arange(length) / 100 + 100 * seed**0.5) + noise(seed, length) / 10_000
+
+
+def write_joined(folder, lengths: list[int]) -> None:
+    for number, name in enumerate(("flex", "punch")):
+        takes = [gesture(100 * number + take, length) for take, length in enumerate(lengths)]
+        write(folder / f"{name}.csv", "x,y,z", *to_lines(np.concatenate(takes)))
+
+
+@pytest.mark.parametrize("lengths", [[119] * 10, [32] * 30, [100] * 8 + [41]])
+def test_takes_without_a_separator_are_found_by_their_jumps(lengths, tmp_path):
+    write_joined(tmp_path, lengths)
+    data = read(tmp_path)
+    assert list_lengths(data) == lengths * 2
+    assert any(f"jumps after each {lengths[0]} readings" in note for note in data.notes)
+    assert list_lengths(read(tmp_path, as_in_0_5=True)) == [sum(lengths)] * 2
+    index = IndexFile("index.csv", b"file,first_row\nflex.csv,2\npunch.csv,2\n")
+    assert list_lengths(read(tmp_path, index=index)) == [sum(lengths)] * 2
+
+
+def test_takes_that_cannot_be_found_are_said(tmp_path):
+    write_joined(tmp_path, [97, 120, 83, 141, 106])
+    data = read(tmp_path)
+    assert list_lengths(data) == [547, 547]
+    assert any("unbroken recording" in note and "--index" in note for note in data.notes)
+
+
+@pytest.mark.parametrize("kind", ["noise", "sawtooth", "spikes", "slow sensor", "timed"])
+def test_an_unbroken_signal_is_not_divided(kind, tmp_path):
+    rows = np.arange(1000)
+    quiet = noise(0, 1000) / 10_000
+    columns = {
+        "noise": [noise(0, 1000)],
+        "sawtooth": [quiet + rows[:, None] % 50 / 10],
+        "spikes": [quiet + noise(1, 1000) * (rows[:, None] % 50 == 0)],
+        "slow sensor": [quiet, noise(1, 20).repeat(50, axis=0)],
+        "timed": [rows * 10, np.concatenate([gesture(take, 100) for take in range(10)])],
+    }[kind]
+    headings = {"slow sensor": "x,y,z,magx,magy,magz", "timed": "time_ms,x,y,z"}.get(kind, "x,y,z")
+    assert list_lengths(read(write(tmp_path / "log.csv", headings, *to_lines(*columns)))) == [1000]

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import shutil
+from pathlib import Path
+
 import numpy as np
 import pytest
 
 from tests.unit.samples.readers.logs import noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.inputs.data_set_summary import is_data_set
+from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
 
 
 def list_notes(data, words: str) -> list[str]:
@@ -77,3 +82,42 @@ def test_switches_alone_are_plain_inputs(tmp_path):
     for seed, name in enumerate(("open", "shut")):
         write(tmp_path / f"{name}.csv", "left,right", *to_lines((noise(seed, 100, 2) > 0) * 1))
     assert not list_notes(read(tmp_path), "only 0 and 1")
+
+
+def test_the_advice_for_columns_of_zeros_and_ones_gives_the_classes(tmp_path):
+    grazing = np.arange(200) // 10 % 2
+    log = write(tmp_path / "cow.csv", "x,y,z,is grazing", *to_lines(noise(0, 200), grazing))
+    assert list_notes(read(log), '--label-column "is grazing"')
+    assert read(log, label_column="is grazing").classes == ("0", "1")
+    rows = to_lines(noise(0, 200), grazing, 1 - grazing)
+    assert list_notes(read(write(log, "x,y,z,graze,walk", *rows)), "'label:graze'")
+    assert read(write(log, "x,y,z,label:graze,label:walk", *rows)).classes == ("graze", "walk")
+
+
+def test_a_pattern_that_cannot_apply_to_npz_files_says_why(tmp_path):
+    write_logs(tmp_path, "one.csv", "two.csv")
+    np.savez(tmp_path / "major_1.npz", x=noise(0))
+    with pytest.raises(UsageError, match=r"only \.npz files, such as major_1\.npz"):
+        read(tmp_path, file_pattern="{label}_*")
+    alone = summarise_recordings(read(tmp_path / "major_1.npz", file_pattern="{label}_*"))
+    assert [note for note in alone.notes if "--file-pattern" in note] == [
+        "--file-pattern was not used: it is for the files of a folder"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("names", "has_samples"),
+    [
+        (["model/saved_model.pb", "data/walk.csv", "data/run.csv"], True),
+        (["manifest.json", "net.tflite", "walk/1.wav", "run/1.wav"], True),
+        (["sketch/model.h", "yes/1.mp3", "no/1.mp3"], True),
+        (["model/saved_model.pb", "model/assets/a.txt", "model/assets/b.txt"], False),
+        (["MLmodel", "model.onnx", "input_example.csv", "conda.txt"], False),
+        (["archive/data.pkl", "archive/data/0"], False),
+    ],
+)
+def test_a_project_with_recordings_and_a_model_is_a_data_set(names, has_samples, tmp_path):
+    for name in names:
+        write(tmp_path / "project" / name, "")
+    archive = shutil.make_archive(str(tmp_path / "project"), "zip", tmp_path, "project")
+    assert is_data_set(tmp_path / "project") == is_data_set(Path(archive)) == has_samples

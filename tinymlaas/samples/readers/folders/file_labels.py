@@ -18,10 +18,13 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.file_pattern import compile_file_pattern
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.data_sets import (
     describe_left_out,
     find_subfolder,
+    name_inside,
     strip_split,
+    walk,
 )
 from tinymlaas.samples.readers.formats import edge_impulse
 
@@ -80,6 +83,13 @@ def apply_pattern(
         if (match := matcher.fullmatch(path.removesuffix(file.suffix)) or matcher.fullmatch(path))
     }
     if not fields_by_file:
+        archives = (name_inside(folder, file) for file in walk(folder, file_types.NPZ.suffixes))
+        for archive in archives:
+            if matcher.fullmatch(archive) or matcher.fullmatch(archive.rpartition(".")[0]):
+                raise UsageError(
+                    f"--file-pattern {path_text(pattern)} matches only .npz files, such as "
+                    f"{archive}, which are not read from a folder: save each take as CSV or .npy"
+                )
         raise UsageError(
             path_text(f"--file-pattern {pattern} matches no file, such as {paths[files[0]]}")
         )

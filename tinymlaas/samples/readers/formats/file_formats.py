@@ -44,7 +44,7 @@ from tinymlaas.samples.readers.tables.table_text import (
     NotATable,
     NotText,
 )
-from tinymlaas.samples.readers.tables.takes import divide_by_columns
+from tinymlaas.samples.readers.tables.takes import divide_by_columns, divide_by_jumps
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.samples.user_files.npz import (
     ArrayHeader,
@@ -418,6 +418,7 @@ def split_table(
     roles = assign_column_roles(table, size, signal, name)
     if signal.finds_takes and len(roles.data) == signal.width:
         table = divide_by_columns(table, roles, signal.rate)
+        table = table if signal.as_in_0_5 else divide_by_jumps(table, roles)
     original = None
     remarks = [*table.remarks, *logs.describe_column_use(table, roles, signal)]
     rows: Array | slice = slice(None)

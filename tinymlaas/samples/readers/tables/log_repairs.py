@@ -21,7 +21,7 @@ from tinymlaas.samples.readers.tables.sensor_turns import (
     is_sensor_name,
     join_sensors,
 )
-from tinymlaas.samples.readers.tables.time_stamps import spread_packets
+from tinymlaas.samples.readers.tables.time_stamps import Packets, find_packets
 
 ReadCells = Callable[[str, int], Array | None]
 """Returns the first cells of a table's column of text, by its name and their count."""
@@ -29,6 +29,10 @@ _MARKS = ("", "x", "X", "*", "✓", "✔")
 # As in edge-ml's label_activity_walk, where the second word names the set of classes.
 _CLASS_PREFIX = re.compile(r"label_[^_]+_(?=.)|(label|class)[_ :](?!(id|name|type)$)(?=.)", re.I)
 _PEEKED_ROWS = 24
+_MIN_FALLING_SHARE = 0.1  # of a signal's steps
+_SMOOTH_FACTOR = 2  # between a signal's spread and its mean step
+_JUMP_FACTOR = 1.75  # between the steps across pauses and the others
+_EVEN_STAMPS_FACTOR = 1.25
 _CLOCK_SHARE = 0.95  # of the steps of a clock without a heading do not go back
 
 
@@ -125,20 +129,58 @@ def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
         clocks = np.flatnonzero(forward_steps > _CLOCK_SHARE * len(table.values)).tolist()
     for column in clocks:
         name = table.name_column(column)
-        if packets := spread_packets(table.values[:, column], headings.time_unit(name), rate):
+        stamps = table.values[:, column]
+        if packets := find_packets(stamps, headings.time_unit(name), rate):
             values = table.values.copy()
-            values[:, column] = packets[0]
-            table = _with_packet_remark(replace(table, values=values), name, packets[1])
+            table, values[:, column] = _choose_stamps(table, name, stamps, packets)
+            table = replace(table, values=values)
     clock = table.clock
-    if clock is not None and (packets := spread_packets(clock.seconds, "s", rate)):
-        table = replace(table, clock=replace(clock, seconds=packets[0]))
-        table = _with_packet_remark(table, clock.heading, packets[1])
+    if clock is not None and (packets := find_packets(clock.seconds, "s", rate)):
+        table, seconds = _choose_stamps(table, clock.heading, clock.seconds, packets)
+        table = replace(table, clock=replace(clock, seconds=seconds))
     return table
 
 
-def _with_packet_remark(table: Table, heading: str, size: int) -> Table:
-    remark = (
-        f"'{heading[:40]}' seems to tell when packets of {size:,} readings arrived, so the rate "
-        "is that of their count; if they are bursts of a faster sensor, give its --rate"
-    )
-    return replace(table, remarks=(*table.remarks, remark))
+def _choose_stamps(
+    table: Table, heading: str, stamps: Array, packets: Packets
+) -> tuple[Table, Array]:
+    """Return `table` with a remark on its `packets`, and the stamps that it is to be read by."""
+    are_bursts = packets.are_bursts
+    if are_bursts is None:
+        are_bursts = _look_like_bursts(table.values, stamps, packets.firsts)
+        # The rate of the whole data set overrules this, so the log is parsed again with that.
+        table = replace(table, is_plain=False)
+    if are_bursts:
+        remark = (
+            f"'{heading[:40]}' seems to show bursts of {packets.size:,} readings, so each is a "
+            "take; if they are packets of a steady sensor, give "
+            f"--rate {float(f'{packets.steady_rate:.3g}'):g}"
+        )
+    else:
+        remark = (
+            f"'{heading[:40]}' seems to tell when packets of {packets.size:,} readings arrived, so "
+            "the rate is that of their count; if they are bursts of a faster sensor, give its "
+            "--rate"
+        )
+    table = replace(table, remarks=(*table.remarks, remark))
+    return table, stamps if are_bursts else packets.even_stamps
+
+
+def _look_like_bursts(values: Array, stamps: Array, firsts: Array) -> bool:
+    """Return whether the sensor slept before each of the rows `firsts`.
+
+    A smooth signal tells: it jumps across a sleep, and runs on from packet to packet. For noise,
+    only the stamps are left: a sensor's are evenly spaced, and a receiver's seldom are.
+    """
+    steps = np.diff(values, axis=0)
+    is_inner = np.ones(len(steps), bool)
+    is_inner[firsts - 1] = False
+    inner_sizes = np.abs(steps[is_inner]).mean(axis=0)
+    # Clocks and counters mostly rise, and labels seldom change.
+    is_signal = (steps < 0).mean(axis=0) > _MIN_FALLING_SHARE
+    is_smooth = is_signal & (values.std(axis=0) > _SMOOTH_FACTOR * inner_sizes)
+    if is_smooth.any():
+        outer_sizes = np.median(np.abs(steps[~is_inner]), axis=0)
+        return bool(np.median(outer_sizes[is_smooth] / inner_sizes[is_smooth]) > _JUMP_FACTOR)
+    low, high = np.quantile(np.diff(stamps)[is_inner], (0.1, 0.9))
+    return bool(0 < high < _EVEN_STAMPS_FACTOR * low)

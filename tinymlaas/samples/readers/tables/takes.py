@@ -2,7 +2,7 @@
 
 TensorFlow's magic wand prints ``-,-,-`` before each take, and Arduino's IMU_Capture prints an empty
 line after each. People leave empty lines by accident too, so those count only if they are regular.
-Other loggers number their takes in a column, or only their clock shows them.
+Other loggers number their takes in a column, or only their clock or their signal shows them.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.captures import DamagedLines
 from tinymlaas.samples.readers.tables.column_patterns import is_ticking
 from tinymlaas.samples.readers.tables.column_roles import ColumnRoles, find_unusual_times
+from tinymlaas.samples.readers.tables.joined_takes import find_joined_takes
 from tinymlaas.samples.readers.tables.parsed_table import Table
 from tinymlaas.samples.readers.tables.table_dialect import EMPTY
 from tinymlaas.samples.readers.tables.time_stamps import find_interruptions, runs_backwards
@@ -120,6 +121,22 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
     if divided.takes is not None and runs_backwards(stamps):
         return replace(divided, takes=divided.takes.max() - divided.takes)
     return divided
+
+
+def divide_by_jumps(table: Table, roles: ColumnRoles) -> Table:
+    """Divide a log without a clock or other takes where its signal jumps at regular intervals."""
+    has_clock = table.clock is not None or roles.times or find_unusual_times(table, roles)
+    if has_clock or table.takes is not None:
+        return table
+    starts = find_joined_takes(table.values[:, roles.data])
+    labels = table.words if roles.label is None else table.values[:, roles.label]
+    if not len(starts) or (labels is not None and (labels[starts] != labels[starts - 1]).all()):
+        return table  # a new class explains a jump
+    location = (
+        f"since its signal jumps after each {starts[0]:,} readings; if it is one recording, "
+        "correct the table that `inspect --index FILE` writes"
+    )
+    return divide_takes(table, starts, location)
 
 
 def _counts_rows(values: Array) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from math import log
+from typing import NamedTuple
 
 import numpy as np
 
@@ -183,8 +184,26 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     return np.asarray(rows[1:][jumps])
 
 
-def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple[Array, int] | None:
-    """Return even stamps and the size of a packet, if the `stamps` come in packets; or else None.
+class Packets(NamedTuple):
+    """The readings of a log that arrived close together.
+
+    Attributes:
+        even_stamps: The stamps of a steady sensor with as many readings.
+        firsts: The row at which each packet but the first begins.
+        size: The usual count of readings in one.
+        steady_rate: The rate of the `even_stamps`, in hertz.
+        are_bursts: Whether a fast sensor slept between them; None if the stamps cannot tell.
+    """
+
+    even_stamps: Array
+    firsts: Array
+    size: int
+    steady_rate: float
+    are_bursts: bool | None
+
+
+def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets | None:
+    """Return the packets in which the `stamps` seem to come; None if they do not.
 
     Most of the time passes between packets. Takes have longer pauses, and a logger that stalls has
     shorter ones. A known `rate` decides if it suits the steps within packets, or the count.
@@ -199,14 +218,12 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
     periods = np.diff(stamps[firsts])
     period = float(np.median(periods))
     size = float(np.median(np.diff(firsts)))
-    if period <= 0:
-        return None
     # On a steady link, a late packet shows a loss. On any other, only a very late one does.
     is_steady = np.quantile(np.abs(periods - period), 0.6) < period / 4
     is_gap = steps > (1.5 if is_steady else 3) * period
     starts = np.flatnonzero(np.r_[True, is_gap | (steps < -period)])
     is_whole_period = ~is_gap[firsts[1:] - 1] & (periods > 0)
-    if not is_whole_period.any():
+    if period <= 0 or not is_whole_period.any():
         return None
     step = periods[is_whole_period].sum() / np.diff(firsts)[is_whole_period].sum()
     sizes = np.diff(starts, append=len(stamps))
@@ -218,11 +235,16 @@ def spread_packets(stamps: Array, unit: str | None, rate: float | None) -> tuple
     is_fast_link = seconds <= _MIN_PAUSE_SECONDS and pause_share >= 2 / 3
     is_slow_link = is_steady and size <= _MAX_PACKET_READINGS and pause_share >= 0.9
     is_packed = is_fast_link or is_slow_link
+    are_bursts = False if is_fast_link else None
     if rate and abs(rate * seconds * (1 - pause_share) / max(size - 1, 1) - 1) < 0.1:
-        is_packed = False
+        is_packed = is_slow_link and not is_fast_link
+        are_bursts = True
     elif rate and abs(rate / measured[0] - 1) <= RATE_TOLERANCE:
         is_packed = is_packed or pause_share > 1 / 3
-    return (even, round(size)) if is_packed and seconds <= _MAX_PACKET_SECONDS else None
+        are_bursts = False
+    if not is_packed or seconds > _MAX_PACKET_SECONDS:
+        return None
+    return Packets(even, firsts, round(size), measured[0], are_bursts)
 
 
 def runs_backwards(stamps: Array) -> bool:

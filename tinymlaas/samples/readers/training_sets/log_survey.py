@@ -10,6 +10,7 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
@@ -141,7 +142,8 @@ def _judge_logs(
     columns = _list_uses(first, rules, inputs, reason, signal)
     notes += _describe_choice(first, roles, rules, inputs, signal)
     if not (reason or has_samples):
-        notes += _describe_flags(tables, inputs)
+        has_labels = signal.label or first.words is not None or roles.label is not None
+        notes += _describe_flags(tables, inputs, has_labels=bool(has_labels))
     axes = tuple(map(first.name_column, inputs))
     survey = Survey(signal, axes if first.columns else (), tuple(notes), columns=columns)
     if has_samples:
@@ -364,7 +366,9 @@ def _describe_choice(
     return notes
 
 
-def _describe_flags(tables: Sequence[Table], inputs: Sequence[int]) -> list[str]:
+def _describe_flags(
+    tables: Sequence[Table], inputs: Sequence[int], *, has_labels: bool
+) -> list[str]:
     """Return a note on inputs of only 0 and 1 among others: a person may have marked a class so."""
     flags = [
         column
@@ -373,11 +377,15 @@ def _describe_flags(tables: Sequence[Table], inputs: Sequence[int]) -> list[str]
     ]
     if len(flags) in (0, len(inputs)):
         return []
-    names = name_list([tables[0].name_column(column)[:40] for column in flags])
-    return [
-        f"these inputs hold only 0 and 1: {names}; if they mark classes, a device will not have "
-        "them, so name only the sensors in --columns"
-    ]
+    names = [tables[0].name_column(column) for column in flags]
+    advice = (
+        "if they mark classes, a device will not have them, so name only the sensors in --columns"
+    )
+    if not has_labels and len(flags) == 1:
+        advice = f"if it has the classes, give --label-column {quote_argument(names[0])}"
+    elif not has_labels and tables[0].columns:
+        advice = f"if each marks a class, head them as in {f'label:{names[0][:40]}'!r}"
+    return [f"these inputs hold only 0 and 1: {name_list([x[:40] for x in names])}; {advice}"]
 
 
 def _has_row_windows(table: Table, roles: ColumnRoles) -> bool:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSummary
+from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 
@@ -41,7 +42,7 @@ def summarise_recordings(data_set: DataSet) -> DataSetSummary:
         parts=sum_shares(shares, data_set.classes),
         notes=(
             *data_set.notes,
-            *_list_doubts(shares, has_labels=bool(data_set.classes) or data_set.has_values),
+            *_list_doubts(shares, data_set),
         ),
     )
 
@@ -76,9 +77,12 @@ def sum_shares(shares: Iterable[Share], classes: Sequence[str]) -> tuple[DataSet
     )
 
 
-def _list_doubts(shares: Sequence[Share], *, has_labels: bool) -> Iterator[str]:
+def _list_doubts(shares: Sequence[Share], data_set: DataSet) -> Iterator[str]:
     """Yield warnings if a data set has no labels, or has a person or machine in several splits."""
-    if not has_labels:
+    has_labels = bool(data_set.classes) or data_set.has_values
+    if not has_labels and file_types.NPZ.has_suffix(data_set.recordings[0].file):
+        yield "no labels were found: save them beside the readings, as in np.savez(FILE, x=x, y=y)"
+    elif not has_labels:
         yield (
             "no labels were found: name their column with --label-column, or their place in the "
             "files' paths with --file-pattern '{label}_*'"

@@ -68,6 +68,7 @@ UNLABELLED = -1
 _SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
 _MAX_TAKE_SECONDS = 10
 _USUAL_RATE = 50
+_MIN_READINGS_OF_TAKES = 200  # a shorter recording is probably one take
 _AS_FOUND = ReadOptions()
 
 
@@ -258,6 +259,8 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     """
     with unpack_if_zipped(path) as unpacked:
         notes = list[str]()
+        if options.file_pattern is not None and unpacked.is_file():
+            notes.append("--file-pattern was not used: it is for the files of a folder")
         if not unpacked.is_dir() and unpacked.suffix.lower() in file_types.ARRAY_SUFFIXES:
             file = UserFile.at(unpacked, "data set", MAX_SAMPLES_BYTES)
             return read_arrays([("", file)], options, notes)
@@ -298,6 +301,11 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     )
     if options.file_pattern is None and options.index is None:
         notes += describe_outer_folder(files, data_set.classes)
+    if options.index is None and not options.table and _may_hide_takes(data_set):
+        notes.append(
+            "each class was read as one unbroken recording; if a file has several takes, give each "
+            "a row in the table that `inspect --index FILE` writes"
+        )
     notes = [*notes, *reader.notes, *data_set.notes]
     return replace(
         data_set, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
@@ -391,6 +399,18 @@ def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
     is_single = len({(x.group, x.file, class_of(x)) for x in recordings}) == len(recordings)
     are_numbers = all(map(is_number, data.groups))
     return is_single and are_numbers and _are_short(recordings, rate)
+
+
+def _may_hide_takes(data: DataSet) -> bool:
+    """Return whether each person has one recording of a class, and no clock shows it unbroken."""
+    recordings = data.recordings
+    if len(data.classes) < 2 or any(x.span or x.is_window for x in recordings):
+        return False
+    if min(len(recording.readings) for recording in recordings) < _MIN_READINGS_OF_TAKES:
+        return False
+    has_people = has_named_groups(data)
+    owners = {(class_of(x), x.split, has_people and x.group) for x in recordings}
+    return len(owners) == len(recordings)
 
 
 def _are_short(recordings: Sequence[Recording], rate: float | None) -> bool:
