@@ -64,7 +64,7 @@ class Layout:
     Attributes:
         oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
             "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
-            "class of 0 or 1", or a style of `PRINTED`.
+            "class of 0 or 1", "file for each channel", or a style of `PRINTED`.
     """
 
     file_per: str

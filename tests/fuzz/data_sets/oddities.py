@@ -27,6 +27,7 @@ def add_oddity(case: Case, random: Random) -> None:
         "printed": layout.style in ("plotter", "bare") and len(session.axes) > 1,
         "joined takes": layout.file_per == "class" and layout.style != "wav",
         "bursts": layout.file_per == "class" and has_headings,
+        "file for each channel": has_path_labels and has_headings and len(session.axes) > 1,
         "class of 0 or 1": layout.file_per == "session" and len(session.axes) > 1,
     }
     if layout.file_per == "session" or layout.divider == "number":
@@ -54,6 +55,8 @@ def add_oddity(case: Case, random: Random) -> None:
         case.told = "bursts of"
     elif layout.oddity == "class of 0 or 1":
         _alternate_two_classes(case)
+    elif layout.oddity == "file for each channel":
+        case.cause = "seem to be channels of one recording"
 
 
 def _record_smooth_takes(case: Case, random: Random, columns: dict[str, str]) -> None:
@@ -93,9 +96,15 @@ def _lengthen_names(case: Case) -> None:
 
 
 def add_label_files(case: Case) -> None:
-    """Write the list of labels or the label tracks, if the layout has such."""
+    """Write the list of labels, label tracks or files of channels, if the layout has such."""
     files = layouts.sort_into_files(case)
-    if case.layout.oddity == "list of labels":
+    if case.layout.oddity == "file for each channel":
+        case.files = {
+            f"{name[:-4]}_ch{number}.csv": [Line(str(value)) for value in channel.tolist()]
+            for name, (take,) in files.items()
+            for number, channel in enumerate(take.readings.T, 1)
+        }
+    elif case.layout.oddity == "list of labels":
         rows = (f"{name},{take.label},{take.person}" for name, (take,) in files.items())
         case.files["labels.csv"] = [*map(Line, ("filename,label,subject", *rows))]
         case.told = "labels.csv"

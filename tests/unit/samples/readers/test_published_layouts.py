@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -11,7 +12,9 @@ import pytest
 from tests.unit.samples.readers.logs import noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.inputs.data_set_summary import is_data_set
+from tinymlaas.samples.readers.folders.index_files import IndexFile
 from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
+from tinymlaas.samples.readers.training_sets.written_index import write_index
 
 
 def list_notes(data, words: str) -> list[str]:
@@ -121,3 +124,36 @@ def test_a_project_with_recordings_and_a_model_is_a_data_set(names, has_samples,
         write(tmp_path / "project" / name, "")
     archive = shutil.make_archive(str(tmp_path / "project"), "zip", tmp_path, "project")
     assert is_data_set(tmp_path / "project") == is_data_set(Path(archive)) == has_samples
+
+
+@pytest.mark.parametrize(
+    "names",
+    [("electrode_1", "electrode_10"), ("ann_ch1", "ann_ch2"), ("acc_x", "acc_y"), ("x", "y", "z")],
+)
+def test_a_file_for_each_channel_is_refused_with_a_pattern_that_works(names, tmp_path):
+    write_logs(tmp_path, *(f"{label}/{name}.csv" for label in ("fist", "rest") for name in names))
+    with pytest.raises(UsageError, match="channels of one recording") as refusal:
+        read(tmp_path)
+    pattern = re.search("--file-pattern '(.*?)'", str(refusal.value))[1]
+    data = read(tmp_path, file_pattern=pattern)
+    assert data.classes == ("fist", "rest")
+    assert [Path(recording.file).stem for recording in data.recordings] == [names[0]] * 2
+    index = IndexFile("index.csv", write_index(read(tmp_path, drafts_index=True)))
+    for options in ({"index": index}, {"as_in_0_5": True}):
+        assert len(read(tmp_path, **options).recordings) == 2 * len(names)
+
+
+@pytest.mark.parametrize("form", ["{}.csv", "letter_{}.csv", "{}/1.csv", "axis_{}/1.csv"])
+def test_classes_that_are_named_like_axes_are_no_channels(form, tmp_path):
+    write_logs(tmp_path, *map(form.format, "xyz"))
+    assert len(read(tmp_path).classes) == 3
+
+
+def test_a_table_of_features_with_time_stamps_is_pointed_to_the_option(tmp_path):
+    rows = to_lines(np.arange(100) * 6, noise(0), ["curl"] * 100, np.arange(100) // 50)
+    table = write(tmp_path / "a.csv", "time,Feature_1,Feature_2,x_mean,exercise,label", *rows)
+    assert list_notes(read(table), "give --table")
+    data = read(table, table=True)
+    assert not list_notes(data, "give --table")
+    assert data.classes == ("0", "1")
+    assert [column.name for column in data.columns if column.role == "label"] == ["label"]

@@ -40,6 +40,9 @@ _TAKE = re.compile(
     r"|capture|file)(id|name|no|nr|num|number|idx|index)?"
     r"|(action|gesture|event|motion)(id|no|nr|num|number|idx)|id|num|number|idx"
 )
+_FEATURE_WORDS = frozenset(
+    ("feature", "feat", "mean", "median", "std", "variance", "skew", "skewness", "kurtosis", "iqr")
+)
 _STAMP_WORDS = frozenset(("timestamp", "datetime", "uptime", "zeitstempel", "horodatage"))
 _CLOCK_WORDS = _TIME_WORDS | {
     "ts",
@@ -105,6 +108,11 @@ def mentions_stamp(heading: str) -> bool:
 def is_take(heading: str) -> bool:
     """Return whether the heading suggests the number of a take, as ``sample_id`` does."""
     return _TAKE.fullmatch("".join(_split_words(heading))) is not None
+
+
+def is_feature(heading: str) -> bool:
+    """Return whether the heading names a statistic of a window, as ``acc_x_mean`` does."""
+    return any(word.rstrip("0123456789") in _FEATURE_WORDS for word in _split_words(heading))
 
 
 def begins_like_time(heading: str) -> bool:

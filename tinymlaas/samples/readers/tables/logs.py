@@ -109,7 +109,10 @@ def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelectio
     remarks = [f"the column '{name}' is the time and was ignored as an input" for name in clocks]
     unused = sorted((*unused, *times[1:]))
     if roles.label is not None and table.unlabelled and not table.are_labels_settled:
-        remarks.append(f"the labels are those in '{names[roles.label]}': {table.unlabelled}")
+        remarks.append(
+            f"the labels are those in '{names[roles.label]}'; to use those in "
+            f"'{table.label_column[:40]}', name it with --label-column"
+        )
     is_moved = roles.data != sorted(roles.data)
     is_log = table.columns and len(roles.data) == signal.width
     if signal.columns or unused or is_log or (is_moved and signal.known_headings):

@@ -144,6 +144,7 @@ def _judge_logs(
     if not (reason or has_samples):
         has_labels = signal.label or first.words is not None or roles.label is not None
         notes += _describe_flags(tables, inputs, has_labels=bool(has_labels))
+        notes += _describe_features(first, inputs)
     axes = tuple(map(first.name_column, inputs))
     survey = Survey(signal, axes if first.columns else (), tuple(notes), columns=columns)
     if has_samples:
@@ -306,6 +307,7 @@ def _list_uses(
 ) -> tuple[ColumnUse, ...]:
     """Return the role of each column: the inputs in their order, and then the others."""
     uses: dict[str, tuple[ColumnRole, str]] = {}
+    has_numeric_labels = not table.are_labels_settled and any(x.role == "label" for x in rules)
     for column in data:
         uses[table.name_column(column)] = (
             "input",
@@ -313,6 +315,8 @@ def _list_uses(
         )
     if table.label_column and not (table.columns or signal.guesses_labels or signal.label):
         uses[table.label_column] = ("unused", "hold text")
+    elif table.label_column and has_numeric_labels:
+        uses[table.label_column] = ("unused", "hold other labels")
     elif label := table.label_column or signal.label:
         uses[label] = ("label", "hold what is to be predicted")
     if headings.is_take(table.group_column):
@@ -386,6 +390,17 @@ def _describe_flags(
     elif not has_labels and tables[0].columns:
         advice = f"if each marks a class, head them as in {f'label:{names[0][:40]}'!r}"
     return [f"these inputs hold only 0 and 1: {name_list([x[:40] for x in names])}; {advice}"]
+
+
+def _describe_features(table: Table, inputs: Sequence[int]) -> list[str]:
+    """Return a note if most inputs are headed as features are, which suggests samples."""
+    names = [x for x in map(table.name_column, inputs) if headings.is_feature(x)]
+    if 2 * len(names) <= len(inputs):
+        return []
+    return [
+        f"the rows were read as a signal, but columns such as {names[0][:40]} suggest features: "
+        "if each row is a sample of its own, give --table"
+    ]
 
 
 def _has_row_windows(table: Table, roles: ColumnRoles) -> bool:

@@ -1,4 +1,4 @@
-"""Notices paths that mislead: a file for each sensor, or a folder around all classes."""
+"""Notices paths that mislead: a file for each sensor or channel, or a folder around all classes."""
 
 from __future__ import annotations
 
@@ -16,6 +16,12 @@ from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))[a-z]*", re.IGNORECASE)
+# A numbered channel, or an axis that ends a name or stands before its split.
+_CHANNEL = re.compile(
+    r"(?<![a-z])(?:(?:channel|chan|ch|electrode|lead|axis)[ _-]?(?:\d+|[xyz](?![a-z]))"
+    r"|[xyz](?=(?:[ _-]axis)?(?:[ _-](?:train|test))?\.\w+$))",
+    re.IGNORECASE,
+)
 
 
 def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = False) -> list[str]:
@@ -31,12 +37,37 @@ def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = 
         }
         names = [*kinds.values()] if len(kinds) > 1 else names
     if not names:
-        return []
+        return [] if as_in_0_5 else _find_channel_doubts(files.root, logs)
     return [
         path_text(
             f"{files.root}: {names[0]} and {names[1]} seem to come from different sensors: choose "
             "one, as in --file-pattern '*gyro*', or set used to no for the other in the table "
             "that `inspect --index FILE` writes"
+        )
+    ]
+
+
+def _find_channel_doubts(root: Path, logs: Sequence[DataFile]) -> list[str]:
+    """Return the message for logs that differ only in a channel's name, if most logs have twins.
+
+    They would become takes of their own, so one event would be on both sides of the test.
+    """
+    twins = defaultdict[tuple[str, str, str], list[str]](list)
+    for log in logs:
+        if _CHANNEL.search(log.name):
+            twins[_CHANNEL.sub("*", log.name), log.likely_class, str(log.group)].append(log.name)
+    paired = [names for names in twins.values() if len(names) > 1]
+    if 2 * sum(map(len, paired)) <= len(logs):
+        return []
+    first, second, *_ = paired[0]
+    channel = [*_CHANNEL.finditer(first)][-1]
+    pattern = f"*{first[channel.start() : channel.end() + 1]}*"
+    return [
+        path_text(
+            f"{root}: {first} and {second} seem to be channels of one recording, and files are not "
+            "joined: put the channels into the columns of one file, or choose one, as in "
+            f"--file-pattern '{pattern}'; if they are separate takes, give --index the table that "
+            "`inspect --index FILE` writes"
         )
     ]
 
