@@ -146,7 +146,8 @@ class Wav:
         content = self.file.read(count * block)  # each read of an excerpt begins the work again
         if block == self.width == 2 and not self.unused and len(content) == count * block:
             # The usual format, mono with 16 bits, needs no mean and has no NaN.
-            return np.multiply(np.frombuffer(content, "<i2"), np.float32(2**-15), out=result)
+            np.multiply(np.frombuffer(content, "<i2"), np.float32(2**-15), out=result)
+            return result
         for first in range(0, count, _AT_ONCE):
             part = result[first : first + _AT_ONCE]
             data = content[first * block : (first + _AT_ONCE) * block]

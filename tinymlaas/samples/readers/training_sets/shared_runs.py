@@ -157,7 +157,8 @@ def _find_run_ends(bits: Array) -> Array:
     ends = np.flatnonzero(order < len(goals))
     ends -= _POSITIONS[: len(goals)]
     ends += 2
-    return np.maximum(ends, _POSITIONS[_MIN_RUN_READINGS:][: len(goals)], out=ends)
+    np.maximum(ends, _POSITIONS[_MIN_RUN_READINGS:][: len(goals)], out=ends)
+    return ends
 
 
 def _list_steps(signal: Array) -> Array:
