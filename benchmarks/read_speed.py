@@ -14,6 +14,7 @@ import sys
 import time
 import wave
 import zipfile
+from contextlib import chdir
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -101,6 +102,10 @@ def read_as_a_farm() -> None:
     data = file.getvalue()
     upload = {"filename": "logs.zip", "digest": sha256(data)}
     task = UnpackTask.model_validate({"file": upload, "role": "recordings"})
+    with TemporaryDirectory() as folder, chdir(folder):  # the sandbox tells no processor time
+        start = time.process_time()
+        unpacked_files.read_upload(data, task)
+        print(f"outside the sandbox: {time.process_time() - start:.0f} processor seconds")
     start = time.monotonic()
     content = sandbox.call(
         unpacked_files.read_upload,
