@@ -68,7 +68,9 @@ UNLABELLED = -1
 _SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
 _MAX_TAKE_SECONDS = 10
 _USUAL_RATE = 50
-_MIN_READINGS_OF_TAKES = 200  # a shorter recording is probably one take
+# A shorter log or sound is probably one take.
+_MIN_READINGS_OF_TAKES = 200
+_MIN_SECONDS_OF_SOUNDS = 5
 _AS_FOUND = ReadOptions()
 
 
@@ -301,7 +303,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     )
     if options.file_pattern is None and options.index is None:
         notes += describe_outer_folder(files, data_set.classes)
-    if options.index is None and not options.table and _may_hide_takes(data_set):
+    if options.index is None and not options.table and _may_hide_takes(data_set, reader):
         notes.append(
             "each class was read as one unbroken recording; if a file has several takes, give each "
             "a row in the table that `inspect --index FILE` writes"
@@ -401,12 +403,14 @@ def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
     return is_single and are_numbers and _are_short(recordings, rate)
 
 
-def _may_hide_takes(data: DataSet) -> bool:
+def _may_hide_takes(data: DataSet, reader: RecordingReader) -> bool:
     """Return whether each person has one recording of a class, and no clock shows it unbroken."""
     recordings = data.recordings
     if len(data.classes) < 2 or any(x.span or x.is_window for x in recordings):
         return False
-    if min(len(recording.readings) for recording in recordings) < _MIN_READINGS_OF_TAKES:
+    sound_rate = reader.rate if reader.is_audio else None
+    min_readings = sound_rate * _MIN_SECONDS_OF_SOUNDS if sound_rate else _MIN_READINGS_OF_TAKES
+    if min(len(recording.readings) for recording in recordings) < min_readings:
         return False
     has_people = has_named_groups(data)
     owners = {(class_of(x), x.split, has_people and x.group) for x in recordings}
