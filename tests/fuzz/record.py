@@ -17,9 +17,9 @@ _parse = wire.parse
 _sizes: dict[str, tuple[int, int]] = {}
 
 
-def parse(data: bytes, kind: Any, limit: int = wire.MAX_BYTES) -> Any:
+def parse(data: bytes, kind: Any, limit: int = wire.MAX_BYTES, **options: bool) -> Any:
     """Parse as `wire.parse` does, and keep the message if there is none shorter or none longer."""
-    message = _parse(data, kind, limit)
+    message = _parse(data, kind, limit, **options)
     least, most = _sizes.get(kind.__name__, (len(data) + 1, 0))
     OUT.mkdir(parents=True, exist_ok=True)
     for number, better in ((1, len(data) < least), (2, len(data) > most)):
