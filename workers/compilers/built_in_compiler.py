@@ -1,4 +1,8 @@
-"""Calls a compiler that comes with tinymlaas. Only sandbox jobs read the model."""
+"""Calls a compiler that comes with tinymlaas. Only sandbox jobs read the model.
+
+A plugin's "heavy" modules are libraries that are slow to import, such as TVM. A fork server is a
+process that has imported them once, and from which sandbox jobs are forked.
+"""
 
 from __future__ import annotations
 
@@ -119,6 +123,7 @@ class BuiltInCompiler:
         Raises:
             ToolchainError: a variable names a folder without such a tree.
         """
+        # For a plugin without `trees`, the default `tuple` gives an empty tuple.
         return cast("tuple[TreeUse, ...]", getattr(self._import_plugin(), "trees", tuple)())
 
     def supports(self, task: CompileTask, model: bytes) -> Support:
@@ -180,6 +185,7 @@ class BuiltInCompiler:
         """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
         ahead = self._compiled_ahead
         description = self.describe()
+        # `ahead` is (task, model, files). Its files serve only for the same task and model.
         files = ahead[2] if ahead is not None and ahead[:2] == (task, model) else None
         files = files or self._generate(task, model).files or {}
         if UNSUPPORTED_FILE in files:
@@ -193,20 +199,25 @@ class BuiltInCompiler:
         from tinymlaas.workers.compilers.sandbox_jobs import CompileJob, compile_built_in
 
         description = self.describe()
-        needs = getattr(self._import_plugin(), "needs_preload", None)
-        heavy = self._preload if needs is None or needs(task) else ()
+        needs_preload = getattr(self._import_plugin(), "needs_preload", None)
+        heavy_modules = self._preload if needs_preload is None or needs_preload(task) else ()
         # A fork server with the heavy modules pays off from the second job on. The first job
         # imports them itself.
         # A plain process is never used again after a job with `preload`, as these libraries need.
         settings = sandbox.settings()
-        uses_fork_server = heavy in _IMPORTED or settings.folder is not None or settings.plain
-        _IMPORTED.add(heavy)
-        job = CompileJob(self._module, task, model, self._job_environment(), heavy, variants)
+        uses_fork_server = (
+            heavy_modules in _IMPORTED or settings.folder is not None or settings.plain
+        )
+        _IMPORTED.add(heavy_modules)
+        job = CompileJob(
+            self._module, task, model, self._job_environment(), heavy_modules, variants
+        )
         # With these tools a module gets other kernels.
         chip_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []
         chip_tools += ["p4-pie"] if esp32_p4.can_verify_vector_unit(task.target) else []
         for_any_board = task.model_copy(update={"target": task.target.without_memory()})
 
+        # Code that was generated for another board is reused if it fits this board's memory.
         def applies(code: GeneratedCode) -> bool:
             if code.needs is None:
                 return False
@@ -220,7 +231,7 @@ class BuiltInCompiler:
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
             readable=self._folders_to_mount(),
-            preload=heavy if uses_fork_server else (),
+            preload=heavy_modules if uses_fork_server else (),
             imports=self._modules_to_preload(task),
         )
 

@@ -132,13 +132,13 @@ class CommandCompiler:
         """Return the files to give an external compiler, with all model dimensions fixed."""
         if task.format is not ModelFormat.TFLITE:
             return task_files(task, model)
-        last = self._last_stripped
-        if last is None or last[0] != model:
+        model_and_stripped = self._last_stripped
+        if model_and_stripped is None or model_and_stripped[0] != model:
             stripped_model = sandbox.call(
                 strip, model, step=WorkKind.INSPECT, what="preparing the model"
             )
-            last = self._last_stripped = model, stripped_model
-        if (changed := last[1]) is None:
+            model_and_stripped = self._last_stripped = model, stripped_model
+        if (changed := model_and_stripped[1]) is None:
             return task_files(task, model)
         summary = task.summary.model_copy(update={"digest": sha256(changed)})
         return task_files(task.model_copy(update={"summary": summary}), changed)

@@ -1,4 +1,7 @@
-"""Runs an external compiler inside a sandbox job; it imports no model, so its zygote is small."""
+"""Runs an external compiler inside a sandbox job.
+
+This module imports no model, so that the process from which such jobs are forked stays small.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +52,8 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
     answers_on_stdout = verb not in ("compile", "run")  # else what it prints belongs in the log
     if not answers_on_stdout:
         paths.append(str(OUT.resolve()))
-    answer = Path("stdout")
-    with answer.open("wb") as output:
+    stdout_path = Path("stdout")
+    with stdout_path.open("wb") as output:
         try:
             process = subprocess.Popen(
                 [*command, verb, *paths],
@@ -63,15 +66,15 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
             )
         except OSError as error:
             raise CompilerCrashed(f"cannot be started: {error}") from None
-    tail = _StderrForwarder(process.stderr)
+    stderr_forwarder = _StderrForwarder(process.stderr)
     # Without a sandbox nothing else ends the program's children, or the program if we are killed.
     with guardian.guard_process_group(process.pid):
         try:
             status = process.wait()
         finally:
             guardian.kill_group(process.pid)
-    complaint = tail.last_line()
-    with answer.open("rb") as file:
+    complaint = stderr_forwarder.last_line()
+    with stdout_path.open("rb") as file:
         output_bytes = read_at_most(file, MAX_JSON_BYTES + 1)
     return ProgramEnd(
         status, output_bytes, complaint, {} if answers_on_stdout else read_output_files()

@@ -61,18 +61,19 @@ def _walk_files(
         return
     for name in sorted(names):
         path = below + name
+        # A file with a provenance statement beside it is a module, not part of the compiler.
         is_signed_module = f"{name}.intoto.jsonl" in names
         if is_signed_module or any(
             fnmatchcase(name, pattern) or fnmatchcase(path, pattern) for pattern in ignored
         ):
             continue
         with contextlib.suppress(OSError):  # a link to nothing
-            facts = os.stat(inner := os.path.join(folder, name))
-            if stat.S_ISREG(facts.st_mode):
-                yield path, facts
-            elif stat.S_ISDIR(facts.st_mode) and not os.path.islink(inner):
+            status = os.stat(inner := os.path.join(folder, name))
+            if stat.S_ISREG(status.st_mode):
+                yield path, status
+            elif stat.S_ISDIR(status.st_mode) and not os.path.islink(inner):
                 yield from _walk_files(inner, f"{path}/", ignored, skipped)
-            elif stat.S_ISDIR(facts.st_mode):  # its files are in the folder too, or not visible
+            elif stat.S_ISDIR(status.st_mode):  # its files are in the folder too, or not visible
                 yield f"{path} -> {os.readlink(inner)}", os.lstat(inner)
 
 

@@ -68,6 +68,7 @@ def compile_built_in(job: CompileJob) -> GeneratedCode:
     task = job.task
     memory = None
     if task.target.memory:
+        # This records what the compiler asks about the board's memory, from which `needs` follow.
         memory = WatchedMemory(task.target.memory)
         task = task.model_copy(update={"target": task.target.model_copy(update={"memory": memory})})
     OUT.mkdir()

@@ -1,4 +1,7 @@
-"""Writes the example that a module for a vendor's SDK carries: a test of its golden inputs."""
+"""Writes the example that a module for a vendor's SDK carries: a test of its golden inputs.
+
+Golden inputs are the samples in a module's folder ``verify/``, stored with their expected outputs.
+"""
 
 from __future__ import annotations
 

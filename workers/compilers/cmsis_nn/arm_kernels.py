@@ -27,6 +27,7 @@ from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsis
 from tinymlaas.workers.compilers.source_trees.arm_buffers import ScratchBuffer, compute_sizes
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
+# For each type of layer, the function that generates its CMSIS-NN call.
 _CALLS: dict[type, Callable[[Any, CallSite], Call]] = {
     layers.AddLayer: elementwise.add,
     layers.ConvLayer: convolution.conv,
@@ -125,9 +126,10 @@ def _fallback(
     code = generic_kernel(layer, site.function, context)
     if not any(name.startswith("arm_") for name in code.library):
         return code
-    # Like Arm's kernels, this one is the same for every objective.
-    for other in specialised_kernels(layer, site.function, KernelContext(site.target)):
-        return other
+    # The first specialised kernel is taken, if there is one. Its context has no switches, so that,
+    # like Arm's kernels, it is the same for every objective.
+    for specialised_code in specialised_kernels(layer, site.function, KernelContext(site.target)):
+        return specialised_code
     remedy = "name a newer release" if isinstance(site.tree, CmsisNnTree) else "name a source tree"
     raise UnsupportedModel(f"{lack}: {remedy}, or use --compiler native")
 

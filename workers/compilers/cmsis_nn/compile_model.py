@@ -61,16 +61,18 @@ def build(
     program = to_program(graph, switches, summary, lowerings=lowerings)
     context = KernelContext(target, switches)
     header = MAIN_HEADER if isinstance(tree, CmsisNnTree) else header_name(entry)
-    kernels = arm_kernels.generate([s.layer for s in program.steps], entry, context, tree, header)
+    kernels = arm_kernels.generate(
+        [step.layer for step in program.steps], entry, context, tree, header
+    )
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
-    live = built.module.live_steps()
+    live_steps = built.module.live_steps()
     fallback_reasons = kernels.ours
     notes = arm_kernels.fallback_notes(
-        (s.origin, fallback_reasons[c.function])
-        for _, s, c in live
-        if c.function in fallback_reasons
+        (step.origin, fallback_reasons[kernel.function])
+        for _, step, kernel in live_steps
+        if kernel.function in fallback_reasons
     )
-    if not any(code.external for _, _, code in live):
+    if not any(code.external for _, _, code in live_steps):
         raise UnsupportedModel(
             "CMSIS-NN would compute none of its layers: use --compiler native, or --compiler "
             "cmsis-nn, which tries both"

@@ -28,7 +28,10 @@ from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, con
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 NAME = CMSIS_NN
+# There are two kernel libraries. With `ARM`, the module includes Arm's code from a source tree on
+# this machine. With `CMSIS_NN_SOURCE`, it is source code that calls the user's own CMSIS-NN.
 ARM = "arm"
+# Option values that only the native compiler acts on. Here they only cause a note.
 _NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 _NO_VERSION = "none"
@@ -49,7 +52,7 @@ def trees() -> tuple[TreeUse, ...]:
 def describe() -> CompilerDescription:
     """Describe the cmsis-nn compiler; its version is that of the configured CMSIS-NN sources."""
     tree = configured_tree()
-    lack = tree.too_old_message if tree else _NO_TREE
+    tree_problem = tree.too_old_message if tree else _NO_TREE
     return CompilerDescription(
         name=NAME,
         version=tree.version if tree else _NO_VERSION,
@@ -64,9 +67,10 @@ def describe() -> CompilerDescription:
             for dtype, names in INTEGER_OPERATORS.items()
         ),
         kernels=(ARM,),
-        unavailable={ARM: lack} if lack else {},
+        unavailable={ARM: tree_problem} if tree_problem else {},
         options=OPTIONS,
-        # Arm's kernels are the same for every objective. Without any variant, a race tries each.
+        # Arm's kernels are the same for every objective, so there is one variant, without options.
+        # With no variant at all, a race between compilers would compile once for each objective.
         variants=({},),
         taps=True,
         abilities=Abilities(
@@ -105,8 +109,8 @@ def supports(task: CompileTask) -> Support:
         reasons.append(
             f"there is no kernel library {task.kernels}: choose {ARM} or {CMSIS_NN_SOURCE}"
         )
-    elif lack := tree.too_old_message if tree else _NO_TREE:
-        reasons.append(lack)
+    elif tree_problem := tree.too_old_message if tree else _NO_TREE:
+        reasons.append(tree_problem)
     return Support(reasons=tuple(reasons))
 
 

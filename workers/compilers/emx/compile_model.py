@@ -31,6 +31,8 @@ _LEFT_OUT = frozenset(
         "Unique",
     ]
 )
+# Wraps emx's code and replaces its `malloc` by a bump allocator in the arena. `state` is the offset
+# of the allocator's struct; `start` and `size` describe its heap. `t0` is the model's first input.
 _SOURCE = """\
 /* Runs the code of emx-onnx-cgen in an arena. */
 #include <stdint.h>
@@ -116,14 +118,19 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     arena = Arena(_ALIGNMENT)
     inputs = arena.place(task.summary.inputs)
     outputs = arena.place(task.summary.outputs)
-    state = arena.alloc(_ALIGNMENT)
-    start = arena.size
+    heap_state_offset = arena.alloc(_ALIGNMENT)
+    heap_start = arena.size
     for size in (_tensor_bytes(t["inferred"]) for t in tensors.values() if t["kind"] == "internal"):
         arena.alloc(size if size > _MAX_STACK_TENSOR_BYTES else 0)
     arguments = ", ".join(f"(void *)(arena + {tensor.offset})" for tensor in (*inputs, *outputs))
-    places = {"state": state, "start": start, "size": arena.size - start, "alignment": _ALIGNMENT}
+    heap_layout = {
+        "state": heap_state_offset,
+        "start": heap_start,
+        "size": arena.size - heap_start,
+        "alignment": _ALIGNMENT,
+    }
     (out / "model.c").write_text(
-        _SOURCE.format(name=name, arguments=arguments, **places), newline="\n"
+        _SOURCE.format(name=name, arguments=arguments, **heap_layout), newline="\n"
     )
     (out / "LICENSE.emx").write_text(package.read_text("licenses/LICENSE") or "", newline="\n")
     return Compiled(

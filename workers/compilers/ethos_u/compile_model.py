@@ -1,4 +1,8 @@
-"""Makes one module of Vela's command streams and our kernels, in the arena that Vela planned."""
+"""Makes one module of Vela's command streams and our kernels, in the arena that Vela planned.
+
+Vela is Arm's compiler for the Ethos-U NPU. It replaces the operators that the NPU can run by NPU
+operators, each with a command stream. Our kernels compute the rest on the CPU, "the core".
+"""
 
 from __future__ import annotations
 
@@ -45,6 +49,7 @@ class NpuModule:
     @property
     def constants(self) -> dict[Tensor, bytes]:
         """The NPU's command streams and weights, as bytes by tensor."""
+        # They are the first two inputs of each NPU operator.
         tensors = (x for operator in self.optimised.npu_operators for x in operator.inputs[:2])
         return {x: b"" if x.data is None else x.data.tobytes() for x in tensors}
 
@@ -92,11 +97,11 @@ def build(
         UnsupportedModel: neither takes an operator, or the NPU takes none.
     """
     graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
-    on_core, switches = _lower_for_cpu(graph)
+    cpu_program, switches = _lower_for_cpu(graph)
     folds = switches.is_on("constant-folding")
     masked = mask_operators(data, graph, cpu_operators(graph, target.accelerator, folds=folds))
-    room = _available_ram(on_core, summary, target)
-    optimised = vela.optimise(masked, target.accelerator, room, least_ram=least_ram)
+    available_ram = _available_ram(cpu_program, summary, target)
+    optimised = vela.optimise(masked, target.accelerator, available_ram, least_ram=least_ram)
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
     optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
@@ -110,15 +115,18 @@ def build(
         if number not in network.values and not program.values[number].last:
             live_values = (*network.inputs, *program.inputs, *program.outputs)
             offsets[number] = placed.first_free_offset(program, offsets, number, live_values)
+    # An NPU operator's third input is its part of the arena; see `_DRIVER_INPUTS`.
     npu_arena_sizes = [operator.inputs[2].shape[0] for operator in optimised.npu_operators]
-    shared = placed.round_up_to_cache_lines(
+    shared_bytes = placed.round_up_to_cache_lines(
         max(*npu_arena_sizes, placed.placed_end_offset(program, offsets))
     )
-    reserved = shared + placed.CACHE_LINE  # the driver's failure flag has a line of its own
+    reserved_bytes = (
+        shared_bytes + placed.CACHE_LINE
+    )  # the driver's failure flag has a line of its own
     built = placed.build_around_placed_tensors(
-        program, f"{name}_cpu_run", target, offsets, reserved, overlap=overlap
+        program, f"{name}_cpu_run", target, offsets, reserved_bytes, overlap=overlap
     )
-    return NpuModule(name, target.accelerator, built, optimised, shared)
+    return NpuModule(name, target.accelerator, built, optimised, shared_bytes)
 
 
 def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:
@@ -139,16 +147,19 @@ def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:
 def _available_ram(network: Program, summary: ModelSummary | None, target: CapabilityClass) -> int:
     """Return the RAM bytes left for Arm's Vela compiler after features, window and state."""
     full_program = add_stream_and_features(network, summary, placed=True)
-    borrowing = {number for number in full_program.inputs if not full_program.values[number].last}
-    added = full_program.values.keys() - network.values.keys() - borrowing
+    inputs_in_network_memory = {
+        number for number in full_program.inputs if not full_program.values[number].last
+    }
+    added_values = full_program.values.keys() - network.values.keys() - inputs_in_network_memory
     added_bytes = sum(
-        full_program.values[n].nbytes for n in added if full_program.values[n].data is None
+        full_program.values[n].nbytes for n in added_values if full_program.values[n].data is None
     )
     added_steps = replace(
         full_program, steps=tuple(step for step in full_program.steps if step.operator is None)
     )
     codes = generic_kernels(added_steps, "own", target, placed.SWITCHES)
     scratch = max((code.scratch_bytes for code in codes), default=0)
+    # The arena lies in the largest RAM. It is limited to 1 GiB, also where no RAM is known.
     rams = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
     return max(min(max(rams, default=1 << 30), 1 << 30) - _BESIDE_ARENA - added_bytes - scratch, 1)
 
@@ -163,20 +174,22 @@ def _lower_vela_graph(optimised: vela.VelaOutput, name: str, switches: Switches)
     No optimisation pass runs, because Vela has already planned the tensors' lifetimes.
     """
     main = optimised.graph
-    streams = {operator.origin.place: "on the NPU" for operator in optimised.npu_operators}
+    npu_labels_by_index = {
+        operator.origin.place: "on the NPU" for operator in optimised.npu_operators
+    }
     operators = tuple(
         replace(operator, inputs=operator.inputs[_DRIVER_INPUTS:])
-        if operator.origin.place in streams
+        if operator.origin.place in npu_labels_by_index
         else operator
         for operator in main.operators
     )
     graph = Graph.of(main.inputs, operators, main.outputs)
-    program = to_program(graph, switches, foreign=streams, placed=True)
+    program = to_program(graph, switches, foreign=npu_labels_by_index, placed=True)
 
     def called(step: Step) -> Step | None:
         if not isinstance(step.layer, DelegatedLayer):
             return None
-        if step.layer.index not in streams:
+        if step.layer.index not in npu_labels_by_index:
             raise UnsupportedModel(f"{step.origin}, as compiled by Vela: {step.layer.reason}")
         function = _function_name(name, step.layer.index)
         layer = placed.accelerator_call(function, len(step.inputs), len(step.outputs))

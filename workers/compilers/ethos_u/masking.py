@@ -55,25 +55,27 @@ def unmask_operators(optimised: Graph, original: Graph) -> Graph:
         if not mask.name.startswith(f"CUSTOM.{_MASK}"):
             return mask
         original_operator = original.operators[int(mask.name.rpartition(":")[2])]
-        flowing = dict(zip(_activation_inputs(original_operator), mask.inputs, strict=True))
+        vela_inputs = dict(zip(_activation_inputs(original_operator), mask.inputs, strict=True))
         return replace(
             original_operator,
-            inputs=[flowing.get(x, unnumbered_tensors[x]) for x in original_operator.inputs],
+            inputs=[vela_inputs.get(x, unnumbered_tensors[x]) for x in original_operator.inputs],
             outputs=mask.outputs,
         )
 
     operators = [operator for operator in original.operators if operator.name == _SETUP]
     operators += map(restored, optimised.operators)
-    placed = [
-        replace(operator, origin=replace(operator.origin, place=place))
-        for place, operator in enumerate(operators)
+    renumbered_operators = [
+        replace(operator, origin=replace(operator.origin, place=index))
+        for index, operator in enumerate(operators)
     ]
-    dropped = {  # Vela drops the content of a constant output
-        x: replace(before, number=x.number)
-        for x, before in zip(optimised.outputs, original.outputs, strict=True)
-        if before.data is not None
+    constant_outputs = {  # Vela drops the content of a constant output
+        x: replace(original_output, number=x.number)
+        for x, original_output in zip(optimised.outputs, original.outputs, strict=True)
+        if original_output.data is not None
     }
-    return Graph.of(optimised.inputs, placed, optimised.outputs).with_tensors(dropped)
+    return Graph.of(optimised.inputs, renumbered_operators, optimised.outputs).with_tensors(
+        constant_outputs
+    )
 
 
 def _activation_inputs(operator: Operator) -> list[Tensor]:

@@ -1,7 +1,8 @@
 """Decides which operators run on the CPU, although Vela would put them on the Ethos-U NPU.
 
 The NPU gets only what the interpreter can execute, and what then equals TensorFlow Lite Micro to
-the bit. The faults named here are those of Vela 5.2.0.
+the bit. The interpreter is our simulator of the NPU, on which modules are verified. Vela is Arm's
+compiler for the NPU; the faults named here are those of Vela 5.2.0. "The core" is the CPU.
 """
 
 from __future__ import annotations
@@ -34,12 +35,8 @@ _TESTED = {
     *("SPLIT", "SQUEEZE", "STRIDED_SLICE", "TRANSPOSE", "UNPACK", "DEQUANTIZE", "QUANTIZE"),
     *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE"),
 }
-_CPU_ONLY_AS_INT16 = {
-    "LEAKY_RELU",
-    "PRELU",
-    "RELU",
-    "TRANSPOSE_CONV",
-}  # some differ, or are refused
+# As int16, some forms of these give other results on the NPU, or are refused.
+_CPU_ONLY_AS_INT16 = {"LEAKY_RELU", "PRELU", "RELU", "TRANSPOSE_CONV"}
 # The interpreter lacks the U85's products of two tensors, its resizing unit and reversed outputs.
 _CPU_ONLY_ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
@@ -85,7 +82,7 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
     `folds` says that our compiler folds constants.
     """
     folded = _computed_from_constants(graph) if folds else set()
-    places = {
+    cpu_indices = {
         operator.origin.place
         for operator in graph.operators
         if not folded.isdisjoint((*operator.inputs, *operator.outputs))
@@ -95,10 +92,10 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
-        operator for operator in graph.operators if operator.origin.place not in places
+        operator for operator in graph.operators if operator.origin.place not in cpu_indices
     )
     return sorted(
-        places.union(operator.origin.place for operator in _cache_collisions(npu_operators))
+        cpu_indices.union(operator.origin.place for operator in _cache_collisions(npu_operators))
     )
 
 
@@ -190,15 +187,17 @@ def _is_inexact_mul_on_npu(operator: Operator) -> bool:
     first, second, result = (tensor.affine for tensor in (*operator.inputs, *operator.outputs))
     if not (first and second and result):
         return False
-    single = np.float32(first.scale) * np.float32(second.scale) / np.float32(result.scale)
+    float32_ratio = np.float32(first.scale) * np.float32(second.scale) / np.float32(result.scale)
     try:
-        vela, tflm = map(quantize_multiplier, (float(single), ratio(first, result, second.scale)))
+        vela, tflm = map(
+            quantize_multiplier, (float(float32_ratio), ratio(first, result, second.scale))
+        )
     except UnusableScale:
         return True  # our compiler then says what is wrong
     if operator.outputs[0].element_type is not DType.INT8:
         return vela != tflm
-    steps = np.arange(-128, 128, dtype=np.int64)
-    products = np.outer(steps - first.zero_point, steps - second.zero_point)
+    int8_values = np.arange(-128, 128, dtype=np.int64)
+    products = np.outer(int8_values - first.zero_point, int8_values - second.zero_point)
     on_npu, on_core = (requantize(products, *factor) + result.zero_point for factor in (vela, tflm))
     return not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127))
 

@@ -44,6 +44,7 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
     """
     from ethosu import regor
 
+    # A name such as "ethos-u55-128" ends with the multiply-accumulates per cycle of all its cores.
     _, product, macs = accelerator.split("-")
     cores = 2 if accelerator == "ethos-u65-512" else 1
     system = (

@@ -19,6 +19,7 @@ MAXIMUM MAX_POOL_2D MEAN MINIMUM PAD QUANTIZE RELU RELU6 RESHAPE SOFTMAX SQUEEZE
 """
 _PROGRAMS = ("yosys", "verilator", "g++")  # Debian's packages have the same names
 # Routing takes a minute, so variants with more multipliers are tried only for large models.
+# For each number of multipliers, this is the fewest multiply-accumulates that a model must have.
 _MIN_MACS = {"16": 50_000, "32": 500_000}
 
 

@@ -20,6 +20,7 @@ _Hertz = Annotated[int, Field(ge=1_000_000, le=400_000_000)]
 _MIN_PHASE_DETECTOR_HZ = 10_000_000
 _VCO_HZ = 600_000_000
 _MIN_CLOCKS_PER_BIT = 24  # so that rounding costs the UART at most 2%
+# Plainer messages for two of pydantic's error types.
 _WORDS = {"extra_forbidden": "unknown key", "missing": "required key is missing"}
 
 
@@ -38,6 +39,7 @@ class FpgaResources:
         return 18 * 1024 if self.family == "ecp5" else 4096
 
 
+# For each size of ECP5: its LUTs, block RAMs and multipliers.
 _ECP5 = {"25k": (24_288, 56, 28), "45k": (43_848, 108, 72), "85k": (83_640, 208, 156)}
 DEVICES = {
     "12k": FpgaResources("ecp5", 12_144, 32, 28),
@@ -107,12 +109,15 @@ class FpgaChip(Model):
         if self.has.family != "ecp5" or self.clock_hz is None:
             return None
         max_hz = min(most_hz, self.clock_hz)
+        # The PLL's output is oscillator × feedback / reference. Each divider that keeps
+        # the phase detector fast enough gets the largest feedback that stays within `max_hz`.
         dividers = range(1, max(self.oscillator_hz // _MIN_PHASE_DETECTOR_HZ, 1) + 1)
         pairs = [(divider, int(max_hz * divider // self.oscillator_hz)) for divider in dividers]
         reference, feedback = max(pairs, key=lambda pair: pair[1] / pair[0])
         hertz = self.oscillator_hz * feedback // reference
         if hertz in (0, self.oscillator_hz):
             return None
+        # The output divider keeps the PLL's own oscillator (VCO) near its nominal frequency.
         return Pll(hertz, reference, feedback, max(round(_VCO_HZ / hertz), 1))
 
 
@@ -156,4 +161,5 @@ def find_chip_table_errors(chip: Mapping[str, object]) -> list[tuple[str, str]]:
 
 def is_fpga_chip_table(chip: Mapping[str, object]) -> bool:
     """Return whether a profile's ``[chip]`` table is meant for our FPGA compiler."""
+    # Three of these four keys suffice, so that a table with one key missing is still recognised.
     return len(chip.keys() & {"oscillator_hz", "oscillator_pin", "rx_pin", "tx_pin"}) > 2

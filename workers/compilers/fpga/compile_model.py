@@ -50,9 +50,9 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     source, _ = driver.render_files()
     _write_files(out, driver.render_files())
     _write_files(out / FOLDER, design.files)
-    in_driver = f"the driver computes {', '.join(driver.steps)}" if driver.steps else ""
-    line = f"{1000 * driver.uart_seconds(board):.3g} ms at {board.baud:,} baud"
-    timed = f"the time is the FPGA's alone, without the driver's and the UART's ({line})"
+    driver_note = f"the driver computes {', '.join(driver.steps)}" if driver.steps else ""
+    uart_time = f"{1000 * driver.uart_seconds(board):.3g} ms at {board.baud:,} baud"
+    timing_note = f"the time is the FPGA's alone, without the driver's and the UART's ({uart_time})"
     return Compiled(
         compiler="fpga",
         version=version("tinymlaas"),
@@ -64,7 +64,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
         extras=tuple(f"{FOLDER}/{file_name}" for file_name in sorted(design.files)),
         weight_bytes=0,
         options=task.options,
-        notes=tuple(filter(None, (in_driver, timed, design.note))),
+        notes=tuple(filter(None, (driver_note, timing_note, design.note))),
         driver_symbols=(f"{task.name}_fpga_exchange",),
         resources=design.resources,
         own_memory=_block_ram_use(tables, board, design.resources),
@@ -96,12 +96,14 @@ def _build_design(driver: Driver, tables: Tables, board: FpgaChip, last_step: st
 
     If the routed design is too slow for its clock, it is generated again for a slower one.
     """
-    least = _min_block_rams(tables, board)
-    if least > board.has.block_rams:
-        return _Design({}, (Resource(name=BLOCK_RAMS, used=least, available=board.has.block_rams),))
-    most_hz = inf
+    min_block_rams = _min_block_rams(tables, board)
+    if min_block_rams > board.has.block_rams:
+        return _Design(
+            {}, (Resource(name=BLOCK_RAMS, used=min_block_rams, available=board.has.block_rams),)
+        )
+    max_hz = inf
     for _ in range(_MAX_ROUTINGS):
-        pll = board.choose_pll(most_hz)
+        pll = board.choose_pll(max_hz)
         clock_hz = board.design_clock_hz(pll)
         files, flow = render_design(driver, tables, board, pll)
         if last_step == "verilog":
@@ -116,23 +118,25 @@ def _build_design(driver: Driver, tables: Tables, board: FpgaChip, last_step: st
                     files, resources, "it was not routed, so it has no clock or bitstream"
                 )
             print_progress(f"placing and routing for {clock_hz / 1e6:g} MHz with nextpnr")
-            resources, fastest = flow.route(folder)
+            resources, achieved_hz = flow.route(folder)
             if not resources_fit(resources):
                 return _Design(files, resources)
-            if fastest >= clock_hz:
+            if achieved_hz >= clock_hz:
                 print_progress("packing the bitstream")
-                clock = json.dumps({"clock_hz": clock_hz, "fastest_hz": round(fastest)})
+                clock = json.dumps({"clock_hz": clock_hz, "fastest_hz": round(achieved_hz)})
                 routed: dict[str, str | bytes] = {**files, CLOCK_FILE: f"{clock}\n"}
                 routed[flow.bitstream] = flow.pack(folder)
-                note = f"nextpnr allows up to {fastest / 1e6:.1f} MHz; it has not run on hardware"
+                note = (
+                    f"nextpnr allows up to {achieved_hz / 1e6:.1f} MHz; it has not run on hardware"
+                )
                 return _Design(routed, resources, note)
-        most_hz = _CLOCK_MARGIN * fastest
-        slower = board.design_clock_hz(board.choose_pll(most_hz))
-        if slower >= clock_hz or not board.supports_uart_at(slower):
+        max_hz = _CLOCK_MARGIN * achieved_hz
+        slower_hz = board.design_clock_hz(board.choose_pll(max_hz))
+        if slower_hz >= clock_hz or not board.supports_uart_at(slower_hz):
             break
     raise UnsupportedModel(
         f"the FPGA design misses its clock: "
-        f"routed, it reaches {fastest / 1e6:.1f} of {clock_hz / 1e6:g} MHz"
+        f"routed, it reaches {achieved_hz / 1e6:.1f} of {clock_hz / 1e6:g} MHz"
     )
 
 

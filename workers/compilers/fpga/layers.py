@@ -1,6 +1,9 @@
 """Defines the layers that the FPGA inference engine computes, and its tensor layout.
 
 Every layer is one loop nest: rows, columns and channels of the output, and in these a window.
+
+The engine has several lanes, each a multiplier with an accumulator, which work in parallel. A word
+of its memory has one byte for each lane. A tap is one position of a filter.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from tinymlaas.workers.compilers.fpga.scaling import SAME, RequantParams
 from tinymlaas.workers.compilers.fpga.tflite_file import Array
 
 Pair = tuple[int, int]  # vertical, horizontal
+# In a view's index, this marks an element that is padding and has no byte in the buffer.
 PADDING = -1
 
 
@@ -36,6 +40,7 @@ class EngineBuffer:
         `run`.
         """
         run = run or self.run
+        # Each run is padded to a whole number of words.
         return np.asarray(index // run * (-(-run // lanes) * lanes) + index % run)
 
     def words(self, lanes: int) -> int:

@@ -1,4 +1,8 @@
-"""Lowers a TFLite graph to FPGA engine layers, and to C driver steps before and after them."""
+"""Lowers a TFLite graph to FPGA engine layers, and to C driver steps before and after them.
+
+The driver is the C code on the host that exchanges bytes with the FPGA. Lanes, words, runs and
+views are explained in `layers`. A tensor's `zero` is its quantisation zero point.
+"""
 
 from __future__ import annotations
 
@@ -83,12 +87,10 @@ class _Lowering:
         self._lanes = lanes
         self.layers: list[EngineLayer] = []
         self.views: dict[FileTensor, View] = {}
-        self._steps: dict[
-            FileTensor, tuple[DriverStep, ...]
-        ] = {}  # what the driver does to such a view
-        self._last: tuple[FileTensor, int] | None = (
-            None  # the latest result, and the layers up to it
-        )
+        # For a tensor that the driver computes, the steps that it applies to the tensor's view.
+        self._steps: dict[FileTensor, tuple[DriverStep, ...]] = {}
+        # The latest result, and the number of layers up to the one that computes it.
+        self._last: tuple[FileTensor, int] | None = None
 
     def lower_input(self, number: int) -> InputOrOutput:
         tensor = self._graph.inputs[number]
@@ -213,8 +215,13 @@ class _Lowering:
             (output.shape[1 + axis] - 1) * stride[axis] + (size[axis] - 1) * dilation[axis] + 1
             for axis in (0, 1)
         )
-        missing = [max(span - has, 0) for span, has in zip(spans, source.shape[1:3], strict=True)]
-        top, left = (0, 0) if options.padding == _VALID else (padding // 2 for padding in missing)
+        total_padding = [
+            max(span - input_size, 0)
+            for span, input_size in zip(spans, source.shape[1:3], strict=True)
+        ]
+        top, left = (
+            (0, 0) if options.padding == _VALID else (padding // 2 for padding in total_padding)
+        )
         view = self._view_of(source)
         view = View(view.buffer, view.index[0])
         image, explicit_padding = _unpad(
@@ -249,6 +256,7 @@ class _Lowering:
         groups, rest = divmod(source.shape[-1], depth)
         if rest or not groups or channels % groups or channels != operator.output.shape[-1]:
             raise EngineRefusal(f"weights {operator.input(1).shape} do not match its channels")
+        # In a plain depthwise convolution, each lane can compute one channel.
         lanewise = depth == 1 and groups == channels > 1
         layer = self._window_layer(operator, (height, width), lanewise=lanewise, fill=source.zero)
         if groups > 1 and not lanewise:  # each filter has zeros for the other groups' channels
@@ -321,6 +329,7 @@ class _Lowering:
         self._append_layer(operator, layer)
 
     def add(self, operator: FileOperator) -> None:
+        # The two inputs are read as one window, whose sum `scaling.addition_params` explains.
         finer, coarser = sorted(map(operator.input, (0, 1)), key=lambda tensor: tensor.scale)
         if finer.shape != coarser.shape:
             raise EngineRefusal("its inputs must have the same shape: the FPGA does not broadcast")
@@ -380,9 +389,11 @@ class _Lowering:
             self.views[output], self._steps[output] = self.views[source], self._steps[source]
             return
         view = self._view_of(source)
-        same = [n for n in source.shape if n > 1] == [n for n in output.shape if n > 1]
+        only_unit_axes_change = [n for n in source.shape if n > 1] == [
+            n for n in output.shape if n > 1
+        ]
         readers = [reader.name for reader in self._consumers_of(output)]
-        if not (view.in_order or same or readers == ["FULLY_CONNECTED"]):
+        if not (view.in_order or only_unit_axes_change or readers == ["FULLY_CONNECTED"]):
             view = self._copy_view(view, source.zero)
         self.views[output] = View(view.buffer, view.index.reshape(output.shape))
 
@@ -413,8 +424,8 @@ def _reshape_to_hwc(view: View) -> View:
     """Reshape a tensor view to three axes: rows, columns and channels."""
     shape = (1, 1, 1, *view.index.shape)
     if prod(shape[:-3]) > 1:
-        long = [size for size in shape if size > 1]
-        shape = (1, 1, 1, *long)
+        sizes_above_one = [size for size in shape if size > 1]
+        shape = (1, 1, 1, *sizes_above_one)
     return View(view.buffer, view.index.reshape(-1, *shape[-2:]))
 
 
@@ -442,15 +453,17 @@ def _attach_weights(layer: EngineLayer, operator: FileOperator, weights: Array) 
     channels = len(weights)
     bias_tensor = operator.inputs[2] if len(operator.inputs) > 2 else None
     bias = np.zeros(channels, np.int64) if bias_tensor is None else bias_tensor.constant_values
-    reals = operator.input(1).scales
-    if bias.size != channels or len(reals) not in (1, channels):
+    weight_scales = operator.input(1).scales
+    if bias.size != channels or len(weight_scales) not in (1, channels):
         raise EngineRefusal("its bias or scales do not match its channels")
     bias = bias.ravel() - source.zero * weights.sum(axis=(1, 2, 3), dtype=np.int64)
     scales = [
         scaling.make_scale(
-            int(channel_bias), *scaling.to_fixed_point(source.scale * real / output.scale)
+            int(channel_bias), *scaling.to_fixed_point(source.scale * weight_scale / output.scale)
         )
-        for channel_bias, real in zip(bias, np.broadcast_to(reals, channels), strict=True)
+        for channel_bias, weight_scale in zip(
+            bias, np.broadcast_to(weight_scales, channels), strict=True
+        )
     ]
     return replace(layer, weights=weights, scales=scales, pick=ScaleMode.CHANNEL, zero=output.zero)
 

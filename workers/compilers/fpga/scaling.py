@@ -1,4 +1,7 @@
-"""Derives the FPGA requantiser's parameters, so that it rounds as TFLite Micro does."""
+"""Derives the FPGA requantiser's parameters, so that it rounds as TFLite Micro does.
+
+The requantiser is the circuit that turns a layer's integer sums into int8 results.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,11 @@ _ACTIVATION_RANGES = {0: (-math.inf, math.inf), 1: (0, math.inf), 2: (-1, 1), 3:
 RELU = 1
 RELU6 = 3
 ADD_WEIGHTS = ((1, 0, 0, 0), (64, 64, 64, 64))
-"""Taps that make the sum 256 × the coarser input + the finer one, of which it is the low byte."""
+"""The weights with which an ADD's sum becomes finer + 256 × coarser.
+
+The coarser input has the larger scale. 256 is no int8, so it is written as 4 × 64. The sum's low
+byte is then the finer input, and selects the requantiser's parameters.
+"""
 
 
 class RequantParams(NamedTuple):
@@ -72,9 +79,11 @@ def average_params(count: int) -> RequantParams:
     a quotient across a half.
     """
     bits = count.bit_length()
+    # A sum of `count` int8 values has a magnitude below 2^(7 + bits), and below 2^30 once shifted.
     left = 23 - bits
     if left < 3:
         raise EngineRefusal(f"a window of {count:,} elements is too large")
+    # The multiplier is 2^(29 + bits) / count. The two shifts and 2^31 cancel that power of 2.
     return RequantParams(0, -(-(1 << (29 + bits)) // count), left, left + bits - 2)
 
 
@@ -95,17 +104,19 @@ def addition_params(
     TFLite rescales both inputs before it adds them. For the coarser that is a plain shift; the
     finer's 256 results are in the biases.
     """
-    twice = 2 * coarser.scale
-    multiplier, shift = to_fixed_point(finer.scale / twice)
+    common_scale = 2 * coarser.scale
+    multiplier, shift = to_fixed_point(finer.scale / common_scale)
     output_multiplier, output_shift = to_fixed_point(
-        twice / (output.scale * (1 << _ADD_SHIFT)), max_shift=0
+        common_scale / (output.scale * (1 << _ADD_SHIFT)), max_shift=0
     )
     # The coarser input is halved (1 bit), and the sum already has it times 256 (8 bits).
     left = _ADD_SHIFT - 1 - 8
     scales = []
-    for value in np.arange(256).astype(np.int8).tolist():
-        high = (((value - finer.zero) << _ADD_SHIFT) * multiplier + (1 << 30)) >> 31
+    for finer_value in np.arange(256).astype(np.int8).tolist():
+        # TFLite's two roundings: the high word of the doubled product, then a rounding right shift.
+        high = (((finer_value - finer.zero) << _ADD_SHIFT) * multiplier + (1 << 30)) >> 31
         rescaled = (abs(high) + (1 << -shift >> 1)) >> -shift
-        bias = (rescaled if high >= 0 else -rescaled) - ((256 * coarser.zero + value) << left)
+        # The bias swaps the raw finer value for the rescaled one, and removes the coarser's zero.
+        bias = (rescaled if high >= 0 else -rescaled) - ((256 * coarser.zero + finer_value) << left)
         scales.append(RequantParams(bias, output_multiplier, left, -output_shift))
     return scales

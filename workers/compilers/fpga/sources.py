@@ -48,6 +48,7 @@ class Driver:
         self.arena = Arena(_ALIGNMENT)
         self.inputs = self.arena.place(task.summary.inputs)
         self.outputs = self.arena.place(task.summary.outputs)
+        # An "end" is one of the network's inputs or outputs.
         ends = (*network.inputs, *network.outputs)
         self.steps = list(dict.fromkeys(step.name for end in ends for step in end.steps))
         self.bytes_in = sum(end.size for end in network.inputs)
@@ -81,9 +82,9 @@ def _io_calls(
         if not end.steps:
             yield f"memcpy(arena + {target}, arena + {source}, {end.size})"
         for number, step in enumerate(end.steps, 1):
-            to = target if number == len(end.steps) else source
+            destination = target if number == len(end.steps) else source
             arguments = ", ".join(map(str, step.arguments))
-            yield f"{step.name.lower()}(arena + {source}, arena + {to}, {arguments})"
+            yield f"{step.name.lower()}(arena + {source}, arena + {destination}, {arguments})"
         stream += end.size
 
 
@@ -104,6 +105,7 @@ def render_design(
         "pll": pll,
         "clock_hz": clock_hz,
         "bit_cycles": round(clock_hz / board.baud),
+        # The lanes that get one of the FPGA's hardware multipliers.
         "hard_lanes": min(board.has.multipliers - _REQUANTISER_MULTIPLIERS, tables.lanes),
         "has_maximum": any(row.layer.kind is EngineOperation.MAXIMUM for row in tables.rows),
         "most_cycles": most_cycles,

@@ -1,4 +1,9 @@
-"""Lays out tensors, weights and scales in the FPGA's memories, and builds its layer table."""
+"""Lays out tensors, weights and scales in the FPGA's memories, and builds its layer table.
+
+The engine runs every layer as the same six nested loops (`Loops`), with the counts and address
+jumps of that layer's table entry. Lanes, words and runs are explained in `layers`. `places` always
+maps a buffer to its address in bytes.
+"""
 
 from __future__ import annotations
 
@@ -102,15 +107,17 @@ def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
         if layer.kind not in (EngineOperation.LOAD, EngineOperation.SEND):
             weights.append(_pack_weight_words(layer.weights, lanes))
             scales += layer.scales
+    # Each memory is padded to at least two entries.
     weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
     scales += [RequantParams(0, 0, 0, 0)] * (2 - len(scales))  # an address has at least one bit
     largest_sum = max(
         128 * int(np.abs(any_layer.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
         for any_layer in layers
     )
+    # An accumulator has a sign bit, is wider than one 16-bit product, and has at most 32 bits.
     sum_bits = min(max(largest_sum.bit_length() + 1, 17), 32)
     padded = [candidate for candidate in layers if _is_padded(candidate)]
-    reach = max(
+    max_position = max(
         (
             size
             for padded_layer in padded
@@ -125,7 +132,7 @@ def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
         tuple(scales),
         max(words, 2),
         sum_bits,
-        reach.bit_length() + 1,
+        max_position.bit_length() + 1,
     )
 
 
@@ -179,7 +186,7 @@ def _is_padded(layer: EngineLayer) -> bool:
     if layer.flat or layer.other or layer.kind is EngineOperation.LOAD:
         return False
     beyond = (
-        reach > size for reach, size in zip(_input_span(layer), _input_size(layer), strict=True)
+        span > size for span, size in zip(_input_span(layer), _input_size(layer), strict=True)
     )
     return any(layer.before) or any(beyond)
 
@@ -187,10 +194,10 @@ def _is_padded(layer: EngineLayer) -> bool:
 def _make_cursor(start: int, steps: Loops, counts: Loops) -> AddressCounter:
     """Convert nested loops' strides to address jumps, each of which rewinds the inner loops."""
     jumps = []
-    inner = 0
+    inner_advance = 0
     for step, count in zip(steps, counts, strict=True):
-        jumps.append(step - inner if count > 1 else 0)
-        inner += step * (count - 1)
+        jumps.append(step - inner_advance if count > 1 else 0)
+        inner_advance += step * (count - 1)
     return AddressCounter(start, tuple(jumps))
 
 
@@ -199,12 +206,12 @@ def _make_row(
 ) -> LayerRow:
     """Return a layer's table entry; `weight` and `scale` are the addresses of its first ones."""
     rows, columns, channels = layer.output
-    at_once = 1 if layer.kind in _ONE_LANE_KINDS else min(lanes, channels)
+    active_lanes = 1 if layer.kind in _ONE_LANE_KINDS else min(lanes, channels)
     window, start, steps = _read_pattern(layer, lanes, places)
-    counts = (*window, -(-channels // at_once), columns, rows)
+    counts = (*window, -(-channels // active_lanes), columns, rows)
     taps = prod(window)
     group_step = taps if len(layer.weights) > 1 else 0  # one row of weights serves all channels
-    of_weights = (1, window[0], window[0] * window[1], group_step, 0, 0)
+    weight_strides = (1, window[0], window[0] * window[1], group_step, 0, 0)
     y = x = AddressCounter(0, (0,) * len(counts))
     height = width = 1
     if _is_padded(layer):
@@ -215,14 +222,14 @@ def _make_row(
         layer,
         counts,
         _make_cursor(start, steps, counts),
-        _make_cursor(weight, of_weights, counts),
+        _make_cursor(weight, weight_strides, counts),
         y,
         x,
         height,
         width,
-        lanes=at_once,
-        last_lanes=(channels - 1) % at_once + 1,
-        pause=max(at_once - taps, 0),
+        lanes=active_lanes,
+        last_lanes=(channels - 1) % active_lanes + 1,
+        pause=max(active_lanes - taps, 0),
         scale=scale,
         target=places[layer.target] if layer.target else 0,
         run=layer.target.run if layer.target else 1,
@@ -242,15 +249,21 @@ def _read_pattern(
         runs = buffer.size // buffer.run
         return (buffer.run, runs, 1), start, (1, buffer.words(lanes) // runs * lanes, 0, 0, 0, 0)
     offsets = buffer.offsets(layer.source.index, lanes)
-    row, column, channel = strides(offsets) or ()
-    start += int(offsets.flat[0]) - layer.before[0] * row - layer.before[1] * column
-    group = {
+    row_stride, column_stride, channel_stride = strides(offsets) or ()
+    start += int(offsets.flat[0]) - layer.before[0] * row_stride - layer.before[1] * column_stride
+    group_stride = {
         EngineOperation.ACROSS: 0,
-        EngineOperation.SEND: channel,
-        EngineOperation.COPY: channel,
+        EngineOperation.SEND: channel_stride,
+        EngineOperation.COPY: channel_stride,
     }.get(layer.kind, lanes)
-    window = layer.dilation[1] * column, layer.dilation[0] * row
+    window_strides = layer.dilation[1] * column_stride, layer.dilation[0] * row_stride
     if layer.other:
-        window = 0, places[layer.other.buffer] - places[buffer]
-    steps = (channel, *window, group, layer.stride[1] * column, layer.stride[0] * row)
+        window_strides = 0, places[layer.other.buffer] - places[buffer]
+    steps = (
+        channel_stride,
+        *window_strides,
+        group_stride,
+        layer.stride[1] * column_stride,
+        layer.stride[0] * row_stride,
+    )
     return (depth, width, height), start, steps

@@ -36,6 +36,7 @@ _SYNTHESIS = {
     "techmap -map +/mul2dsp.v -map +/ice40/dsp_map.v -D DSP_A_MAXWIDTH=16 -D DSP_B_MAXWIDTH=16 "
     "-D DSP_NAME=$__MUL16X16 t:$mul; synth_ice40 -top {top} -run coarse:",
 }
+# A line of nextpnr's utilisation report: a cell's name, used / available, and a percentage.
 _USED = re.compile(r"^Info:\s+(\w+):\s+(\d+)/\s*\d+\s+\d+%$", re.MULTILINE)
 _SHOWN_LINES = 30
 
@@ -98,6 +99,7 @@ class BitstreamFlow:
         else:
             route += ["--package", board.package.lower(), "--pcf", self.pins, "--asc", _ROUTED]
             pack = ["yowasp-icepack"]
+        # The three commands synthesise, place and route, and pack, in this order.
         self.commands = (
             # After a conflict of drivers it would go on, and leave logic out.
             ["yosys", "-q", "-e", "conflict", "-p", script, *verilog],

@@ -1,4 +1,8 @@
-"""Generates the GPU kernels for float layers, and for quantising and dequantising."""
+"""Generates the GPU kernels for float layers, and for quantising and dequantising.
+
+Each function adds statements to the kernel builder `k`. `x` is a layer's input and `y` its output.
+`item` is a thread's index, which is also that of the output element that it computes.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,8 @@ def _clamp(k: GpuKernel, value: Expr, bounds: layers.Bounds) -> Expr:
 def _round_half_away(k: GpuKernel, value: Expr) -> Expr:
     """Return a GPU expression that rounds a float to an integer, halves away from zero."""
     twice = k.let((value * 2.0).astype("int32"))
+    # `twice >> 31` is -1 if `twice` is negative, and else 0. So this is (twice + 1) >> 1 for
+    # positive values and twice >> 1 for negative ones.
     return k.let(twice + 1 + (twice >> 31) >> 1)
 
 
@@ -55,17 +61,17 @@ def convolution(
     output.
     """
     item = k.set_thread_count(prod(layer.output_shape))
-    place = k.unravel_index(item, layer.output_shape)
-    value = emit_convolution_loops(k, layer, x, place).astype("float32")
+    coordinates = k.unravel_index(item, layer.output_shape)
+    value = emit_convolution_loops(k, layer, x, coordinates).astype("float32")
     if layer.scales is not None:
-        weight_scale = k.constant(layer.scales)[place[3]]
-        input_scale = other_tensors[0][place[0]]
+        weight_scale = k.constant(layer.scales)[coordinates[3]]
+        input_scale = other_tensors[0][coordinates[0]]
         value = (
             value * weight_scale * input_scale
             if layer.in_turn
             else value * (weight_scale * input_scale)
         )
-    value += k.constant(layer.bias)[place[3]]
+    value += k.constant(layer.bias)[coordinates[3]]
     if layer.residual:
         value += other_tensors[-2][item]
     other_tensors[-1][item] = _clamp(k, value, layer.bounds)
@@ -85,8 +91,8 @@ def binary(
 ) -> None:
     """Generate the GPU kernel for an element-wise operation on two float tensors."""
     item = k.set_thread_count(prod(layer.shape))
-    place = k.unravel_index(item, layer.shape)
-    a, b = (k.let(x[offset(place, layer.strides[n])]) for n, x in enumerate((left, right)))
+    coordinates = k.unravel_index(item, layer.shape)
+    a, b = (k.let(x[offset(coordinates, layer.strides[n])]) for n, x in enumerate((left, right)))
     y[item] = _clamp(k, _BINARY[layer.kind](a, b), layer.bounds)
 
 
@@ -121,6 +127,7 @@ def softmax(k: GpuKernel, layer: layers.SoftmaxF32Layer, x: GpuTensor, y: GpuTen
 def quantize(k: GpuKernel, layer: QuantizeLayer, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel that quantises a float tensor to integers."""
     item = k.set_thread_count(layer.size)
+    # ±2^17 is beyond any 16-bit result, and keeps the conversion to int32 from overflowing.
     exact = _clamp(k, x[item] / k.float_constant(layer.scale), (-(1 << 17), 1 << 17))
     value = _round_half_away(k, exact)
     if layer.halves_to_even:
@@ -152,10 +159,13 @@ def quantize_rows(
         if layer.asymmetric:
             scale.value = (high.value - low.value) / k.float_constant(255)
             inverse.value = 1.0 / scale.value
-            below = k.let(low.value / scale.value)
-            above = k.let(high.value / scale.value)
-            exact = select(128.0 - below < 127.0 + above, -128.0 - below, 127.0 - above)
-            zero.value = _round_half_away(k, _clamp(k, exact, (-128, 127)))
+            low_steps = k.let(low.value / scale.value)
+            high_steps = k.let(high.value / scale.value)
+            # The zero point is derived from the end of the range whose terms are smaller.
+            exact_zero = select(
+                128.0 - low_steps < 127.0 + high_steps, -128.0 - low_steps, 127.0 - high_steps
+            )
+            zero.value = _round_half_away(k, _clamp(k, exact_zero, (-128, 127)))
         else:
             peak = k.let(tirx.max(0.0 - low.value, high.value))
             scale.value = peak / k.float_constant(127)

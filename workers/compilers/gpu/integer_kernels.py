@@ -1,4 +1,9 @@
-"""Generates GPU kernels for integer layers that match TFLite Micro without 64-bit arithmetic."""
+"""Generates GPU kernels for integer layers that match TFLite Micro without 64-bit arithmetic.
+
+Each function adds statements to the kernel builder `k`. `x` is a layer's input and `y` its output.
+`item` is a thread's index, which is also that of the output element that it computes. Qm.n is a
+fixed-point number with m integer and n fractional bits.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +31,16 @@ def _high_mul(k: GpuKernel, a: Expr, b: Expr) -> Expr:
     """Return a × b / 2^31 with halves rounded up, from four products of 16 bits."""
     a = k.let(a)
     b = k.let(b)
+    # This is long multiplication with digits of 16 bits.
     lowest = (a & _LOW_16_BITS).astype("uint32") * (b & _LOW_16_BITS).astype("uint32")
     cross_product = k.let(
         (a >> 16) * (b & _LOW_16_BITS) + (lowest >> tirx.const(16, "uint32")).astype("int32")
     )
-    two = k.let((a & _LOW_16_BITS) * (b >> 16) + (cross_product & _LOW_16_BITS))
-    high = (a >> 16) * (b >> 16) + (cross_product >> 16) + (two >> 16)
-    return k.let(high * 2 + ((two & _LOW_16_BITS) + 0x4000 >> 15))
+    middle_bits = k.let((a & _LOW_16_BITS) * (b >> 16) + (cross_product & _LOW_16_BITS))
+    high = (a >> 16) * (b >> 16) + (cross_product >> 16) + (middle_bits >> 16)
+    # `high` is bits 32 to 63 of the product, and the low half of `middle_bits` is bits 16 to 31.
+    # So 0x4000 adds 2^30, which is half of the result's last bit.
+    return k.let(high * 2 + ((middle_bits & _LOW_16_BITS) + 0x4000 >> 15))
 
 
 def _rounding_shift(k: GpuKernel, value: Expr, bits: Expr) -> Expr:
@@ -40,6 +48,8 @@ def _rounding_shift(k: GpuKernel, value: Expr, bits: Expr) -> Expr:
     value = k.let(value)
     bits = k.let(bits)
     mask = k.let(k.let(_MAX_INT32) >> 31 - bits)
+    # Add 1 if the bits shifted out are at least a half. For a negative value, `value >> 31` is -1,
+    # and they must be more than a half.
     return (value >> bits) + select((value & mask) > (mask >> 1) - (value >> 31), 1, 0)
 
 
@@ -65,9 +75,9 @@ def _requantise_accumulator(
 def convolution(k: GpuKernel, layer: layers.Convolution, x: GpuTensor, y: GpuTensor) -> None:
     """Generate the GPU kernel for an int8 convolution, plain or depthwise."""
     item = k.set_thread_count(prod(layer.output_shape))
-    place = k.unravel_index(item, layer.output_shape)
-    total = emit_convolution_loops(k, layer, x, place, layer.quant.input_zero_point)
-    y[item] = _requantise_accumulator(k, layer, total, place[3])
+    coordinates = k.unravel_index(item, layer.output_shape)
+    total = emit_convolution_loops(k, layer, x, coordinates, layer.quant.input_zero_point)
+    y[item] = _requantise_accumulator(k, layer, total, coordinates[3])
 
 
 def dense(k: GpuKernel, layer: layers.DenseLayer, x: GpuTensor, y: GpuTensor) -> None:
@@ -100,21 +110,22 @@ def elementwise(
     two: GpuTensor,
     y: GpuTensor,
 ) -> None:
-    """Generate the GPU kernel for an element-wise operation on two quantised tensors."""
+    """Generate the GPU kernel for an element-wise operation on the tensors `first` and `two`."""
     if isinstance(layer, layers.AddLayer):
         item = k.set_thread_count(layer.size)
         kind = "add"
-        places = [item, item]
+        indices = [item, item]
     else:
         item = k.set_thread_count(prod(layer.shape))
         kind = layer.kind
-        places = [offset(k.unravel_index(item, layer.shape), strides) for strides in layer.strides]
-    a, b = (k.let(x[places[n]] - layer.input_zero_points[n]) for n, x in enumerate((first, two)))
+        indices = [offset(k.unravel_index(item, layer.shape), strides) for strides in layer.strides]
+    a, b = (k.let(x[indices[n]] - layer.input_zero_points[n]) for n, x in enumerate((first, two)))
     factors = [(int(m), int(s)) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
     if kind in ("minimum", "maximum"):
         y[item] = tirx.min(a, b) if kind == "minimum" else tirx.max(a, b)
         return
-    if kind == "div":  # the list of operators does not cover the body of a loop
+    # The plugin's check of supported operators refuses DIV, but does not look inside a loop's body.
+    if kind == "div":
         raise UnsupportedModel("DIV of int8 is not supported on a GPU")
     if kind == "mul":
         value = _rescale(k, a * b, *factors[0])
@@ -122,8 +133,14 @@ def elementwise(
         value = select(a >= 0, _rescale(k, a, *factors[0]), _rescale(k, a * b, *factors[1]))
     else:
         a, b = (_rescale(k, v * (1 << layer.left_shift), *factors[n]) for n, v in enumerate((a, b)))
-        both = k.let(a + b if kind == "add" else a - b)
-        value = _rescale(k, both * both if kind == "squared_difference" else both, *factors[2])
+        sum_or_difference = k.let(a + b if kind == "add" else a - b)
+        value = _rescale(
+            k,
+            sum_or_difference * sum_or_difference
+            if kind == "squared_difference"
+            else sum_or_difference,
+            *factors[2],
+        )
     y[item] = clamp(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
 
 
@@ -153,9 +170,12 @@ def softmax(k: GpuKernel, layer: layers.SoftmaxLayer, x: GpuTensor, y: GpuTensor
 
     It matches ``nn_softmax.h``, but takes the exponentials from a table.
     """
+    # The table has exp() in Q0.31 for each distance from the row's maximum. Its argument is Q5.26.
     powers = np.zeros(256, np.int32)
-    for below in range(min(255, -layer.diff_min) + 1):
-        powers[below] = exp_negative(doubling_high_mul(-below << layer.shift, layer.multiplier), 5)
+    for distance_from_max in range(min(255, -layer.diff_min) + 1):
+        powers[distance_from_max] = exp_negative(
+            doubling_high_mul(-distance_from_max << layer.shift, layer.multiplier), 5
+        )
     first = k.set_thread_count(layer.rows) * layer.size
     exponential = k.constant(powers)
     maximum = k.declare(-128)
@@ -163,15 +183,21 @@ def softmax(k: GpuKernel, layer: layers.SoftmaxLayer, x: GpuTensor, y: GpuTensor
     with k.loop(layer.size) as i:
         maximum.value = tirx.max(maximum.value, x[first + i])
     with k.loop(layer.size) as i:
+        # The sum is Q12.19, so that 4,095 terms of up to 1 cannot overflow it.
         total.value += _rounding_shift(k, exponential[maximum.value - x[first + i]], 12)
-    # The sum has 19 fractional bits. `bits` is its integer logarithm to the base 2, by which it is
-    # normalised for the reciprocal.
-    bits = k.let(sum(select(total.value >= 1 << n, 1, 0) for n in range(20, 31)))
-    scale = _reciprocal(k, k.let(total.value << 11 - bits))
+    # `sum_exponent` is floor(log2) of the real sum, which is at least 1: the position of its top
+    # bit, less the 19 fractional bits.
+    sum_exponent = k.let(sum(select(total.value >= 1 << n, 1, 0) for n in range(20, 31)))
+    # The shift moves the top bit to bit 30, which gives a Q0.31 number in [1/2, 1).
+    scale = _reciprocal(k, k.let(total.value << 11 - sum_exponent))
     with k.loop(layer.size) as i:
         product = _high_mul(k, scale, exponential[maximum.value - x[first + i]])
-        share = select(bits > 8, 0, _rounding_shift(k, product, tirx.min(bits, 8) + 23))
-        y[first + i] = clamp(share - 128, -128, 127)
+        # The shift undoes the normalisation, and drops 23 of 31 fractional bits to leave 8.
+        # An exponent above 8 would shift all 31 bits out.
+        probability = select(
+            sum_exponent > 8, 0, _rounding_shift(k, product, tirx.min(sum_exponent, 8) + 23)
+        )
+        y[first + i] = clamp(probability - 128, -128, 127)
 
 
 def _reciprocal(k: GpuKernel, half: Expr) -> Expr:
@@ -179,5 +205,7 @@ def _reciprocal(k: GpuKernel, half: Expr) -> Expr:
     estimate = k.declare(_high_mul(k, half, _MINUS_32_OVER_17) + _48_OVER_17)
     with k.loop(3):
         error = (1 << 29) - _high_mul(k, half, estimate.value)
+        # A product of two Q2.29 numbers is Q4.27; the factor 4 makes it Q2.29 again.
         estimate.value += _high_mul(k, estimate.value, error) * 4
+    # Halving, and converting Q2.29 to Q0.31, together are one left shift. 1.0 saturates.
     return k.let(select(estimate.value >= 1 << 30, _MAX_INT32, estimate.value << 1))

@@ -54,8 +54,8 @@ class GpuTensor:
         if bits == 32:
             word = tirx.BufferLoad(self.buffer, [to_expression(self.start + index)])
             return tirx.reinterpret("float32", word) if self.dtype.kind == "f" else word
-        place, part = self.kernel.unravel_index(index, (0, 32 // bits))
-        word = tirx.BufferLoad(self.buffer, [self.start + place])
+        word_index, part = self.kernel.unravel_index(index, (0, 32 // bits))
+        word = tirx.BufferLoad(self.buffer, [self.start + word_index])
         sign = 1 << bits - 1 if self.dtype.kind == "i" else 0
         # Take the element out of its word. XOR and subtraction of the sign bit extend the sign.
         return ((word >> part * bits & (1 << bits) - 1) ^ sign) - sign
@@ -217,7 +217,7 @@ def offset(coordinates: Sequence[Expr], strides: Sequence[int]) -> Expr:
 
 
 def select(condition: Expr, if_true: Expr, other: Expr) -> Expr:
-    """Return the TVM expression ``condition ? chosen : other``; both may be evaluated."""
+    """Return the TVM expression ``condition ? if_true : other``; both may be evaluated."""
     return tirx.Select(condition, to_expression(if_true), to_expression(other))
 
 

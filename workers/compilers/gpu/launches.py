@@ -33,6 +33,7 @@ from tinymlaas.workers.compilers.gpu.kernel import (
     offset,
 )
 
+# For each type of layer, the function that generates its kernel.
 _WRITERS: dict[type, Callable[..., None]] = {
     layers.AddLayer: integer_kernels.elementwise,
     layers.ConvLayer: integer_kernels.convolution,
@@ -74,11 +75,13 @@ class LaunchPlan:
         _check_program_supported(program)
         check_steps(program)
         self.kernels: list[GpuKernel] = []
+        # The copies of intermediate tensors, with which a tapped module is compared layer by layer.
         self.kept: list[TensorDebugCopy] = []
         self.constants = ConstantBuffer()
         self._values = program.values
         sizes = [-(-program.values[n].nbytes // 4) for n in (*program.inputs, *program.outputs)]
         self.ends = [0, *accumulate(sizes)]
+        # The word offset of each tensor by its number, and the size of the whole memory in words.
         self._places, self.words = _plan_memory(program, self.ends[-1])
         _check_buffer_size("tensors", 4 * self.words)
         _check_no_live_overlap(program, self._places, self.words)
@@ -125,10 +128,10 @@ class LaunchPlan:
             self._get_tensor(k, target)[k.set_thread_count(layer.size)] = k.constant(fill)[0]
         for region in layer.regions:
             k = self._new_kernel("copy")
-            place = k.unravel_index(k.set_thread_count(prod(region.counts)), region.counts)
+            coordinates = k.unravel_index(k.set_thread_count(prod(region.counts)), region.counts)
             x, y = self._get_tensor(k, step.inputs[region.source]), self._get_tensor(k, target)
-            value = x[region.source_offset + offset(place, region.source_strides)]
-            y[region.target_offset + offset(place, region.target_strides)] = value
+            value = x[region.source_offset + offset(coordinates, region.source_strides)]
+            y[region.target_offset + offset(coordinates, region.target_strides)] = value
 
     def _record_intermediate(self, step: int, number: int) -> None:
         value = self._values[number]

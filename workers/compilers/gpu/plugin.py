@@ -38,11 +38,12 @@ _WITHOUT_KERNEL = {
 def _list_operators() -> tuple[OperatorSupport, ...]:
     tflite = ModelFormat.TFLITE
     onnx = ModelFormat.ONNX
-    real = DType.FLOAT32
+    float32 = DType.FLOAT32
+    # A row has a format, a type, operator names, and whether they match TFLite Micro bit for bit.
     rows = [(onnx, dtype, set(names), False) for dtype, names in INTEGER_OPERATORS.items()]
-    rows.append((onnx, real, set(FLOAT_OPERATORS), False))
-    for dtype in (DType.INT8, DType.UINT8, DType.INT32, real):
-        floats = {*BEYOND_INTEGERS[real]} - {"WHILE"} if dtype is real else set()
+    rows.append((onnx, float32, set(FLOAT_OPERATORS), False))
+    for dtype in (DType.INT8, DType.UINT8, DType.INT32, float32):
+        floats = {*BEYOND_INTEGERS[float32]} - {"WHILE"} if dtype is float32 else set()
         inexact = {*BEYOND_TFLM, *floats, *(LOOPS if dtype is DType.INT8 else ())}
         rows += [
             (tflite, dtype, {*OPERATORS[dtype]} - inexact, True),
@@ -95,16 +96,16 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     program = to_program(unroll_while_loops(to_graph(model, task.format, switches)), switches)
     network = task.summary.unstreamed()
     specs = (*network.inputs, *network.outputs)
-    inputs = len(program.inputs)
+    input_count = len(program.inputs)
     values = [program.values[n] for n in (*program.inputs, *program.outputs)]
     if [(v.dtype, v.nbytes) for v in values] != [(s.dtype, s.nbytes) for s in specs]:
         raise UnsupportedModel("its inputs and outputs are not computed as the model declares them")
     launches = LaunchPlan(program, tapped=task.tapped)
     # Features, window and state are computed on the CPU, around the network's own functions.
-    core = wrapper_file_name(task.name) if needs_wrapper(task) else None
-    prefix = f"{task.name}_net" if core else task.name
-    written = generate_files(task.name, launches, inputs, prefix=prefix, core=core)
-    ends = [
+    wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None
+    prefix = f"{task.name}_net" if wrapper_file else task.name
+    files = generate_files(task.name, launches, input_count, prefix=prefix, core=wrapper_file)
+    io_tensors = [
         ArenaTensor(spec=s, offset=4 * word_offset)
         for s, word_offset in zip(specs, launches.ends, strict=False)
     ]
@@ -113,16 +114,16 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         version=metadata.version(_TVM),
         entry=f"{prefix}_run",
         init=f"{prefix}_setup",
-        inputs=tuple(ends[:inputs]),
-        outputs=tuple(ends[inputs:]),
+        inputs=tuple(io_tensors[:input_count]),
+        outputs=tuple(io_tensors[input_count:]),
         arena=ArenaPlan(size=4 * launches.words),
         sources=(f"{task.name}_cpu.c",),
         cflags=("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off"),
         weight_bytes=len(launches.constants.data),
         taps=tuple(describe_debug_copies(tuple(launches.kept), program)),
-        extras=tuple(path for path in written if "/" in path),
+        extras=tuple(path for path in files if "/" in path),
     )
-    if core:
-        compiled, written = wrap_compiled_network(compiled, written, task)
-    job_files.write(out, written)
+    if wrapper_file:
+        compiled, files = wrap_compiled_network(compiled, files, task)
+    job_files.write(out, files)
     return compiled

@@ -1,4 +1,8 @@
-"""Generates the inner loops of GPU convolutions, pools and reductions, one thread per output."""
+"""Generates the inner loops of GPU convolutions, pools and reductions, one thread per output.
+
+`k` is the kernel builder and `x` the input. `place` holds the coordinates of a thread's output
+element, which for an image are batch, row, column and channel.
+"""
 
 from __future__ import annotations
 

@@ -143,20 +143,20 @@ class HostProgram:
         self._places[op.result] = None
 
     def _handle_buffer_view(self, op: Any) -> None:
-        place = self._places[op.operands[0]]
-        self._places[op.result] = None if place is None else place + _constant_value(op.operands[1])
+        base = self._places[op.operands[0]]
+        self._places[op.result] = None if base is None else base + _constant_value(op.operands[1])
 
     def _record_output_offsets(self, op: Any) -> None:
         for value in op.operands:
-            if (place := self._places[value]) is None:
+            if (arena_offset := self._places[value]) is None:
                 raise UnsupportedModel(
                     "one of its outputs is a constant, which IREE cannot return here"
                 )
-            self.output_offsets.append(place)
+            self.output_offsets.append(arena_offset)
 
     def _c_address(self, buffer: Any, offset: Any) -> str:
-        if (place := self._places[buffer]) is not None:
-            return f"arena + {place + _constant_value(offset)}"
+        if (base_offset := self._places[buffer]) is not None:
+            return f"arena + {base_offset + _constant_value(offset)}"
         self._reads_weights = True
         return f"(void *)(uintptr_t)({_WEIGHTS} + {_constant_value(offset)})"
 
@@ -172,8 +172,8 @@ class HostProgram:
 
     def _emit_copy(self, op: Any) -> None:
         source, _, start, target, _, offset, length = op.operands
-        places = f"{self._c_address(target, offset)}, {self._c_address(source, start)}"
-        self._lines.append(f"memmove({places}, {_constant_value(length)});")
+        addresses = f"{self._c_address(target, offset)}, {self._c_address(source, start)}"
+        self._lines.append(f"memmove({addresses}, {_constant_value(length)});")
 
     def _emit_kernel_dispatch(self, op: Any) -> None:
         # MLIR has the operands in one flat list, and the length of each group in an attribute.
@@ -186,9 +186,9 @@ class HostProgram:
         groups = ", ".join(str(_constant_value(group_count[0])) for group_count in (x, y, z))
         numbers = ", ".join(f"{_bit_pattern(constant)}u" for constant in constants)
         pushed = f"(const uint32_t[]){{{numbers}}}" if constants else "NULL"
-        bound = ", ".join(map(self._c_address, buffers, offsets))
+        bindings = ", ".join(map(self._c_address, buffers, offsets))
         self._lines.append(
-            f"if (call({symbol}, {groups}, {pushed}, (void *const[]){{{bound}}})) return 1;"
+            f"if (call({symbol}, {groups}, {pushed}, (void *const[]){{{bindings}}})) return 1;"
         )
 
 

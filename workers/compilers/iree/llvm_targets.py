@@ -12,6 +12,7 @@ _THUMB = {
     **{"cortex-m3": "thumbv7m", "cortex-m33": "thumbv8m.main", "cortex-m55": "thumbv8.1m.main"},
 }
 _RISCV = {"rv32imac": "+m,+a,+c", "rv32imc": "+m,+c", "rv32imafc": "+m,+a,+f,+c"}
+# LLVM's features: a minus removes one from what the CPU's name implies, and a plus adds one.
 _FPU = {Fpu.NONE: "-vfp2sp", Fpu.SINGLE: "-fp64", Fpu.DOUBLE: ""}
 _MVE = {Mve.NONE: "-mve", Mve.INTEGER: "-mve.fp", Mve.FLOAT: "+mve.fp"}
 

@@ -71,7 +71,7 @@ _WINOGRAD = ConditionalVariant(
     least_macs=1_000_000,
 )
 # TVM fuses what our decompositions compute in several layers, so either may win. Without
-# decompositions our kernels refuse the model, and the spare kernels of TVM take their place.
+# decompositions our kernels refuse the model, and the build falls back to TVM's (`spare_kernels`).
 _UNDECOMPOSED = ConditionalVariant(
     options={"decompose": "off"},
     cores=tuple(record.name for record in RECORDS),

@@ -1,4 +1,8 @@
-"""Compiles a model to our own layers, and has TVM supply those that we lack."""
+"""Compiles a model to our own layers, and has TVM supply those that we lack.
+
+An operator that we lack is first lowered to a placeholder, a `DelegatedLayer`. Each run of
+consecutive placeholders is then cut out of the model as a "part", which TVM compiles.
+"""
 
 from __future__ import annotations
 
@@ -126,11 +130,14 @@ def _lower_native_layers(parts: Parts) -> Program | None:
     """Lower and optimise a model, with placeholders for TVM's layers; None if all is TVM's."""
     try:
         program = parts.lower_with_placeholders({})
+        # Cheap layers between two of TVM's become placeholders too, in a second lowering.
         runs = [list(run) for _, run in groupby(program.steps, lambda s: _can_join_tvm(program, s))]
         if len(runs) == 1 and any(map(_is_tvm_layer, runs[0])):
             return None
-        if between := {index: "fused by TVM" for run in runs for index in _tvm_operator_span(run)}:
-            program = parts.lower_with_placeholders(between)
+        if fused_operators := {
+            index: "fused by TVM" for run in runs for index in _tvm_operator_span(run)
+        }:
+            program = parts.lower_with_placeholders(fused_operators)
     except UnsupportedModel:
         return None
     # Given the whole model, TVM computes a layer without inputs at compile time. As a separate
@@ -147,22 +154,29 @@ def _can_join_tvm(program: Program, step: Step) -> bool:
 
 def _tvm_operator_span(run: Sequence[Step]) -> list[int]:
     """Return the indices of the operators in `run` from its first TVM layer up to its last."""
-    places = [place for place, step in enumerate(run) if _is_tvm_layer(step)] or [0]
-    return [step.operator for step in run[places[0] : places[-1]] if step.operator is not None]
+    tvm_positions = [position for position, step in enumerate(run) if _is_tvm_layer(step)] or [0]
+    return [
+        step.operator
+        for step in run[tvm_positions[0] : tvm_positions[-1]]
+        if step.operator is not None
+    ]
 
 
 def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) -> Program:
     """Replace each run of placeholder layers in `program` by steps that TVM compiles."""
     values = dict(program.values)
     steps = list[Step]()
-    done = 0
-    for foreign, group in groupby(program.steps, _is_tvm_layer):
+    steps_done = 0
+    for is_for_tvm, group in groupby(program.steps, _is_tvm_layer):
         run = list(group)
-        done += len(run)
-        if not foreign:
+        steps_done += len(run)
+        if not is_for_tvm:
             steps += run
             continue
-        read_later = {*program.outputs, *(n for step in program.steps[done:] for n in step.inputs)}
+        read_later = {
+            *program.outputs,
+            *(n for step in program.steps[steps_done:] for n in step.inputs),
+        }
         reads: dict[int | str, int] = {}
         writes: dict[int | str, int] = {}
         for step in run:

@@ -1,4 +1,8 @@
-"""Has nncase quantise and compile a model, and adds C++ and an example for Kendryte's SDKs."""
+"""Has nncase quantise and compile a model, and adds C++ and an example for Kendryte's SDKs.
+
+nncase is the compiler for the KPU, the neural accelerator of Kendryte's K230. It writes a "kmodel",
+a file that its runtime loads on the chip. The "glue" is our C++ that calls this runtime.
+"""
 
 from __future__ import annotations
 

@@ -13,15 +13,19 @@ def dequantise_weights(model: bytes) -> bytes:
     changed = False
     for tensor in tree.subgraphs[0].tensors:
         stored = tree.buffers[tensor.buffer].data
-        steps = tensor.quantization
-        constant = tensor.type == schema.TensorType.INT8 and stored is not None and len(stored)
-        if not constant or steps is None or steps.scale is None:
+        quantisation = tensor.quantization
+        is_int8_constant = (
+            tensor.type == schema.TensorType.INT8 and stored is not None and len(stored)
+        )
+        if not is_int8_constant or quantisation is None or quantisation.scale is None:
             continue
         broadcast_shape = [
-            -1 if axis == steps.quantizedDimension else 1 for axis in range(len(tensor.shape))
+            -1 if axis == quantisation.quantizedDimension else 1
+            for axis in range(len(tensor.shape))
         ]
         scale, zero = (
-            np.reshape(numbers, broadcast_shape) for numbers in (steps.scale, steps.zeroPoint)
+            np.reshape(numbers, broadcast_shape)
+            for numbers in (quantisation.scale, quantisation.zeroPoint)
         )
         values = (np.frombuffer(bytes(stored), np.int8).reshape(tensor.shape) - zero) * scale
         buffer = schema.BufferT()  # another tensor may share the old one

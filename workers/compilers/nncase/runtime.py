@@ -33,16 +33,18 @@ _DOTNET_EXCEPTION = re.compile(r"^Unhandled exception\. (?:[\w.]+: )?(.+)", re.M
 
 def find_dotnet() -> Path | None:
     """Return the folder of a .NET 7 runtime, or None."""
-    having = (root for root in _DOTNET_ROOTS if any(root.glob("shared/Microsoft.NETCore.App/7.*")))
-    return next(having, None)
+    roots_with_runtime = (
+        root for root in _DOTNET_ROOTS if any(root.glob("shared/Microsoft.NETCore.App/7.*"))
+    )
+    return next(roots_with_runtime, None)
 
 
 def describe_missing_dotnet() -> str:
     """Return how to install .NET 7; nothing if it is there."""
     if find_dotnet() is not None:
         return ""
-    place = shlex.quote(str(_OWN_PREFIX))
-    return f".NET 7 is not installed: micromamba create -p {place} -c conda-forge dotnet-runtime=7"
+    prefix = shlex.quote(str(_OWN_PREFIX))
+    return f".NET 7 is not installed: micromamba create -p {prefix} -c conda-forge dotnet-runtime=7"
 
 
 def call_nncase(work: Callable[[], None], action: str) -> None:
@@ -53,6 +55,8 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
         SystemExit: it could not be started, or was killed.
     """
     with tempfile.TemporaryDirectory() as scratch:
+        # The child creates this file once nncase is imported. A failure before that is the
+        # installation's fault, and not the model's.
         started = Path(scratch, "started")
         log = Path(scratch, "log")
 

@@ -24,12 +24,15 @@ _WORD = re.compile(r"\b[A-Za-z_]\w+\b")
 _REVISION = re.compile(r"\$Revision:\s*V\.?\s*(\d+)\.(\d+)\.(\d+)")
 
 ROOT_VARIABLE = "TINYMLAAS_CMSIS_NN_ROOT"
+# The folder of a module into which Arm's sources are copied.
 FOLDER = "cmsis_nn"
+# The advice for a user who has no tree.
 HOW = (
     f"set {ROOT_VARIABLE} to a checkout of github.com/ARM-software/CMSIS-NN, or to a Zephyr "
     "workspace or a CMSIS pack folder that has it"
 )
 _MAIN_HEADER = "Include/arm_nnfunctions.h"
+# Glob patterns of the folders in which CMSIS-NN may lie: in a TFLM tree, in SDKs, and elsewhere.
 IN_TFLM = ("tensorflow/lite/micro/tools/make/downloads/cmsis_nn", "third_party/cmsis_nn")
 IN_SDKS = (
     "modules/lib/cmsis-nn",  # a Zephyr workspace
@@ -60,10 +63,12 @@ class CmsisNnTree:
         """The CMSIS-NN release: ``6.0.0``, ``7.0.0+later`` after that tag, or ``unknown``."""
         if pack_version := search.read_pack_version(self.root, "ARM.CMSIS-NN.pdsc"):
             return pack_version
-        reached = [name for name, then in _RELEASES.items() if self._header_revisions >= then]
-        if not reached:
+        reached_releases = [
+            name for name, revisions in _RELEASES.items() if self._header_revisions >= revisions
+        ]
+        if not reached_releases:
             return search.UNKNOWN
-        newest = reached[-1]
+        newest = reached_releases[-1]
         return newest if self._header_revisions == _RELEASES[newest] else f"{newest}+later"
 
     @property

@@ -53,21 +53,24 @@ def _persistent_bytes(operator: Operator, target: CapabilityClass) -> int:
     """Return the persistent arena bytes in which a CMSIS-NN operator keeps its weight sums."""
     if operator.name not in (_LSTM, "FULLY_CONNECTED", "SVDF"):
         return 0
+    # The rows of the weights. An LSTM's input 2 holds the forget gate's input weights.
     rows = operator.inputs[2 if operator.name == _LSTM else 1].shape[0]
-    wide = operator.outputs[0].element_type is DType.INT16
+    is_int16 = operator.outputs[0].element_type is DType.INT16
     if operator.name == _LSTM:
-        return _LSTM_PARAMS_BYTES + 8 * rows * (8 if wide else 4)
-    return 4 * rows if target.mve is not Mve.NONE and not wide else 0
+        # Four gates have two arrays of sums each. A sum is an int64 for int16, and else an int32.
+        return _LSTM_PARAMS_BYTES + 8 * rows * (8 if is_int16 else 4)
+    # Only the int8 kernels for Helium keep sums, one int32 for each row.
+    return 4 * rows if target.mve is not Mve.NONE and not is_int16 else 0
 
 
 def _plan_scratch(
     operator: Operator, target: CapabilityClass, tree: CmsisNnTree
 ) -> ScratchBuffer | None:
     """Return the scratch buffer that an operator's CMSIS-NN kernel requests, if any."""
-    result = operator.outputs[0]
+    output = operator.outputs[0]
     suffix = size_function_suffix(target)
-    bits = 16 if result.element_type is DType.INT16 else 8
-    depth = (1, *result.shape)[-1]
+    bits = 16 if output.element_type is DType.INT16 else 8
+    depth = (1, *output.shape)[-1]
     match operator.name, bits:
         case "CONV_2D", _:
             size = f"arm_convolve_wrapper_s{bits}_get_buffer_size{suffix}{_SIZE_ARGUMENTS}"
@@ -83,7 +86,7 @@ def _plan_scratch(
         case "AVERAGE_POOL_2D" | "BATCH_MATMUL", _:  # a sum for each channel
             return ScratchBuffer(str(4 * depth))
         case "FULLY_CONNECTED", 8:  # sums; or a multiplier and a shift, if it is a convolution
-            return ScratchBuffer(str(8 * depth if len(result.shape) > 2 else 0))
+            return ScratchBuffer(str(8 * depth if len(output.shape) > 2 else 0))
     return None
 
 
@@ -91,23 +94,26 @@ def _transposed_size(tree: CmsisNnTree) -> str:
     name = "arm_transpose_conv_s8_get"
     if not tree.defines(f"{name}_reverse_conv_buffer_size"):
         return f"{name}_buffer_size(&input, &filter, &output)"
-    turned = f"{name}_reverse_conv_buffer_size(&params, &input, &filter)"
-    return f"{pad_for_helium(f'{name}_buffer_size{_SIZE_ARGUMENTS}')} + {turned}"
+    flipped_filter_size = f"{name}_reverse_conv_buffer_size(&params, &input, &filter)"
+    return f"{pad_for_helium(f'{name}_buffer_size{_SIZE_ARGUMENTS}')} + {flipped_filter_size}"
 
 
 def _convolution_structs(operator: Operator, kind: str) -> list[str]:
     """Return the parameters and shapes of a convolution, as far as buffers depend on them."""
     data = operator.inputs[2 if kind == "transpose_conv" else 0]
-    source, weights, result = (x.shape for x in (data, operator.inputs[1], operator.outputs[0]))
+    input_shape, weights, output_shape = (
+        x.shape for x in (data, operator.inputs[1], operator.outputs[0])
+    )
     stride = [operator.option(f"stride_{axis}") for axis in "hw"]
     dilation = [operator.option(f"dilation_{axis}_factor") for axis in "hw"]
-    axes = zip(source[1:3], weights[1:3], result[1:3], stride, dilation, strict=True)
+    axes = zip(input_shape[1:3], weights[1:3], output_shape[1:3], stride, dilation, strict=True)
+    # The padding before an axis is half of what the windows span beyond the input.
     padding = [max(0, (out - 1) * s + (taps - 1) * d + 1 - n) // 2 for n, taps, out, s, d in axes]
     steps = {"stride": stride, "padding": padding, "dilation": dilation}
     fields = [f".{name} = {tile_of(tuple(pair))}" for name, pair in steps.items()]
     if kind == "dw_conv":
-        fields.append(f".ch_mult = {result[3] // source[3]}")
+        fields.append(f".ch_mult = {output_shape[3] // input_shape[3]}")
     return [
         f"static const cmsis_nn_{kind}_params params = {braces(*fields)};",
-        *dims_structs(input=source, filter=weights, output=result),
+        *dims_structs(input=input_shape, filter=weights, output=output_shape),
     ]

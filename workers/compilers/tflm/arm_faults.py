@@ -42,10 +42,15 @@ def _find_fault(operator: Operator) -> str | None:
     if operator.name == _LSTM:
         # It also forgets its state, which the build declines unless a stream resets that.
         cell = operator.inputs[_CELL_STATE_INPUT].affine
-        fine = cell is not None and cell.scale < _MIN_CELL_SCALE
-        return "does not saturate what it adds to a cell with so small a scale" if fine else None
+        is_scale_too_small = cell is not None and cell.scale < _MIN_CELL_SCALE
+        return (
+            "does not saturate what it adds to a cell with so small a scale"
+            if is_scale_too_small
+            else None
+        )
     if operator.name != "SVDF":
         return None
+    # An SVDF's inputs are data, feature weights, time weights, bias and state.
     state = operator.inputs[4]
     if state.affine is not None and state.affine.zero_point:
         return "ignores the zero point of its state"
@@ -62,8 +67,8 @@ def _can_saturate_state(svdf: Operator) -> bool:
     source, weights, state = (svdf.inputs[number] for number in (0, 1, 4))
     if weights.data is None or not (source.affine and weights.affine and state.affine):
         return True
-    ends = np.array([-128, 127]) - source.affine.zero_point
-    products = weights.data[..., None] * ends
-    largest = max(products.max(-1).sum(-1).max(), -products.min(-1).sum(-1).min())
+    input_extremes = np.array([-128, 127]) - source.affine.zero_point
+    products = weights.data[..., None] * input_extremes
+    largest_sum = max(products.max(-1).sum(-1).max(), -products.min(-1).sum(-1).min())
     factor = float(source.affine.scale) * float(weights.affine.scale) / float(state.affine.scale)
-    return bool(largest * factor > 127)
+    return bool(largest_sum * factor > 127)

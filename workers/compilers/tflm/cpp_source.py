@@ -24,7 +24,7 @@ class FloatState:
 
 @dataclass(frozen=True)
 class FiniteChecks:
-    """The places of the inputs, and the states, that a module tests for NaN and infinity."""
+    """The inputs, by position, and the states that a module tests for NaN and infinity."""
 
     inputs: tuple[int, ...] = ()
     states: tuple[FloatState, ...] = ()
@@ -138,6 +138,8 @@ extern "C" int32_t {name}_run(uint8_t *arena) {{
 }}
 """
 
+# Shifting a float left by one bit drops its sign. The top 8 bits are then its exponent, which is
+# all ones only for infinity and NaN.
 _FINITE_HELPERS = """
 /* By their bits, which -ffast-math cannot optimise away. */
 bool AllFinite(const void *floats, size_t count) {{

@@ -14,6 +14,7 @@ import tflite
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, read_tflite
 from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, FloatState
 
+# Operators that only move elements, without computing new values.
 _COPIES = {
     *("BROADCAST_TO", "CONCATENATION", "DYNAMIC_UPDATE_SLICE", "EXPAND_DIMS", "GATHER", "PACK"),
     *("PAD", "RESHAPE", "SLICE", "SPLIT", "SPLIT_V", "SQUEEZE", "STRIDED_SLICE", "TRANSPOSE"),
@@ -25,22 +26,21 @@ _ELEMENT_WISE = _COPIES | {"ABS", "ADD", "DIV", "MAXIMUM", "MINIMUM", "MUL", "SE
 def find_finite_checks(data: bytes) -> FiniteChecks:
     """Return what to test in the main graph of a TFLite model that has variables."""
     graph, *subgraphs = read_tflite(data).graphs
-    infinite = _find_infinite_constants(data, graph)
+    infinite_constants = _find_infinite_constants(data, graph)
     inputs = tuple(
-        place
-        for place, number in enumerate(graph.inputs)
+        position
+        for position, number in enumerate(graph.inputs)
         if graph.tensors[number].type == "FLOAT32"
-        and not _may_be_non_finite(graph, number, infinite)
+        and not _may_be_non_finite(graph, number, infinite_constants)
     )
-    if any(
-        _find_infinite_constants(data, subgraph) for subgraph in subgraphs
-    ):  # a state may start there
+    # A subgraph may give a state an infinite first value, so then no state is tested.
+    if any(_find_infinite_constants(data, subgraph) for subgraph in subgraphs):
         return FiniteChecks(inputs)
-    allowed = _follow(graph, infinite, _ELEMENT_WISE)
+    may_be_infinite = _follow(graph, infinite_constants, _ELEMENT_WISE)
     states = tuple(
         FloatState(number, graph.tensors[number].size, handle)
         for number, handle in _find_recurrent_states(graph)
-        if graph.tensors[number].type == "FLOAT32" and number not in allowed
+        if graph.tensors[number].type == "FLOAT32" and number not in may_be_infinite
     )
     return FiniteChecks(inputs, states)
 
@@ -65,9 +65,11 @@ def _find_recurrent_states(graph: TfliteGraph) -> list[tuple[int, int | None]]:
 def _may_be_non_finite(graph: TfliteGraph, number: int, infinite: set[int]) -> bool:
     """Return whether the model looks for missing values in an input, or takes it as a mask."""
     readers = _find_readers(graph, _follow(graph, [number], _ELEMENT_WISE))
+    # A comparison of a tensor with itself tests for NaN; one with an infinite constant, for that.
     compared = (set(reader.inputs) for reader in readers if reader.name in ("EQUAL", "NOT_EQUAL"))
     if any(len(operands) == 1 or operands & infinite for operands in compared):
         return True
+    # A mask, with -inf for what it hides, is a further input that reaches only softmaxes.
     return {reader.name for reader in readers} - _ELEMENT_WISE == {"SOFTMAX"} and len(
         graph.inputs
     ) > 1

@@ -1,4 +1,9 @@
-"""The compiler plugin interface for ``tflm``: describe, supports, compile."""
+"""The compiler plugin interface for ``tflm``: describe, supports, compile.
+
+A module of this compiler runs the model in the interpreter of TensorFlow Lite Micro (TFLM). With a
+source tree of TFLM it contains TFLM's code, and optionally CMSIS-NN's (`arm`). Without a tree it is
+"unlinked": source code that users compile with their own TFLM.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +59,7 @@ CFLAGS = (
 )
 # What TFLM's Makefile adds for OPTIMIZED_KERNEL_DIR=cmsis_nn.
 ARM_CFLAGS = (*CFLAGS, "-DCMSIS_NN", "-DKERNELS_OPTIMIZED_FOR_SPEED")
+# Why this compiler is left out when compilers are compared automatically.
 _SITS_OUT = (SitsOut(why="its interpreter is slower and larger, and takes minutes to build"),)
 _NO_TREE = f"no source tree: set {source_tree.VARIABLE}"
 _NO_ARM = f"no CMSIS-NN for it: set {arm_tree.ROOT_VARIABLE}"
@@ -77,16 +83,16 @@ def trees() -> tuple[TreeUse, ...]:
 def describe() -> CompilerDescription:
     """Describe the tflm compiler; its version is that of the TFLM sources, or of the wheel."""
     tree = source_tree.configured_tflm_tree()
-    planner = tflm_host.name().rpartition(" ")[2]
+    wheel_version = tflm_host.name().rpartition(" ")[2]
     arm = tree.find_cmsis_nn() if tree else None
     unavailable = dict.fromkeys((TFLM_ARM, TFLM_REFERENCE), _NO_TREE)
     if tree is not None:
-        lack = arm.too_old_message if arm else _NO_ARM
-        unavailable = {TFLM_ARM: lack} if lack else {}
+        cmsis_nn_problem = arm.too_old_message if arm else _NO_ARM
+        unavailable = {TFLM_ARM: cmsis_nn_problem} if cmsis_nn_problem else {}
     return CompilerDescription(
         name=NAME,
-        version=tree.version if tree else planner,
-        build=f"{planner} {arm.version if arm else ''}",
+        version=tree.version if tree else wheel_version,
+        build=f"{wheel_version} {arm.version if arm else ''}",
         cores=_CORES,
         operators=tuple(
             OperatorSupport(
@@ -142,8 +148,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: TFLM lacks an operator, or Arm's kernel for it would be wrong.
     """
-    if lack := _why_kernels_unavailable(task):
-        raise UnsupportedModel(lack)
+    if reason := _why_kernels_unavailable(task):
+        raise UnsupportedModel(reason)
     tree = source_tree.configured_tflm_tree()
     arm = tree.find_cmsis_nn() if tree and task.kernels == TFLM_ARM else None
     module = _plan_module(task, model)
@@ -167,7 +173,7 @@ def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
     methods = _resolver_methods(data)
     inputs, end = _lay_out(task.summary.inputs, 0)
     outputs, end = _lay_out(task.summary.outputs, end)
-    runtime = _align_up(_INTERPRETER_BYTES + _OPERATOR_BYTES * len(methods))
+    runtime_bytes = _align_up(_INTERPRETER_BYTES + _OPERATOR_BYTES * len(methods))
     return TflmModule(
         name=task.name,
         model=data,
@@ -176,7 +182,7 @@ def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
         outputs=outputs,
         variables=tflm_host.count_resource_variables(data),
         runtime_offset=end,
-        tensors_offset=end + runtime,
+        tensors_offset=end + runtime_bytes,
         tensor_arena=tflm_host.smallest_arena(data),
     )
 

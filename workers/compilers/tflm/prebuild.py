@@ -44,8 +44,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         builds = _kernel_libraries(options.operator or list(METHODS))
         with ThreadPoolExecutor(min(len(os.sched_getaffinity(0)), _MAX_JOBS)) as pool:
             for target, (kernels, library, sources) in product(targets, builds):
-                todo = (library.plan_compile(source, target) for source in sources)
-                errors = list(filter(None, pool.map(_compile, todo)))
+                compilations = (library.plan_compile(source, target) for source in sources)
+                errors = list(filter(None, pool.map(_compile, compilations)))
                 compiled_count = len(sources) - len(errors)
                 # A kernel that gcc rejects for one core concerns only the models that need it.
                 if len(errors) > len(sources) // 10:
@@ -75,13 +75,17 @@ def distinct_targets(boards: Sequence[str]) -> list[CapabilityClass]:
         for board in catalog.all_boards()
         if board.core in (Core.HOST, *cores_in_families(CoreFamily.CORTEX_M))
     ]
-    both = (
+    targets_in_both_abis = (
         abi_target
         for target in board_targets
         for abi_target in (target, float_abi.with_other_abi(target))
         if abi_target
     )
-    return list({cflags.machine_flags(abi_target): abi_target for abi_target in both}.values())
+    return list(
+        {
+            cflags.machine_flags(abi_target): abi_target for abi_target in targets_in_both_abis
+        }.values()
+    )
 
 
 def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary, tuple[str, ...]]]:
@@ -92,16 +96,18 @@ def _kernel_libraries(operators: Sequence[str]) -> list[tuple[str, KernelLibrary
     if unknown := sorted(set(operators) - set(METHODS)):
         raise UsageError(f"--operator: TFLM has no {unknown[0]}; write names such as CONV_2D")
     libraries = []
-    lack = describe().unavailable.get(TFLM_ARM)
-    if lack:
-        print(f"warning: tflm/{TFLM_ARM} is left out: {lack}", file=sys.stderr)
-    for used in (None,) if lack else (None, tree.find_cmsis_nn()):
+    cmsis_nn_problem = describe().unavailable.get(TFLM_ARM)
+    if cmsis_nn_problem:
+        print(f"warning: tflm/{TFLM_ARM} is left out: {cmsis_nn_problem}", file=sys.stderr)
+    for cmsis_nn in (None,) if cmsis_nn_problem else (None, tree.find_cmsis_nn()):
         with tempfile.TemporaryDirectory() as folder:
             out = Path(folder)
-            sources, includes = tree.copy_sources(out, {METHODS[name] for name in operators}, used)
+            sources, includes = tree.copy_sources(
+                out, {METHODS[name] for name in operators}, cmsis_nn
+            )
             files = {str(p.relative_to(out)): p.read_bytes() for p in out.rglob("*") if p.is_file()}
-        library = KernelLibrary(files, includes, ARM_CFLAGS if used else CFLAGS)
-        libraries.append((TFLM_ARM if used else TFLM_REFERENCE, library, sources))
+        library = KernelLibrary(files, includes, ARM_CFLAGS if cmsis_nn else CFLAGS)
+        libraries.append((TFLM_ARM if cmsis_nn else TFLM_REFERENCE, library, sources))
     return libraries
 
 

@@ -21,6 +21,7 @@ HOW = (
     f"set {VARIABLE} to a checkout of github.com/tensorflow/tflite-micro with its third-party "
     "downloads, or to a Zephyr workspace or a CMSIS pack folder that has it"
 )
+# Glob patterns of where the tree may lie, relative to the folder that the user names.
 _PLACES = (
     *(f"{up}{top}modules/lib/tflite-micro" for up in ("", "../") for top in ("optional/", "")),
     "tensorflow/tensorflow-lite-micro/*",  # CMSIS_PACK_ROOT
@@ -53,6 +54,7 @@ _SOURCES = (
 )
 _KERNELS = "tensorflow/lite/micro/kernels"
 _ARM_KERNELS = f"{_KERNELS}/cmsis_nn"  # each takes the place of the file of its name above
+# TFLM's third-party libraries, each with the subfolder that holds its headers.
 _THIRD_PARTY = {"flatbuffers": "include", "gemmlowp": "", "ruy": "", "kissfft": ""}
 _DOWNLOADS = "tensorflow/lite/micro/tools/make/downloads"
 # Where they are after create_tflm_tree.py, after `make third_party_downloads`, and in Zephyr.
@@ -143,13 +145,18 @@ class TflmTree:
         """
         needed = self._needed_sources(methods, optimised=arm is not None)
         starts = [*(self.root / name for name in _MODULE_HEADERS), *needed]
-        tops = [self.root, *(p.parent if p.name == "include" else p for p in self.third_party)]
+        licence_folders = [
+            self.root,
+            *(p.parent if p.name == "include" else p for p in self.third_party),
+        ]
         files = self._include_closure(starts)
-        licences = [path for top in tops for path in search.licences(top) if _has_any(top, files)]
+        licences = [
+            path for top in licence_folders for path in search.licences(top) if _has_any(top, files)
+        ]
         for path in (*files, *licences):
-            if place := self._path_in_module(path):
-                (out / place).parent.mkdir(parents=True, exist_ok=True)
-                shutil.copyfile(path, out / place)
+            if module_path_of_file := self._path_in_module(path):
+                (out / module_path_of_file).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(path, out / module_path_of_file)
         folders = dict.fromkeys(
             f"{FOLDER}/{module_path}" for module_path in self.third_party.values()
         )
@@ -217,8 +224,10 @@ class TflmTree:
                 continue
             visited_paths.add(path)
             for name in _INCLUDED.findall(_read(path)):
-                places = (folder / name for folder in (path.parent, *folders))
-                if included_path := next((place for place in places if place.is_file()), None):
+                candidates = (folder / name for folder in (path.parent, *folders))
+                if included_path := next(
+                    (candidate for candidate in candidates if candidate.is_file()), None
+                ):
                     todo.append(Path(os.path.normpath(included_path)))
         return visited_paths
 

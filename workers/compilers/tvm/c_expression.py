@@ -1,4 +1,4 @@
-"""Writes lowered TIR expressions as C11."""
+"""Writes lowered expressions of TIR, TVM's language for loops over buffers, as C11."""
 
 from __future__ import annotations
 
@@ -90,6 +90,7 @@ def buffer_bytes(buffer: Any) -> int:
 def int_literal(value: int, dtype: str, *, wide: bool = False) -> str:
     """Return `value` as a C literal. With `wide` it has at least 32 bits even if int has 16."""
     if dtype == "int64":
+        # C has no negative literals, and the least int64 has no positive counterpart.
         return f"(-INT64_C({-value - 1}) - 1)" if value < 0 else f"INT64_C({value})"
     if dtype.startswith("uint"):
         return f"UINT64_C({value})" if dtype == "uint64" else f"UINT32_C({value})"
@@ -119,14 +120,14 @@ class ExprPrinter:
         """
         kind = type(expr).__name__
         dtype = str(getattr(expr.ty, "dtype", "handle"))
-        c = self.c_type(dtype)
+        type_name = self.c_type(dtype)
         match kind:
             case "Var":
                 return self.c_name(expr)
             case "IntImm":
                 return int_literal(int(expr.value), dtype, wide=self._avr)
             case "FloatImm":
-                suffix = "f" if c == "float" else ""
+                suffix = "f" if type_name == "float" else ""
                 return float_literal(np.array(expr.value, dtype).item(), suffix)
             case "TensorLoad":
                 self.loads.add(element := self.buffer_and_index(expr.source, expr.indices))
@@ -136,7 +137,7 @@ class ExprPrinter:
                 return self(expr.body)
             case "Cast":
                 value = self(expr.value)
-                return f"({value} != 0)" if dtype == "bool" else f"(({c}){value})"
+                return f"({value} != 0)" if dtype == "bool" else f"(({type_name}){value})"
             case "Select":
                 yes = self(expr.true_value)
                 no = self(expr.false_value)
@@ -222,16 +223,16 @@ def helper_code(name: str) -> str:
 
     ``min`` and ``max`` pass on a NaN in their second argument, ``nanmin`` and ``nanmax`` in either.
     """
-    which, dtype = name.split("_", 1)
+    operation, dtype = name.split("_", 1)
     c = C_TYPES[dtype]
-    if which == "nearbyint":
+    if operation == "nearbyint":
         return _nearbyint(name, dtype, c)
     head = f"static inline {c} {name}({c} a, {c} b) {{"
-    if which in ("min", "max"):
-        return f"{head} return a {'<' if which == 'min' else '>'} b ? a : b; }}"
-    if which in ("nanmin", "nanmax"):
-        return f"{head} return a {'<=' if which == 'nanmin' else '>='} b || a != a ? a : b; }}"
-    if which == "floordiv":
+    if operation in ("min", "max"):
+        return f"{head} return a {'<' if operation == 'min' else '>'} b ? a : b; }}"
+    if operation in ("nanmin", "nanmax"):
+        return f"{head} return a {'<=' if operation == 'nanmin' else '>='} b || a != a ? a : b; }}"
+    if operation == "floordiv":
         return f"{head} {c} q = a / b; return (a % b != 0 && (a < 0) != (b < 0)) ? q - 1 : q; }}"
     return f"{head} {c} r = a % b; return (r != 0 && (r < 0) != (b < 0)) ? r + b : r; }}"
 

@@ -29,7 +29,7 @@ from tinymlaas.workers.compilers.tvm.memory_accesses import (
     may_share_memory,
 )
 
-_MAX_ELEMENT_BYTES = 8  # bytes of an element
+_MAX_ELEMENT_BYTES = 8  # the widest element; workspaces in scratch memory are aligned to it
 
 
 @dataclass(frozen=True)
@@ -69,45 +69,51 @@ class FunctionWriter:
         lines = drop_dead_stores(self._lines, names[: inputs + outputs])
         written = {line.target for line in lines}
         used = written.union(*(line.reads for line in lines))
-        read = [name for name in names[:inputs] if name in used]
+        read_inputs = [name for name in names[:inputs] if name in used]
         # The inputs that may share memory with the first result, and then that result too.
-        shared = {n for x in read if self._can_alias(lines, x, results[0]) for n in (x, results[0])}
-        sources, targets = parameter_names(len(read), outputs)
-        pointers = dict(zip((*read, *results), (*sources, *targets), strict=True))
-        declared = []
+        aliased = {
+            n for x in read_inputs if self._can_alias(lines, x, results[0]) for n in (x, results[0])
+        }
+        sources, targets = parameter_names(len(read_inputs), outputs)
+        pointers = dict(zip((*read_inputs, *results), (*sources, *targets), strict=True))
+        parameters = []
         # For each parameter: its C type, the pointer that the caller passes, and an offset from it.
         arguments = []
         scratch = 0
         for name in filter(used.__contains__, names):
             qualifier = "" if name in written else "const "
-            c = qualifier + c_type(self._buffers[name].ty.dtype)
-            declared.append(f"{c} *{'' if name in shared else 'restrict '}{name}")
+            element_type = qualifier + c_type(self._buffers[name].ty.dtype)
+            parameters.append(f"{element_type} *{'' if name in aliased else 'restrict '}{name}")
             if name in pointers:
-                arguments.append((c, pointers[name], 0))
+                arguments.append((element_type, pointers[name], 0))
             else:
-                arguments.append((c, "scratch", scratch))
+                arguments.append((element_type, "scratch", scratch))
                 scratch += round_up(buffer_bytes(self._buffers[name]), _MAX_ELEMENT_BYTES)
         body = "".join(line.text for line in lines)
-        text = f"static void {function}({', '.join(declared) or 'void'}) {{\n{body}}}\n"
+        text = f"static void {function}({', '.join(parameters) or 'void'}) {{\n{body}}}\n"
         layer = ExternalCallLayer(
             function,
             (*((name, helper_code(name)) for name in sorted(self._expr.helpers)), (function, text)),
             tuple(arguments),
-            len(read),
+            len(read_inputs),
             outputs,
             scratch,
             alignment=max(nbytes((), buffer.ty.dtype) for buffer in self._func.params),
-            preserved=tuple(position for position, name in enumerate(read) if name not in shared),
+            preserved=tuple(
+                position for position, name in enumerate(read_inputs) if name not in aliased
+            ),
         )
         return LoopFunction(self._func, tuple(name in used for name in names), layer)
 
     def _can_alias(self, lines: Sequence[CLine], source: str, result: str) -> bool:
         source_buffer = self._buffers[source]
-        other = self._buffers[result]
-        alike = _length(source_buffer) == _length(other) and str(source_buffer.ty.dtype) == str(
-            other.ty.dtype
+        result_buffer = self._buffers[result]
+        same_size_and_type = _length(source_buffer) == _length(result_buffer) and str(
+            source_buffer.ty.dtype
+        ) == str(result_buffer.ty.dtype)
+        return same_size_and_type and may_share_memory(
+            lines, source, result, _length(source_buffer)
         )
-        return alike and may_share_memory(lines, source, result, _length(source_buffer))
 
     def _declare_parameter(self, var: Var) -> str:
         if type(var.ty).__name__ != "BufferType":

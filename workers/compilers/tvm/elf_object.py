@@ -85,16 +85,18 @@ def _llvm_assembly(module: ModuleSource, prefix: str) -> Iterator[str]:
     declared = {_COPY: "ptr, ptr, i16, i1"}
     offsets = set(layout.values.values())
     for index, step, _ in module.live_steps():
-        places = [
+        # `%a<offset>` points into the arena, and `@<entry>_c<number>` is a constant.
+        tensor_pointers = [
             f"ptr %a{layout.values[n]}" if n in layout.values else f"ptr @{module.entry}_c{n}"
             for n in (*step.inputs, *step.outputs)
         ]
         if not isinstance(step.layer, ExternalCallLayer):
+            # A step that calls no kernel copies its input to its output.
             size = module.program.values[step.outputs[0]].nbytes
-            calls.append(f"{_COPY}({places[1]}, {places[0]}, i16 {size}, i1 0)")
+            calls.append(f"{_COPY}({tensor_pointers[1]}, {tensor_pointers[0]}, i16 {size}, i1 0)")
             continue
         inputs, outputs = parameter_names(len(step.inputs), len(step.outputs))
-        pointers_by_name = dict(zip((*inputs, *outputs), places, strict=True))
+        pointers_by_name = dict(zip((*inputs, *outputs), tensor_pointers, strict=True))
         start = layout.scratch.get(index, 0)
         offsets |= {start + offset for _, _, offset in step.layer.arguments}
         arguments = [

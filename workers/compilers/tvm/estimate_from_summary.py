@@ -66,19 +66,21 @@ def sizes(task: CompileTask) -> Estimate:
     """Return the flash and RAM that the module of `task` will need."""
     has_fpu = task.target.fpu is not Fpu.NONE or task.target.core.hosted
     core = record_of(task.target.core)
-    soft = _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
-    table = _HARD if has_fpu else soft
-    code = table[parse(task.options).objective]
+    soft_float_table = (
+        _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
+    )
+    table = _HARD if has_fpu else soft_float_table
+    coefficients = table[parse(task.options).objective]
     summary = task.summary
     convolutions = _count_operators(summary, lambda name: "conv" in name.lower())
     dense = _count_operators(summary, _DENSE.__contains__)
     quantised = convolutions + dense if _is_quantised(summary) else 0
     code_bytes = (
-        code.base
-        + code.convolution * convolutions
-        + code.dense * dense
-        + code.softmax * _count_operators(summary, _SOFTMAX.__contains__)
-        + code.quantised * quantised
+        coefficients.base
+        + coefficients.convolution * convolutions
+        + coefficients.dense * dense
+        + coefficients.softmax * _count_operators(summary, _SOFTMAX.__contains__)
+        + coefficients.quantised * quantised
     )
     activations = summary.estimated_fused_ram_bytes or summary.estimated_ram_bytes
     constants = summary.weight_bytes
@@ -91,6 +93,7 @@ def sizes(task: CompileTask) -> Estimate:
     )
     io_bytes = _min_io_ram_bytes(summary, overlap=parse(task.options).overlap)
     flash = constants + code_bytes
+    # The summary's figure includes a general allowance for the stack, which is replaced here.
     ram = max(activations - STACK_BYTES, io_bytes) + stack
     # Integer layers lose the weights of channels that are constant or never read.
     integer = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)

@@ -51,15 +51,16 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
                 return total
             return relax.op.divide(self.builder_.emit(total), relax.const(count, "float32"))
 
-    changed = InBlocks(mod)
+    mutator = InBlocks(mod)
     for var, function in mod.functions_items():
         if isinstance(function, relax.Function):
-            changed.builder_.update_func(var, changed.visit_expr(function))
-    return changed.builder_.get()
+            mutator.builder_.update_func(var, mutator.visit_expr(function))
+    return mutator.builder_.get()
 
 
 def _choose_block_sizes(lengths: Mapping[int, int]) -> dict[int, int]:
     """Choose the block size along each axis for one stage of a multi-stage summation."""
+    # A block has about `_BLOCK` terms, or fewer if that would leave less than about four blocks.
     ideal_size = min(_BLOCK, -(-prod(lengths.values()) // 4))
     block_sizes = {}
     for axis, length in reversed(list(lengths.items())):
@@ -76,15 +77,22 @@ def _block_sums(x: Any, blocks: list[tuple[int, int]]) -> Any:
     """Return the sums of the blocks of `x`; `blocks` has axes with the size along each."""
     sizes = {int(axis): int(size) for axis, size in blocks}
     lengths = [int(n) for n in x.shape]
-    within = {axis: te.reduce_axis((0, size), f"k{axis}") for axis, size in sorted(sizes.items())}
+    axes_within_block = {
+        axis: te.reduce_axis((0, size), f"k{axis}") for axis, size in sorted(sizes.items())
+    }
 
     def block(*block_indices: Any) -> Any:
-        place = [i * sizes[a] + within[a] if a in sizes else i for a, i in enumerate(block_indices)]
-        term = x(*place)
+        indices = [
+            i * sizes[a] + axes_within_block[a] if a in sizes else i
+            for a, i in enumerate(block_indices)
+        ]
+        term = x(*indices)
         for axis, size in sizes.items():
             if lengths[axis] % size:
-                term = tirx.if_then_else(place[axis] < lengths[axis], term, tirx.const(0, x.dtype))
-        return te.sum(term, axis=list(within.values()))
+                term = tirx.if_then_else(
+                    indices[axis] < lengths[axis], term, tirx.const(0, x.dtype)
+                )
+        return te.sum(term, axis=list(axes_within_block.values()))
 
     shape = [-(-length // sizes.get(axis, 1)) for axis, length in enumerate(lengths)]
     return te.compute(shape, block, name="block_sums")

@@ -1,4 +1,8 @@
-"""Reads a model for our own compiler, and compiles any part of it with TVM."""
+"""Reads a model for our own compiler, and compiles any part of it with TVM.
+
+A placeholder (`DelegatedLayer`) stands for an operator that is left to TVM. `foreign` maps the
+index of each operator that must become one to the reason.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +52,16 @@ class OnnxParts:
         # An operator that was read but then refused has tensors in a form that TVM does not expect.
         layers = [step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer)]
         # Its tensors are known by number, while those of a node that was left unread have names.
-        late = {n.index: n.reason for n in layers if not isinstance(n.writes[0], str)}
-        if late.keys() & foreign.keys():
-            raise UnsupportedModel(*late.values())
-        return self.lower_with_placeholders({**foreign, **late}) if late else program
+        refused_in_lowering = {
+            n.index: n.reason for n in layers if not isinstance(n.writes[0], str)
+        }
+        if refused_in_lowering.keys() & foreign.keys():
+            raise UnsupportedModel(*refused_in_lowering.values())
+        return (
+            self.lower_with_placeholders({**foreign, **refused_in_lowering})
+            if refused_in_lowering
+            else program
+        )
 
     def subgraph(self, inputs: Sequence[Any], outputs: Sequence[Any]) -> bytes:
         """Extract the ONNX subgraph that computes the tensors `outputs` from `inputs`."""

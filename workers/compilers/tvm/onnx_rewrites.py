@@ -44,9 +44,9 @@ def slice_(node: Node, rewriter: Rewriter) -> None:
     axes = rewriter.constant(node.input[3]) if input_at(node, 3) else np.arange(starts.size)
     if axes is None:
         return
-    first = -np.array(rewriter.shape(node.input[0]), starts.dtype)[axes]
-    if (starts < first).any():
-        inputs = (node.input[0], rewriter.const(np.maximum(starts, first)), *node.input[2:])
+    lowest_starts = -np.array(rewriter.shape(node.input[0]), starts.dtype)[axes]
+    if (starts < lowest_starts).any():
+        inputs = (node.input[0], rewriter.const(np.maximum(starts, lowest_starts)), *node.input[2:])
         rewriter.keep_node(rewriter.make_node("Slice", *inputs, outputs=node.output))
 
 
@@ -82,8 +82,8 @@ def thresholded_relu(node: Node, rewriter: Rewriter) -> None:
     """Replace ThresholdedRelu by Where, since TVM's version gives NaN for NaN and −∞."""
     (x,) = node.input
     alpha = attributes(node).get("alpha", 1.0)
-    least, zero = (rewriter.const(np.array(number, rewriter.dtype(x))) for number in (alpha, 0))
-    rewriter.add_op("Where", rewriter.add_op("Greater", x, least), x, zero, outputs=node.output)
+    threshold, zero = (rewriter.const(np.array(number, rewriter.dtype(x))) for number in (alpha, 0))
+    rewriter.add_op("Where", rewriter.add_op("Greater", x, threshold), x, zero, outputs=node.output)
 
 
 def pow_(node: Node, rewriter: Rewriter) -> None:
@@ -91,8 +91,8 @@ def pow_(node: Node, rewriter: Rewriter) -> None:
     base, exponent = (rewriter.dtype(name) for name in node.input)
     if base == exponent == np.float32:
         return
-    real = np.float32 if base == np.float32 else np.float64  # float32 does not hold int32
-    power = rewriter.make_node("Pow", *(rewriter.cast(name, real) for name in node.input))
+    float_type = np.float32 if base == np.float32 else np.float64  # float32 does not hold int32
+    power = rewriter.make_node("Pow", *(rewriter.cast(name, float_type) for name in node.input))
     rewriter.keep_node(power)
     rewriter.cast(power.output[0], base, node.output)
 
@@ -139,10 +139,10 @@ def _is_known_in_range(
     """Return whether an index tensor only ever selects among constants in `low`..`high`."""
     if (indices := rewriter.constant(name)) is not None:
         return bool(((indices >= low) & (indices <= high)).all())
-    maker = next((node for node in reversed(rewriter.nodes) if name in node.output), None)
-    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
+    producer = next((node for node in reversed(rewriter.nodes) if name in node.output), None)
+    if not depth or np.ndim(low) or producer is None or producer.op_type not in _PICKED_FROM:
         return False
-    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
+    sources = (producer.input[position] for position in _PICKED_FROM[producer.op_type])
     return all(_is_known_in_range(rewriter, source, low, high, depth - 1) for source in sources)
 
 

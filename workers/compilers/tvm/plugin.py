@@ -21,11 +21,14 @@ from tinymlaas.workers.compilers.tvm import estimate_from_summary, release
 from tinymlaas.workers.compilers.tvm.supported_operators import list_supported, unsupported_reasons
 
 NAME = "tvm"
-KERNELS = "alone"  # modules of tvm with the kernels "generated" are from our own compiler
+# TVM's kernels without any of ours. They are not called "generated": modules that are labelled tvm
+# with those kernels are from our own compiler.
+KERNELS = "alone"
 
 # Values of the option "objective", the default first.
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 _OBJECT_FILE = "model.o"
+# The models for which this compiler is left out when compilers are compared automatically.
 _SITS_OUT = (
     SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),

@@ -47,8 +47,8 @@ class TvmPartCompiler:
                 self.kernels[name] = kernels[called] = writer.to_kernel(
                     name, len(inputs), len(outputs)
                 )
-            read = tuple(compress(inputs, kernels[called].used))
-            steps.append(Step(kernels[called].layer, read, outputs, called))
+            used_inputs = tuple(compress(inputs, kernels[called].used))
+            steps.append(Step(kernels[called].layer, used_inputs, outputs, called))
         return Program(main.values, tuple(steps), main.inputs, main.outputs).with_outputs_copied()
 
 
@@ -65,6 +65,7 @@ class _RelaxMainReader:
         self.values: dict[int, Value] = {}
         self.calls: list[tuple[str, tuple[int, ...], tuple[int, ...]]] = []
         self._constants: dict[tuple[str, bytes], int] = {}  # equal ones share a value
+        # For each Relax variable, the number of its tensor, or a tuple of such numbers.
         self._bound: dict[Any, Any] = {
             param: self._add(_flat_value(param.ty)) for param in main.params
         }

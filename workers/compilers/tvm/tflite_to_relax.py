@@ -143,9 +143,9 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
                 expr = self.quantize(expr, result) if result.qnn_params else expr
             case "RESIZE_NEAREST_NEIGHBOR":
                 expr = operand()
-                for axis, after in enumerate(context.const_ints(1, "size"), 1):
-                    places = nearest_indices(context.input().shape[axis], after, options)
-                    expr = relax.op.take(expr, relax.const(places, "int32"), axis=axis)
+                for axis, new_size in enumerate(context.const_ints(1, "size"), 1):
+                    source_indices = nearest_indices(context.input().shape[axis], new_size, options)
+                    expr = relax.op.take(expr, relax.const(source_indices, "int32"), axis=axis)
             case "GATHER":  # TVM would read wherever an index points
                 indices = self.get_tensor_expr(self.get_input_tensors(op)[1])
                 expr = _convert_gather(context, operand(), indices)

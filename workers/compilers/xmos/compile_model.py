@@ -1,4 +1,7 @@
-"""Has xcore-opt compile a model, and adds the C++ that joins its code to the module's interface."""
+"""Has xcore-opt compile a model, and adds the C++ that joins its code to the module's interface.
+
+xcore-opt is XMOS's compiler for the xcore.ai. It writes an optimised TFLite file and C++ for it.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 from tinymlaas.workers.compilers.sdk_example import render_example
 
 PACKAGE = "xmos-ai-tools"
-# It is removed, since the same task must give the same bytes.
+# xcore-opt's time stamp. It is removed, since the same task must give the same bytes.
 _DATE = re.compile(r"^// Generated on: .*\n", re.MULTILINE)
 _ADDR_NO_RANDOMIZE = 0x0040000  # personality(2)
 _NO_PROGRAM = f"xcore-opt is not beside {sys.executable}: install {PACKAGE} into that environment"

@@ -52,6 +52,7 @@ def _operand(context: Context, position: int, *, turned: bool) -> Tensor:
     context.add(
         MoveLayer(prod(shape), context.dtype.itemsize, (region,)), [tensor], [transposed_tensor]
     )
+    # Relabel the step just added, so that it is not taken for the multiplication itself.
     step = context.steps.pop()
     context.steps.append(replace(step, origin=f"TRANSPOSE for {step.origin}"))
     return transposed_tensor
@@ -61,20 +62,24 @@ def matmul(layer: MatMulLayer, site: CallSite) -> Call:
     """Generate a loop that calls CMSIS-NN's batch matmul kernel for each pair of matrices."""
     counts, strides = merge(layer.outer, *layer.strides, contiguous(layer.outer))
     shapes = (layer.rows, layer.depth), (layer.columns, layer.depth), (layer.rows, layer.columns)
-    wide = layer.dtype is DType.INT16
-    pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
-    first, other, out = (
+    is_int16 = layer.dtype is DType.INT16
+    pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if is_int16 else ("in", "in2", "out")
+    lhs, rhs, out = (
         pointer_at(pointer, tuple(step * prod(shape) for step in steps))
         for pointer, steps, shape in zip(pointers, strides, shapes, strict=True)
     )
-    left, right, result = layer.zero_points
-    params = braces(0, 0, braces(-left, -right, result, braces(*RANGES[layer.dtype])))
+    left_zero, right_zero, output_zero = layer.zero_points
+    # The two zeros say that neither operand is to be transposed: `lower_matmul` has done that.
+    params = braces(
+        0, 0, braces(-left_zero, -right_zero, output_zero, braces(*RANGES[layer.dtype]))
+    )
     structs = [
         f"static const cmsis_nn_bmm_params params = {params};",
         f"static const cmsis_nn_per_tensor_quant_params quant = {braces(*layer.factor)};",
         *dims_structs(left=(1, 1, *shapes[0]), right=(1, 1, *shapes[1]), output=(1, 1, *shapes[2])),
     ]
     kernel = site.require(f"arm_batch_matmul_s{8 * layer.dtype.itemsize}")
-    statement = f"{kernel}(&ctx, &params, &quant, &left, {first}, &right, {other}, &output, {out});"
-    sums = 4 * layer.columns if site.vectors and not wide else 0
-    return Call(in_loops(counts, statement), structs, {"ctx": str(sums)}, inputs=2)
+    statement = f"{kernel}(&ctx, &params, &quant, &left, {lhs}, &right, {rhs}, &output, {out});"
+    # With Helium, the int8 kernel needs scratch memory for one int32 sum per column.
+    sums_bytes = 4 * layer.columns if site.vectors and not is_int16 else 0
+    return Call(in_loops(counts, statement), structs, {"ctx": str(sums_bytes)}, inputs=2)

@@ -1,4 +1,8 @@
-"""A layer as calls of Arm's kernels, before the sizes of their buffers are known."""
+"""Represents a layer as calls of Arm's CMSIS-NN kernels, before their buffers' sizes are known.
+
+The library is either a source tree on this machine (`CmsisNnTree`), or the copy in the user's own
+project, whose release is unknown (`UsersCmsisNn`).
+"""
 
 from __future__ import annotations
 
@@ -14,6 +18,7 @@ from tinymlaas.workers.compilers.cmsis_nn.source.users_library import UsersCmsis
 from tinymlaas.workers.compilers.source_trees.arm_buffers import size_function_suffix
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
+# A layer's C function gets its tensors as the byte pointers `in`, `in2` and `out`.
 IN_S16 = "(const int16_t *)in"
 OUT_S16 = "(int16_t *)out"
 _ALIGNMENT = 16
@@ -47,7 +52,8 @@ class CallSite:
 
     def buffer_size(self, kernel: str, arguments: str = "&params, &input, &filter, &output") -> str:
         """Return the C expression that asks CMSIS-NN for the scratch buffer size of `kernel`."""
-        # A tree is asked on this machine. The user's copy is asked on the core, which it knows.
+        # A tree's size function runs on this machine, so a suffix selects the target's variant.
+        # That of the user's copy runs on the target itself, and needs no suffix.
         suffix = size_function_suffix(self.target) if isinstance(self.tree, CmsisNnTree) else ""
         return f"{kernel}_get_buffer_size{suffix}({arguments})"
 
@@ -103,23 +109,24 @@ class Call:
         """Return the C code of this CMSIS-NN layer, given the `sizes` of its scratch buffers."""
         arrays = dict(self.arrays)
         contexts = list[str]()
-        end = 0
+        scratch_end = 0
         for name, size in zip(self.buffers, sizes, strict=True):
+            # The first buffer may be the constant sums. The others are packed into scratch memory.
             if size and self.sums is not None and not contexts:
                 arrays["sums"] = self.sums
-                place = f"(void *){site.function}_sums"
+                address = f"(void *){site.function}_sums"
             else:
-                start = -(-end // _ALIGNMENT) * _ALIGNMENT if size else 0
-                place = f"scratch + {start}" if start else "scratch"
-                end = max(end, start + size)
-            contexts.append(f"const cmsis_nn_context {name} = {braces(place, size)};")
+                start = -(-scratch_end // _ALIGNMENT) * _ALIGNMENT if size else 0
+                address = f"scratch + {start}" if start else "scratch"
+                scratch_end = max(scratch_end, start + size)
+            contexts.append(f"const cmsis_nn_context {name} = {braces(address, size)};")
         body = body_of([*contexts, *self.structs, *self.statements], self.inputs, self.outputs)
         text = "".join([body.statements, *(snippet.text for snippet in self.snippets)])
         return KernelCode(
             site.function,
             body,
             tuple(Constant(f"{site.function}_{key}", data) for key, data in arrays.items()),
-            scratch_bytes=end,
+            scratch_bytes=scratch_end,
             includes=(f'"{site.header}"', *self.includes),
             snippets=self.snippets,
             in_place=self.in_place,
@@ -135,5 +142,5 @@ def in_loops(counts: Shape, statement: str) -> list[str]:
 
 def pointer_at(pointer: str, strides: Shape, offset: int = 0) -> str:
     """Return a C expression for `pointer` advanced by `strides` in the loops of `in_loops`."""
-    place = index(strides, offset)
-    return pointer if place == "0" else f"{pointer} + {place}"
+    offset_expression = index(strides, offset)
+    return pointer if offset_expression == "0" else f"{pointer} + {offset_expression}"

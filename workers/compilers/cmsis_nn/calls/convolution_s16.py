@@ -1,4 +1,9 @@
-"""Generates the CMSIS-NN calls for int16 convolutions and dense layers."""
+"""Generates the CMSIS-NN calls for int16 convolutions and dense layers.
+
+`scaling.short` refers to the accumulator. A short layer has an int32 bias and 32-bit sums, and its
+multipliers already have the 31 bits that CMSIS-NN takes. Any other layer has an int64 bias and
+64-bit sums, and its 15-bit multipliers must be widened.
+"""
 
 from __future__ import annotations
 
@@ -34,18 +39,25 @@ def conv(layer: layers.ConvS16Layer, site: CallSite) -> Call:
     if depth != layer.input_shape[3]:
         raise NoKernel("CMSIS-NN has no int16 convolution in groups")
     rows = layer.input_shape[1]
-    matrix = (layer.input_shape, layer.output_shape) == (
+    is_matrix = (layer.input_shape, layer.output_shape) == (
         (1, rows, 1, depth),
         (1, rows, 1, channels),
     )
-    plain = (height, width) == layer.stride == (1, 1) and not any(layer.padding)
-    if matrix and plain and len(set(_requant_factors(scaling))) == 1 and not scaling.short:
+    is_pointwise = (height, width) == layer.stride == (1, 1) and not any(layer.padding)
+    # The dense kernel takes only one multiplier for all channels, and only an int64 bias.
+    if (
+        is_matrix
+        and is_pointwise
+        and len(set(_requant_factors(scaling))) == 1
+        and not scaling.short
+    ):
         return _dense(layer, site)
     kernel = site.require("arm_convolve_wrapper_s16")
     if not site.tree.has_parameter(kernel, "cmsis_nn_bias_data"):
         return _conv_call(layer, site, kernel, "conv")
-    biases = braces(f"{site.function}_b", int(scaling.short))
-    return _conv_call(layer, site, kernel, "conv", biases=biases)
+    # The struct holds the bias array, and a flag that says whether its elements are int32.
+    bias_struct = braces(f"{site.function}_b", int(scaling.short))
+    return _conv_call(layer, site, kernel, "conv", biases=bias_struct)
 
 
 def depthwise(layer: layers.DepthwiseS16Layer, site: CallSite) -> Call:
@@ -86,6 +98,7 @@ def _conv_call(
             _call_statement(kernel, prefix, "&biases" if biases else f"{prefix}_b"),
         ],
         [
+            # The input's and the output's offsets are 0, since int16 tensors are symmetric.
             params_struct(kind, scaling, 0, 0, *extra_fields, *steps),
             *dims_structs(
                 input=layer.input_shape,
@@ -106,6 +119,7 @@ def _dense(layer: layers.ConvS16Layer, site: CallSite) -> Call:
     channels = len(layer.weights)
     factor = braces(*_requant_factors(layer.scaling)[0])
     structs = [
+        # The offsets of the input, the weights and the output are all 0.
         params_struct("fc", layer.scaling, 0, 0, 0),
         f"static const cmsis_nn_per_tensor_quant_params quant = {factor};",
         *dims_structs(

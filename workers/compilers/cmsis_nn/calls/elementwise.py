@@ -19,8 +19,8 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
     pointer_at,
 )
 
-_ONE = (1 << 30, 1)  # multiplier and shift
-_MAX_RELU_ELEMENTS = 65_535
+_ONE = (1 << 30, 1)  # the factor 1.0 as a multiplier and a shift: 2^30 / 2^31 × 2^1
+_MAX_RELU_ELEMENTS = 65_535  # Arm's ReLU kernels take their size as a 16-bit number
 
 
 def add(layer: layers.AddLayer, site: CallSite) -> Call:
@@ -31,7 +31,7 @@ def add(layer: layers.AddLayer, site: CallSite) -> Call:
 
 def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
     """Generate CMSIS-NN calls for a binary element-wise operator, one per contiguous run."""
-    wide = layer.dtypes[0] is DType.INT16
+    is_int16 = layer.dtypes[0] is DType.INT16
     counts, strides = merge(layer.shape, *layer.strides, contiguous(layer.shape))
     # One call handles the `run` elements of the last axis, and C loops handle the other axes.
     # `steps` has that axis's stride in both inputs and in the output; 0 means broadcast.
@@ -40,19 +40,19 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
         if counts
         else (1, [1, 1, 1])
     )
-    pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if wide else ("in", "in2", "out")
+    pointers = (IN_S16, f"{IN_S16}2", OUT_S16) if is_int16 else ("in", "in2", "out")
     operand, other, out = (
         pointer_at(p, tensor_strides[:-1])
         for p, tensor_strides in zip(pointers, strides, strict=True)
     )
     structs = []
-    if layer.kind in ("minimum", "maximum") and not wide and max(steps[:2]) == 1:
-        first, second, result = ((1, 1, 1, run if step else 1) for step in steps)
-        structs = dims_structs(first=first, second=second, output=result)
+    if layer.kind in ("minimum", "maximum") and not is_int16 and max(steps[:2]) == 1:
+        first, second, output_dims = ((1, 1, 1, run if step else 1) for step in steps)
+        structs = dims_structs(first=first, second=second, output=output_dims)
         kernel = site.require(f"arm_{layer.kind}_s8")
         arguments = f"0, {operand}, &first, {other}, &second, {out}, &output"
     elif layer.kind in ("add", "mul"):
-        kernel = site.require(f"arm_elementwise_{layer.kind}_s{16 if wide else 8}")
+        kernel = site.require(f"arm_elementwise_{layer.kind}_s{16 if is_int16 else 8}")
         if steps != [1, 1, 1]:
             raise NoKernel(f"{kernel} does not broadcast along the last axis")
         arguments = f"{operand}, {other}, {_quantisation_arguments(layer, out)}, {run}"
@@ -63,12 +63,12 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
 
 def _quantisation_arguments(layer: layers.ElementwiseLayer, out: str) -> str:
     """Return the quantisation and output arguments of a CMSIS-NN add or multiply call."""
-    *factors, last = map("{}, {}".format, layer.multipliers, layer.shifts)
+    *input_factors, output_factor = map("{}, {}".format, layer.multipliers, layer.shifts)
     inputs = [str(-zero) for zero in layer.input_zero_points]
     if layer.kind == "add":
-        inputs = [*map("{}, {}".format, inputs, factors), str(layer.left_shift)]
+        inputs = [*map("{}, {}".format, inputs, input_factors), str(layer.left_shift)]
     bounds = f"{layer.activation_min}, {layer.activation_max}"
-    return f"{', '.join(inputs)}, {out}, {layer.output_zero_point}, {last}, {bounds}"
+    return f"{', '.join(inputs)}, {out}, {layer.output_zero_point}, {output_factor}, {bounds}"
 
 
 def relu_from_table(layer: layers.LutLayer, site: CallSite) -> Call:
@@ -100,6 +100,8 @@ def _relu_call(kernel: str, out: str, size: int, nbytes: int) -> Call:
 def sigmoid(layer: layers.SigmoidS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 LOGISTIC or TANH layer."""
     kernel = site.require("arm_nn_activation_s16")
+    # The layer's multiplier includes the factor 3 of TFLite's table. Arm's kernel takes only a
+    # shift, so what is left of the multiplier must be a power of 2.
     power, rest = divmod(layer.multiplier, 3)
     if rest or power.bit_count() != 1:
         raise NoKernel(f"{kernel} needs an input scale that is a power of 2")

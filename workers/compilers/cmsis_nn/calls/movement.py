@@ -1,4 +1,8 @@
-"""Generates the CMSIS-NN calls that copy, pad, transpose and concatenate int8 tensors."""
+"""Generates the CMSIS-NN calls that copy, pad, transpose and concatenate int8 tensors.
+
+Our compiler lowers pads, transposes and concatenations alike to a `MoveLayer`: a list of regions,
+each a strided copy from an input to the output. This module recovers the operator from them.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ def pad_concat_or_transpose(layer: layers.MoveLayer, site: CallSite) -> Call:
     """Generate CMSIS-NN calls for an 8-bit pad, concatenation or transpose; it has no slice."""
     if layer.itemsize != 1 or any(region.source_offset for region in layer.regions):
         raise NoKernel
+    # A source is read in order if its loops merge into at most one loop, with a stride of 1.
     reads_in_order = all(
         merge(r.counts, r.source_strides)[1][0] in ((), (1,)) for r in layer.regions
     )
@@ -97,10 +102,11 @@ def _transpose(region: layers.Region, site: CallSite) -> Call:
     missing_axes = _RANK - len(counts)
     if missing_axes < 0:
         raise NoKernel(f"{kernel} takes at most {_RANK} dimensions")
+    # The kernel takes four axes, so axes of size 1 are added.
     # Its quick loops are for a matrix, and on Helium for the last two of four axes.
-    quick = max(counts) <= _MAX_GATHER_SIZE
-    rank = 2 if quick and len(counts) == 2 else _RANK
-    if quick and rank == _RANK:
+    allows_quick_loops = max(counts) <= _MAX_GATHER_SIZE
+    rank = 2 if allows_quick_loops and len(counts) == 2 else _RANK
+    if allows_quick_loops and rank == _RANK:
         shape = _pad_left(shape, 1)
         order = (*range(missing_axes), *(axis + missing_axes for axis in order))
     else:

@@ -32,15 +32,15 @@ def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
         source = "in"
         target = "out"
     kernel = site.require(f"arm_{'avgpool' if layer.kind == 'average' else 'max_pool'}_s{bits}")
-    (batch, *image) = layer.input_shape
-    result = layer.output_shape[1:]
+    (batch, *input_image) = layer.input_shape
+    output_image = layer.output_shape[1:]
     single_image_layer = replace(
-        layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *result)
+        layer, input_shape=(1, *layer.input_shape[1:]), output_shape=(1, *output_image)
     )
     loops = (batch,) if batch > 1 else ()
     if loops:
-        source = pointer_at(source, (prod(image),))
-        target = pointer_at(target, (prod(result),))
+        source = pointer_at(source, (prod(input_image),))
+        target = pointer_at(target, (prod(output_image),))
     statement = f"{kernel}(&ctx, &params, &input, {source}, &filter, &output, {target});"
     size = site.buffer_size(kernel, "output.w, output.c") if layer.kind == "average" else "0"
     return replace(

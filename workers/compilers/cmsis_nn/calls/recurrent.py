@@ -1,4 +1,8 @@
-"""Generates the CMSIS-NN calls for the recurrent SVDF and LSTM layers."""
+"""Generates the CMSIS-NN calls for the recurrent SVDF and LSTM layers.
+
+In the generated C, a layer's state follows its output: `out2` is an SVDF's state or an LSTM's
+hidden state, and `out3` is an LSTM's cell state.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +17,11 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKe
 from tinymlaas.workers.compilers.cmsis_nn.calls.convolution import row_sums
 from tinymlaas.workers.compilers.cmsis_nn.calls.convolution_s16 import widen_multiplier
 
+# The order of `LstmLayer.gates`. Arm's parameter struct has the forget gate first.
 _GATES = ("input", "forget", "cell", "output")
 _MAX_INT32_SUM_TERMS = 512  # MAX_COL_COUNT: int16 products that are added to a bias in 32 bits
+# One LSTM time step in C. A gate's input and recurrent sums are computed apart, and then added by
+# `arm_elementwise_add_s16`, in which the pair `1 << 30, 1` is the scale factor 1.0.
 _STEP = """\
 /* A step of an LSTM from Arm's kernels that saturates as TensorFlow Lite Micro does. */
 static void nn_lstm_gate_s{bits}(const int{bits}_t *input, const int{bits}_t *hidden,
@@ -56,18 +63,25 @@ def svdf(layer: layers.SvdfLayer, site: CallSite) -> Call:
     prefix = site.function
     (filters, depth) = layer.features.shape
     kernel = site.require("arm_svdf_s8" if bits == 8 else "arm_svdf_state_s16_s8")
-    source, state, target = layer.zero_points
-    if state:
+    input_zero, state_zero, output_zero = layer.zero_points
+    if state_zero:
         raise NoKernel(f"{kernel} needs a state with the zero point 0")
     units = len(layer.bias)
     memory = layer.times.shape[1]
-    limit = 1 << bits - 1
+    state_limit = 1 << bits - 1
+    # Scratch memory: an int32 for each filter and for each unit, in each sample of the batch.
     buffers = {"ctx2": str(4 * layer.batch * filters), "ctx3": str(4 * layer.batch * units)}
     sums = None
     if site.tree.has_parameter(kernel, "ctx"):
         buffers = {"ctx": str(4 * filters if site.vectors else 0), **buffers}
-        sums = row_sums(layer.features, source, 0, site)
-    params = braces(layer.rank, source, target, braces(-limit, limit - 1), braces(-128, 127))
+        sums = row_sums(layer.features, input_zero, 0, site)
+    params = braces(
+        layer.rank,
+        input_zero,
+        output_zero,
+        braces(-state_limit, state_limit - 1),
+        braces(-128, 127),
+    )
     structs = [
         f"static const cmsis_nn_svdf_params params = {params};",
         f"static const cmsis_nn_per_tensor_quant_params first = {braces(*layer.feature_factor)};",
@@ -98,7 +112,7 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     smaller CMSIS-NN kernels.
     """
     bits = 8 * layer.dtype.itemsize
-    (size, depth) = layer.gates[0].input_weights.shape
+    (hidden_size, depth) = layer.gates[0].input_weights.shape
     kernel = site.require(f"arm_lstm_unidirectional_s{bits}")
     step = f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
@@ -107,30 +121,33 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
         raise NoKernel(
             f"{kernel} does not saturate additions to an LSTM cell state with so small a scale"
         )
-    kind = f"int{bits}_t"
-    cells = layer.batch * size
-    exact = _saturates_like_tflm(layer)
-    buffers = dict.fromkeys(("one", "two") if exact else ("one", "two", "three"), str(2 * cells))
+    c_type = f"int{bits}_t"
+    cells = layer.batch * hidden_size
+    matches_tflm = _saturates_like_tflm(layer)
+    # Each scratch buffer holds one int16 for each cell. `_STEP` needs a third buffer.
+    buffers = dict.fromkeys(
+        ("one", "two") if matches_tflm else ("one", "two", "three"), str(2 * cells)
+    )
     statements = [
         *_lstm_params(layer, site.function),
         "cmsis_nn_lstm_context buffers = {.temp1 = one.buf, .temp2 = two.buf, .cell_state = out3};",
     ]
     snippets: tuple[Snippet, ...] = ()
-    if exact and site.tree.source_contains(kernel, "buffers->hidden_state"):
+    if matches_tflm and site.tree.source_contains(kernel, "buffers->hidden_state"):
         statements += [
             "buffers.hidden_state = out2;",
-            f"{kernel}((const {kind} *)in, ({kind} *)out, &params, &buffers);",
+            f"{kernel}((const {c_type} *)in, ({c_type} *)out, &params, &buffers);",
         ]
     else:
-        if not exact:
+        if not matches_tflm:
             step = f"nn_lstm_step_s{bits}"
             snippets = (_saturating_step(bits),)
         statements += [
-            f"const {kind} *hidden = (const {kind} *)out2;",
+            f"const {c_type} *hidden = (const {c_type} *)out2;",
             f"for (int32_t t = 0; t < {layer.steps}; t++) {{",
-            f"  {kind} *const next = ({kind} *)out + t * {cells};",
-            f"  {step}((const {kind} *)in + t * {layer.batch * depth}, hidden, next, &params, "
-            f"&buffers, {'1' if exact else '(int16_t *)three.buf'});",
+            f"  {c_type} *const next = ({c_type} *)out + t * {cells};",
+            f"  {step}((const {c_type} *)in + t * {layer.batch * depth}, hidden, next, &params, "
+            f"&buffers, {'1' if matches_tflm else '(int16_t *)three.buf'});",
             "  hidden = next;",
             "}",
             f"memcpy(out2, hidden, {cells * layer.dtype.itemsize}u);",
@@ -147,6 +164,7 @@ def _lstm_params(layer: layers.LstmLayer, prefix: str) -> list[str]:
     """Return the C lines that define an LSTM's ``cmsis_nn_lstm_params``."""
     size, depth = layer.gates[0].input_weights.shape
     factors = *layer.forget_factor, *layer.update_factor
+    # The 1 selects time-major data. The 0 is the input's offset.
     numbers = (1, layer.batch, layer.steps, depth, size, 0, *factors, layer.clip, layer.cell_power)
     ending = *layer.output_factor, layer.output_zero_point
     # The closing brace is cut off, since the four gates follow.
@@ -170,8 +188,8 @@ def _requant(layer: layers.LstmLayer, factor: layers.Factor) -> layers.Factor:
 
 def _max_dot(weights: Array, bits: int) -> Array:
     """Return the largest magnitude of each `weights` row's dot product with a `bits`-bit input."""
-    reach: Array = np.abs(weights.astype(np.int64)).sum(axis=1) << bits - 1
-    return reach
+    max_products: Array = np.abs(weights.astype(np.int64)).sum(axis=1) << bits - 1
+    return max_products
 
 
 def _sums_fit_int32(gate: layers.LstmGate) -> bool:
@@ -192,6 +210,7 @@ def _saturates_like_tflm(layer: layers.LstmLayer) -> bool:
         max_sums = _max_dot(gate.recurrent_weights, 8 * layer.dtype.itemsize) + abs(
             gate.recurrent_bias
         )
+        # After rescaling, the sum must stay within int16, with one step to spare for rounding.
         if float(max_sums.max()) * multiplier * 2.0 ** (shift - 31) > 32766:
             return False
     return layer.clip > 0

@@ -1,4 +1,8 @@
-"""Adds to generated calls of CMSIS-NN what makes them a module for the user's own copy."""
+"""Completes a module that calls the user's own copy of CMSIS-NN, and so cannot be linked here.
+
+It adds guards, which check that copy's version and scratch sizes. It also adds stand-ins: our own
+kernels under Arm's names, on which the calls can be tested on this machine.
+"""
 
 from __future__ import annotations
 

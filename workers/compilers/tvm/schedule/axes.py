@@ -110,10 +110,11 @@ def _can_merge_axes(nest: ReductionNest, outer: Axis, inner: Axis) -> bool:
     for form in access_offsets(nest):
         if form is None:
             return False
+        # Two axes are contiguous if one step of the outer spans the whole inner.
         if form.coefs.get(outer.var, 0) != form.coefs.get(inner.var, 0) * inner.extent:
             return False
-    both = {outer.var, inner.var}
-    if any(both & guard.variables for guard in nest.guards):
+    axis_variables = {outer.var, inner.var}
+    if any(axis_variables & guard.variables for guard in nest.guards):
         return False
     values = map(without_indices, (nest.init, nest.update, nest.result))
-    return not any(both & find_variables(value) for value in values)
+    return not any(axis_variables & find_variables(value) for value in values)

@@ -3,6 +3,8 @@
 The counts are those of simple code for an in-order core: one instruction for a load with a constant
 offset, one for a multiply-add, one to advance each pointer, two to close a loop.
 
+A tile is a block of results that are computed together, each in an accumulator register.
+
 Over all kinds of tile, the cost is
 
     sum(runs × (instructions once + unpadded share × instructions in the loop))
@@ -31,22 +33,26 @@ def estimate_tiling_cost(profile: NestProfile, tiling: Tiling, machine: CpuModel
 
     Infinite if the tile's accumulators and operands do not fit the registers.
     """
-    pieces = [split_axis(axis, size, tiling, profile.guards) for axis, size in tiling.tile]
+    segments_by_axis = [
+        split_axis(axis, size, tiling, profile.guards) for axis, size in tiling.tile
+    ]
     tiled = {axis for axis, _ in tiling.tile}
-    around = prod(axis.extent for axis in profile.nest.spatial if axis not in tiled)
+    untiled_iterations = prod(axis.extent for axis in profile.nest.spatial if axis not in tiled)
     executed = code = 0.0
     bodies: dict[tuple[int, ...], _TileCost] = {}
-    for choice in product(*pieces):
+    for choice in product(*segments_by_axis):
         sizes = tuple(segment.size for segment in choice)
         if sizes not in bodies:
             bodies[sizes] = _TileCost(profile, tiling, machine, sizes)
         body = bodies[sizes]
         if not body.fits:
             return float("inf")
-        runs = around * prod(segment.count for segment in choice)
+        runs = untiled_iterations * prod(segment.count for segment in choice)
         tile = zip(tiling.tile, choice, strict=True)
-        share = prod(profile.unpadded_fraction(axis, segment) for (axis, _), segment in tile)
-        executed += runs * (body.once + share * body.repeated)
+        unpadded_share = prod(
+            profile.unpadded_fraction(axis, segment) for (axis, _), segment in tile
+        )
+        executed += runs * (body.once + unpadded_share * body.repeated)
         code += body.code
     return executed + machine.code_price * code
 
@@ -116,13 +122,14 @@ def _count_pointers(access: Access, spans: tuple[int, ...], machine: CpuModel) -
     """Return how many pointer registers a tile's loads need, given the range of load offsets."""
     if access.coefs is None:
         return 1
-    reach = (machine.float_reach if access.on_fpu else machine.int_reach) // access.itemsize
+    max_offset = (machine.float_reach if access.on_fpu else machine.int_reach) // access.itemsize
     count = 0
+    # Greedily, a new pointer begins at the first offset that the previous one cannot reach.
     end = None
-    for value in _tile_access_offsets(access.coefs, spans):
-        if end is None or value >= end:
+    for offset in _tile_access_offsets(access.coefs, spans):
+        if end is None or offset >= end:
             count = count + 1
-            end = value + reach
+            end = offset + max_offset
     return count
 
 

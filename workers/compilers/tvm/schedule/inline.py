@@ -15,6 +15,7 @@ from tvm import s_tir, tirx
 
 from tinymlaas.workers.compilers.tvm.schedule.terms import is_conditional
 
+# Costs count arithmetic operations for each element. A call, such as of exp, counts as 100.
 _FREE = 0
 _CHEAP_OPERATIONS = 2
 _CALL_COST = 100
@@ -41,8 +42,9 @@ def _worth_inlining(sch: s_tir.Schedule, rv: Any) -> bool:
     work = _arithmetic_cost(block.body.value)
     if work == _FREE:
         return True
-    readers = [reader for reader in consumers if _iterations(reader) > _iterations(block)]
-    if readers or len(consumers) > 1:
+    larger_consumers = [reader for reader in consumers if _iterations(reader) > _iterations(block)]
+    # Inlining would compute an element more than once, so it must be cheap and seldom repeated.
+    if larger_consumers or len(consumers) > 1:
         repeats = max(_iterations(reader) for reader in consumers) / max(_iterations(block), 1)
         return work <= _CHEAP_OPERATIONS and repeats * len(consumers) <= _CHEAP_OPERATIONS
     return True

@@ -27,10 +27,10 @@ class CpuModel:
     int_reach: int = 4096
 
 
-_SOFT_FLOAT_COST = 80
-_CODE_PRICE = 200
-_SMALL_CODE_PRICE = 20_000
-_FPV4_REGISTERS = 30
+_SOFT_FLOAT_COST = 80  # instructions of a multiply-add without an FPU
+_CODE_PRICE = 200  # `CpuModel.code_price` when optimising for speed
+_SMALL_CODE_PRICE = 20_000  # and when optimising for size
+_FPV4_REGISTERS = 30  # of the 32 in a Cortex-M's FPU
 _HOST_FLOAT_REGISTERS = 15
 
 

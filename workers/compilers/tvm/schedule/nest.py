@@ -165,7 +165,7 @@ def _has_plain_store_indices(reduction: LoopStage) -> bool:
 def _with_epilogue(nest: ReductionNest, epilogue: LoopStage) -> ReductionNest:
     """Fuse an element-wise `epilogue` into a loop nest, which then iterates over its outputs."""
     source = next(load for load in find_loads(epilogue.value) if load.source.same_as(nest.out))
-    place = {
+    epilogue_index_by_axis = {
         var: index
         for var, index in zip(nest.indices, source.indices, strict=True)
         if isinstance(var, tirx.Var)
@@ -177,7 +177,7 @@ def _with_epilogue(nest: ReductionNest, epilogue: LoopStage) -> ReductionNest:
         indices=epilogue.indices,
         result=_replace_loads(epilogue.value, nest.out, nest.acc),
     )
-    return merged.rewrite(place)
+    return merged.rewrite(epilogue_index_by_axis)
 
 
 def _replace_loads(expr: Expr, buffer: Any, by: Expr) -> Expr:

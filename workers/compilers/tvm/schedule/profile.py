@@ -1,4 +1,8 @@
-"""The facts about a nest that the cost model needs, collected once as plain integers."""
+"""The facts about a loop nest that the cost model needs, collected once as plain integers.
+
+An update adds one term to an accumulator. The write-back computes and stores the result after the
+last update. A guard is a condition for an update, which fails in the padding.
+"""
 
 from __future__ import annotations
 
@@ -79,16 +83,16 @@ def profile_nest(nest: ReductionNest, guards: GuardMap, machine: CpuModel) -> Ne
     is_float = str(nest.acc.ty.dtype).startswith("float")
     on_fpu = is_float and machine.float_registers > 0
     axes = (*nest.spatial, *nest.reduce)
-    unit = machine.float_cost if is_float else 1
-    soft = is_float and not on_fpu
+    multiply_add_cost = machine.float_cost if is_float else 1
+    is_soft_float = is_float and not on_fpu
     return NestProfile(
         nest,
         guards,
         axes,
         operands=_collect_loads(nest.update, axes, machine),
-        operation=_count_instructions(nest.update, unit, soft),
+        operation=_count_instructions(nest.update, multiply_add_cost, is_soft_float),
         result_loads=_collect_loads(nest.result, axes, machine),
-        result_work=_count_instructions(nest.result, unit, soft) + 1,
+        result_work=_count_instructions(nest.result, multiply_add_cost, is_soft_float) + 1,
         on_fpu=on_fpu,
     )
 
@@ -109,9 +113,10 @@ def _collect_loads(expr: Expr, axes: Sequence[Axis], machine: CpuModel) -> tuple
 
 def _count_instructions(expr: Expr, unit: int, soft: bool) -> int:
     """Estimate an expression's instructions, without loads; a multiply-add costs one `unit`."""
-    flat = without_indices(expr)
+    arithmetic = without_indices(expr)
     kinds = (tirx.Mul, (tirx.Add, tirx.Sub), (Call, tirx.Div), (tirx.Max, tirx.Min, tirx.Select))
-    products, sums, calls, choices = (len(find_nodes(flat, kind)) for kind in kinds)
+    products, sums, calls, choices = (len(find_nodes(arithmetic, kind)) for kind in kinds)
+    # Products and sums are assumed to pair up as multiply-adds.
     return max(products, sums) * unit + (
         calls * _CALL_INSTRUCTIONS + choices * _SELECT_INSTRUCTIONS
     ) * (unit if soft else 1)
@@ -127,11 +132,13 @@ def _compute_unpadded_fraction(profile: NestProfile, axis: Axis, segment: Segmen
         for i in range(segment.size)
     ]
     passed = total = 0
-    scales = [[form.coefs.get(a.var, 0) for a in (axis, *reduction_axes)] for form in forms]
+    coefficients_by_guard = [
+        [form.coefs.get(a.var, 0) for a in (axis, *reduction_axes)] for form in forms
+    ]
     for values in product(points[:_SAMPLED_POINTS], *(range(a.extent) for a in reduction_axes)):
         total += 1
         passed += all(
-            form.const + sum(map(mul, scale, values)) >= 0
-            for form, scale in zip(forms, scales, strict=True)
+            form.const + sum(map(mul, coefficients, values)) >= 0
+            for form, coefficients in zip(forms, coefficients_by_guard, strict=True)
         )
     return passed / max(total, 1)

@@ -27,11 +27,11 @@ def reschedule(mod: tvm.IRModule, machine: CpuModel) -> tvm.IRModule:
     function keeps its results, parameters and name; only the order of floating-point sums over
     unrolled axes may change.
     """
-    result = tvm.IRModule(dict(mod.functions.items()), attrs=mod.attrs)
+    rescheduled = tvm.IRModule(dict(mod.functions.items()), attrs=mod.attrs)
     for var, func in mod.functions.items():
         if isinstance(func, tirx.PrimFunc):
-            result.update_func(var, reschedule_function(func, machine))
-    return result
+            rescheduled.update_func(var, reschedule_function(func, machine))
+    return rescheduled
 
 
 def reschedule_function(func: Any, machine: CpuModel, *, strict: bool = False) -> Any:
@@ -68,18 +68,18 @@ def _reschedule_stages(
     stages: list[LoopStage], scratch: set[Any], machine: CpuModel
 ) -> Iterator[Any]:
     """Yield a function's rescheduled statements, fusing each reduction with its only consumer."""
-    joined: dict[int, LoopStage] = {}
+    reduction_by_consumer: dict[int, LoopStage] = {}
     for stage in stages:
         if stage.is_reduction and stage.out in scratch:
             follower = _only_reader(stage, stages)
             if follower is not None and can_fuse_epilogue(follower, stage):
-                joined[stages.index(follower)] = stage
-    consumed = {stages.index(stage) for stage in joined.values()}
+                reduction_by_consumer[stages.index(follower)] = stage
+    fused_reductions = {stages.index(stage) for stage in reduction_by_consumer.values()}
     for number, stage in enumerate(stages):
-        if number in consumed:
+        if number in fused_reductions:
             continue
-        if number in joined:
-            nest = split_and_merge_axes(make_nest(joined[number], stage))
+        if number in reduction_by_consumer:
+            nest = split_and_merge_axes(make_nest(reduction_by_consumer[number], stage))
         elif stage.is_reduction:
             nest = split_and_merge_axes(make_nest(stage, None))
         else:

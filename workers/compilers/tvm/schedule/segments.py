@@ -35,11 +35,12 @@ def safe_range(
     for guard in guards:
         form = guard.affine_form
         slope = form.coefs[var]
-        least = form.without(var).min_value(extents)
+        min_of_other_terms = form.without(var).min_value(extents)
+        # The guard holds where slope × var + min_of_other_terms ≥ 0. Solve that for var.
         if slope > 0:
-            low = max(low, -(least // slope))
+            low = max(low, -(min_of_other_terms // slope))
         else:
-            high = min(high, least // -slope + 1)
+            high = min(high, min_of_other_terms // -slope + 1)
     return range(low, high) if low < high else range(0)
 
 

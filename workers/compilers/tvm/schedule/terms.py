@@ -78,12 +78,12 @@ def conjuncts(condition: Expr) -> list[Expr]:
 
 def make_analyzer(axes: Iterable[Axis]) -> Analyzer:
     """Return TVM's analyzer with the ranges of `axes`."""
-    result = Analyzer()
+    analyzer = Analyzer()
     for axis in axes:
         zero = const(0, axis.var)
         extent = const(axis.extent, axis.var)
-        result.bind(axis.var, Range.from_min_extent(zero, extent))
-    return result
+        analyzer.bind(axis.var, Range.from_min_extent(zero, extent))
+    return analyzer
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,9 @@
-"""Writes a tiled nest as TIR loops, with accumulators in local variables and padding in bounds."""
+"""Writes a tiled nest as TIR loops, with accumulators in local variables and padding in bounds.
+
+A tile is a block of results, its "points", that are computed together. A point maps each spatial
+loop variable to an expression, and `place` is a tile's first point. A "cell" is the buffer and the
+indices of one point's accumulator. A guard is a test for padding.
+"""
 
 from __future__ import annotations
 
@@ -47,21 +52,21 @@ def _tile_loops(
     if len(outer_segments) == len(tiling.tile):
         return _TileEmitter(nest, tiling, place, outer_segments).statements()
     axis, size = tiling.tile[len(outer_segments)]
-    result: Statements = []
+    loops: Statements = []
     for segment in split_axis(axis, size, tiling, guards):
         start = const(segment.start, axis.var)
         count = const(segment.count, axis.var)
         if segment.count == 1:
             tile_place = {**place, axis.var: start}
-            result += _tile_loops(nest, tiling, guards, tile_place, (*outer_segments, segment))
+            loops += _tile_loops(nest, tiling, guards, tile_place, (*outer_segments, segment))
             continue
         tile = Axis.like(f"{axis.var.name}_t", segment.count, axis.var)
         base = tile.var * const(segment.stride, axis.var) + start
         inner = _tile_loops(
             nest, tiling, guards, {**place, axis.var: base}, (*outer_segments, segment)
         )
-        result.append(_for_loop(tile.var, const(0, axis.var), count, _make_sequence(inner)))
-    return result
+        loops.append(_for_loop(tile.var, const(0, axis.var), count, _make_sequence(inner)))
+    return loops
 
 
 @dataclass(frozen=True)
@@ -79,13 +84,22 @@ class _TileEmitter:
         dtype = str(nest.acc.ty.dtype)
         acc = tirx.decl_buffer((len(points),), dtype, name="acc", scope="local")
         cells = [(acc, [tirx.IntImm("int32", n)]) for n in range(len(points))]
-        start = [_store(c, substitute(nest.init, p)) for c, p in zip(cells, points, strict=True)]
-        end = []
+        initial_stores = [
+            _store(c, substitute(nest.init, p)) for c, p in zip(cells, points, strict=True)
+        ]
+        result_stores = []
         for cell, point in zip(cells, points, strict=True):
-            value = {**point, nest.acc: tirx.BufferLoad(*cell)}
+            substitutions = {**point, nest.acc: tirx.BufferLoad(*cell)}
             indices = [substitute(index, point) for index in nest.indices]
-            end.append(_store((nest.out, indices), substitute(nest.result, value)))
-        return [tirx.AllocBuffer(acc), *start, *self._emit_reduction_loops(cells, points), *end]
+            result_stores.append(
+                _store((nest.out, indices), substitute(nest.result, substitutions))
+            )
+        return [
+            tirx.AllocBuffer(acc),
+            *initial_stores,
+            *self._emit_reduction_loops(cells, points),
+            *result_stores,
+        ]
 
     def _tile_points(self) -> Iterator[dict[Any, Expr]]:
         """Yield the position on each axis, for each point of the tile.
@@ -103,12 +117,12 @@ class _TileEmitter:
 
     def _remaining_guards(self) -> list[LoopGuard]:
         """Return the padding conditions that this loop tile still has to test."""
-        closed = {
+        unguarded_variables = {
             axis.var
             for (axis, _), segment in zip(self.tiling.tile, self.segments, strict=True)
             if segment.free
         }
-        return [guard for guard in self.nest.guards if not closed & guard.variables]
+        return [guard for guard in self.nest.guards if not unguarded_variables & guard.variables]
 
     def _emit_reduction_loops(self, cells: list[Any], points: list[dict[Any, Expr]]) -> Statements:
         """Generate a tile's TIR loops over the reduction axes that are not unrolled."""
@@ -170,7 +184,7 @@ class _TileEmitter:
         """Return each unrolled accumulator update of a tile, with the conditions that guard it."""
         nest = self.nest
         unrolled = self.tiling.unrolled
-        result: list[tuple[list[Expr], Any]] = []
+        updates: list[tuple[list[Expr], Any]] = []
         for values in product(*(range(axis.extent) for axis in unrolled)):
             unrolled_values = {
                 a.var: const(v, a.var) for a, v in zip(unrolled, values, strict=True)
@@ -183,8 +197,8 @@ class _TileEmitter:
                 if any(condition is False for condition in conditions):
                     continue
                 value = substitute(nest.update, {**update_point, nest.acc: tirx.BufferLoad(*cell)})
-                result.append(([c for c in conditions if c is not True], _store(cell, value)))
-        return result
+                updates.append(([c for c in conditions if c is not True], _store(cell, value)))
+        return updates
 
     def _loop_bounds_from_guards(self, axis: Axis, guards: list[LoopGuard]) -> tuple[Expr, Expr]:
         """Return the range of `axis` in which `guards`, all of slope ±1, hold for this tile."""
@@ -193,14 +207,14 @@ class _TileEmitter:
             slope = guard.affine_form.coefs[axis.var]
             rest = guard.affine_form.without(axis.var)
             # The guard is slope × axis + rest ≥ 0, so the axis's bound is -slope × rest.
-            value = const(0, axis.var)
+            bound = const(0, axis.var)
             for var, coef in rest.coefs.items():
-                value = value + self.place[var] * const(-slope * coef, axis.var)
-            value = value + const(-slope * rest.const, axis.var)
+                bound = bound + self.place[var] * const(-slope * coef, axis.var)
+            bound = bound + const(-slope * rest.const, axis.var)
             if slope > 0:
-                low = tirx.max(low, value)
+                low = tirx.max(low, bound)
             else:
-                high = tirx.min(high, value + const(1, axis.var))
+                high = tirx.min(high, bound + const(1, axis.var))
         return low, high
 
 
@@ -220,7 +234,7 @@ def _evaluate_guard(guard: LoopGuard, point: dict[Any, Expr]) -> Expr | bool:
 
 def _group_under_conditions(pairs: list[tuple[list[Expr], Any]]) -> Statements:
     """Put consecutive accumulator updates that have the same conditions under a single `if`."""
-    result: Statements = []
+    statements: Statements = []
     position = 0
     while position < len(pairs):
         conditions = pairs[position][0]
@@ -228,8 +242,8 @@ def _group_under_conditions(pairs: list[tuple[list[Expr], Any]]) -> Statements:
         while position < len(pairs) and tvm_ffi.structural_equal(pairs[position][0], conditions):
             group.append(pairs[position][1])
             position += 1
-        result += _wrap_in_if(conditions, group)
-    return result
+        statements += _wrap_in_if(conditions, group)
+    return statements
 
 
 def _wrap_in_if(conditions: list[Expr], body: Statements) -> Statements:
