@@ -1,7 +1,9 @@
 """Generates small untrained networks of 1-D convolutions that can take an original's place.
 
 A generated network keeps the original's input, the nodes before its first weights, and those that
-finish its outputs, such as a softmax. Everything between is new.
+finish its outputs, such as a softmax. Everything between is new. Such a network is a "student": it
+is later trained to imitate the original. A "value" is the number of a tensor, and "steps" are the
+positions along the time axis.
 """
 
 from __future__ import annotations
@@ -87,18 +89,22 @@ class Generator:
         }
         self._finishing = tuple(node for node in original.nodes if node in finishing)
         heads = zip(endings, original.heads, strict=False)
-        classes = {ending.source for ending, head in heads if head.kind is not OutputKind.REAL}
+        class_outputs = {
+            ending.source for ending, head in heads if head.kind is not OutputKind.REAL
+        }
         pools = _pools_over_time(original)
         self._time_axes = {
-            end: _find_output_time(original.shapes[end], layout, by_channel=pools or end in classes)
+            end: _find_output_time(
+                original.shapes[end], layout, by_channel=pools or end in class_outputs
+            )
             for end in self._ends
         }
         lengths = [original.shapes[v][a] for v, a in self._time_axes.items() if a is not None]
         self._output_steps = gcd(*lengths)  # 0 if no output runs along time
-        slides = (node for node in original.nodes if node.name in (CONV, DEPTHWISE))
+        convolutions = (node for node in original.nodes if node.name in (CONV, DEPTHWISE))
         pads = any(node.name == "PAD" for node in original.nodes) or any(
             node.options["padding"] == SAME and prod(node.weight_array.shape[1:3]) > 1
-            for node in slides
+            for node in convolutions
             if node.weights is not None
         )
         # Layers that pad learn better, but cannot stream.
@@ -138,32 +144,33 @@ class Generator:
     def generate(self, design: NetworkFamily, width: float) -> Network:
         """Return an untrained network whose layers have from `width` to twice as many channels."""
         layout = self._layout
-        built = _Builder(self._original)
-        x = built.reshape(layout.source, layout.shape)
+        builder = _Builder(self._original)
+        x = builder.reshape(layout.source, layout.shape)
         if layout.shape[0] > 1:
-            x = built.transpose(x, (1, 0, 2))
-        x = built.reshape(x, (1, layout.steps, 1, layout.channels))
+            x = builder.transpose(x, (1, 0, 2))
+        x = builder.reshape(x, (1, layout.steps, 1, layout.channels))
         layers = list(self._plan_layers(design))
         padding = SAME if self._pads else VALID
         for index, layer in enumerate(layers):
+            # The channels grow geometrically, and have doubled at the last layer.
             ideal_depth = width * 2 ** (index / max(len(layers) - 1, 1))
             depth = max(round(ideal_depth / _CHANNEL_MULTIPLE), 1) * _CHANNEL_MULTIPLE
             if index and design.separable:
-                x = built.convolve(built.convolve(x, None, layer, padding), depth)
+                x = builder.convolve(builder.convolve(x, None, layer, padding), depth)
             else:
-                x = built.convolve(x, depth, layer, padding)
-        summary = None
+                x = builder.convolve(x, depth, layer, padding)
+        pooled = None
         for end, writer in self._ends.items():
             shape = self._original.shapes[end]
             axis = self._time_axes[end]
             activation = writer.options.get(FUSED, 0) if writer else 0
             if axis is not None:
-                y = built.spread_over_time(x, shape, axis, activation)
+                y = builder.spread_over_time(x, shape, axis, activation)
             else:
-                summary = summary or (built.average(x) if design.averages else x)
-                y = built.connect(summary, prod(shape), activation)
-            built.end_at(y, end)
-        return built.to_network(layout.stem, self._finishing)
+                pooled = pooled or (builder.average(x) if design.averages else x)
+                y = builder.connect(pooled, prod(shape), activation)
+            builder.end_at(y, end)
+        return builder.to_network(layout.stem, self._finishing)
 
     def _plan_layers(self, design: NetworkFamily) -> Iterator[_Layer]:
         """Yield the geometry of each layer. Where a stride is not possible, later layers dilate."""
@@ -177,6 +184,7 @@ class Generator:
         max_first_stride = max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
         while steps > design.first_steps * wanted_stride and 2 * wanted_stride <= max_first_stride:
             wanted_stride *= 2
+        # The first kernel is about twice its stride, so that neighbouring windows overlap.
         kernel = max(2 * wanted_stride - 1, 3)
         layers_left = design.more_layers
         while True:
@@ -185,6 +193,7 @@ class Generator:
             if self._pads:
                 steps = -(-steps // stride)
             else:
+                # Without padding, a kernel spans about a third of the steps at most, and must fit.
                 kernel = min(
                     kernel, max(steps // dilation // 3 + 1, 2), (steps - 1) // dilation + 1
                 )
@@ -192,7 +201,9 @@ class Generator:
                 steps = (steps - (kernel - 1) * dilation - 1) // stride + 1
             yield _Layer(kernel, stride, dilation)
             dilation *= wanted_stride // stride
+            # The factor by which time must still be shortened, or covered by dilation.
             excess = steps / dilation / design.last_steps
+            # An output along time needs a whole number of its steps for each step that is left.
             must_halve = self._output_steps % steps and stride_divides % 2 == 0
             wanted_stride = 4 if excess > 2**_MAX_HALVINGS else 2 if excess > 1 or must_halve else 1
             kernel = design.kernel
@@ -255,11 +266,14 @@ class _Builder:
         self, name: str, x: int, weights: Shape, shape: Shape, options: dict[str, int]
     ) -> int:
         origin = Origin(sum(node.weights is not None for node in self._nodes), name)
-        drawn = self._random.standard_normal(weights, FLOAT) / (prod(weights) / shape[-1]) ** 0.5
-        result = self._add_value(shape)
+        # The standard deviation is 1 / sqrt(fan-in).
+        random_weights = (
+            self._random.standard_normal(weights, FLOAT) / (prod(weights) / shape[-1]) ** 0.5
+        )
+        output = self._add_value(shape)
         bias = np.zeros(shape[-1], FLOAT)
-        self._nodes.append(Node(name, (x,), (result,), options, origin, drawn, bias))
-        return result
+        self._nodes.append(Node(name, (x,), (output,), options, origin, random_weights, bias))
+        return output
 
     def reshape(self, x: int, shape: Shape) -> int:
         return x if self._shapes[x] == shape else self._add_move("RESHAPE", x, shape, shape)
@@ -290,9 +304,9 @@ class _Builder:
     def average(self, x: int) -> int:
         _, steps, _, channels = self._shapes[x]
         options = {"filter_height": steps, "filter_width": 1, "stride_h": steps, "stride_w": 1}
-        result = self._add_value((1, 1, 1, channels))
-        self._nodes.append(Node("AVERAGE_POOL_2D", (x,), (result,), options | {"padding": VALID}))
-        return result
+        output = self._add_value((1, 1, 1, channels))
+        self._nodes.append(Node("AVERAGE_POOL_2D", (x,), (output,), options | {"padding": VALID}))
+        return output
 
     def connect(self, x: int, count: int, activation: int) -> int:
         """Add a dense layer with `count` outputs that reads all of `x`."""

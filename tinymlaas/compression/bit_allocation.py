@@ -1,5 +1,8 @@
-"""Divides the flash budget among the layers' weights, so that rounding changes the
-outputs least.
+"""Divides the flash budget among the layers' weights, so that rounding changes the outputs least.
+
+A layer's "level" is the coarseness of its rounding: the step over the RMS weight. Level 0 stands
+for ordinary int8. Coarser weights take fewer bits once they are packed with a Huffman code. The
+divergence is the distance of the outputs from the original's; see `divergence`.
 
 This is rate-distortion optimisation by Lagrangian relaxation (Shoham and Gersho, "Efficient bit
 allocation for an arbitrary set of quantizers", 1988). Each layer takes the level that minimises
@@ -29,7 +32,7 @@ LEVELS = np.array([0.0, *(1.7 * 2.0 ** (-np.arange(48) / 8))[::-1]])
 _PROBED_LEVEL = 0.5
 _MAX_RESCALE_FACTOR = 0.48  # the fast kernels rescale their sums by less than a half
 _ENTROPY_SAMPLE_WEIGHTS = 20_000  # weights of a layer that show its entropy
-# bytes that a packed layer needs beside its code words
+# The bytes that a packed layer needs beside its code words: a fixed part, and one for each channel.
 _TABLE_BYTES = 110
 _BYTES_PER_CHANNEL = 2
 
@@ -79,14 +82,16 @@ class RoundingCosts:
         layers = np.arange(len(weights))
         # Each layer minimises its divergence plus a price for each byte (a Lagrange multiplier).
         # Bisect the logarithm of that price for the lowest one at which the weights fit.
-        low, high = -60.0, 20.0
+        log_price_low, log_price_high = -60.0, 20.0
         for _ in range(24):
-            middle = (low + high) / 2
-            level_indices = np.argmin(self.divergence + np.exp(middle) * sizes, axis=1)
-            low, high = (
-                (middle, high) if sizes[layers, level_indices].sum() > room else (low, middle)
+            log_price = (log_price_low + log_price_high) / 2
+            level_indices = np.argmin(self.divergence + np.exp(log_price) * sizes, axis=1)
+            log_price_low, log_price_high = (
+                (log_price, log_price_high)
+                if sizes[layers, level_indices].sum() > room
+                else (log_price_low, log_price)
             )
-        level_indices = np.argmin(self.divergence + np.exp(high) * sizes, axis=1)
+        level_indices = np.argmin(self.divergence + np.exp(log_price_high) * sizes, axis=1)
         return Allocation(
             dict(zip(self.grids, LEVELS[level_indices].tolist(), strict=True)),
             float(sizes[layers, level_indices].sum()),
@@ -121,20 +126,24 @@ def measure_prices(
     rounders = {key: grid.make_rounder(_PROBED_LEVEL) for key, grid in grids.items()}
     bits = []
     losses = []
-    for node, tried in zip(
+    for node, rounded_node in zip(
         network.trainable, repair.round_each(network, inputs, rounders), strict=True
     ):
         grid = grids[node.output]
         nearest_bits = [_weight_bits(node, grid.step_sizes(level)) for level in LEVELS]
-        feedback_bits = rounding.huffman_bits(rounding.int8_weights(tried)) - _weight_bits(
-            node, tried.steps
+        feedback_bits = rounding.huffman_bits(rounding.int8_weights(rounded_node)) - _weight_bits(
+            node, rounded_node.steps
         )
         # Feedback adds noise of about a step's size, which finer grids hardly notice.
         bits.append(nearest_bits + max(feedback_bits, 0) * np.minimum(LEVELS / _PROBED_LEVEL, 1.5))
-        squares = [np.mean((grid.step_sizes(level) / grid.unit) ** 2) for level in LEVELS]
+        squared_steps = [np.mean((grid.step_sizes(level) / grid.unit) ** 2) for level in LEVELS]
         stays_float = node.output in network.floats
-        measured = (0.0 if stays_float else probe.measure(network.replace_nodes([tried]))) + 1e-12
-        losses.append(measured * np.array(squares) / np.mean((tried.steps / grid.unit) ** 2))
+        measured = (
+            0.0 if stays_float else probe.measure(network.replace_nodes([rounded_node]))
+        ) + 1e-12
+        losses.append(
+            measured * np.array(squared_steps) / np.mean((rounded_node.steps / grid.unit) ** 2)
+        )
     return RoundingCosts(grids, np.array(bits), np.array(losses), network.weight_uses)
 
 
@@ -142,8 +151,8 @@ def _weight_bits(node: Node, steps: Array | None) -> float:
     """Estimate the Huffman-coded bits per weight if `node` is rounded to the nearest of `steps`."""
     if node.name != DEPTHWISE:
         # A large layer is sampled, at an interval that is made odd.
-        every = node.weight_array.size // _ENTROPY_SAMPLE_WEIGHTS | 1
+        sample_interval = node.weight_array.size // _ENTROPY_SAMPLE_WEIGHTS | 1
         node = replace(
-            node, weights=node.weight_array.reshape(len(node.bias_array), -1)[:, ::every]
+            node, weights=node.weight_array.reshape(len(node.bias_array), -1)[:, ::sample_interval]
         )
     return rounding.huffman_bits(rounding.int8_weights(replace(node, steps=steps)))

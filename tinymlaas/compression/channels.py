@@ -1,7 +1,8 @@
 """Finds the channels that must be pruned together, and removes channels from a network.
 
 A layer with weights creates new channels. A channel keeps its number through every operator that
-treats channels independently, and an addition merges the channels of its operands.
+treats channels independently, and an addition merges the channels of its operands. A "value" is the
+number of a tensor. With `scaling`, the same analysis finds the channels that can be rescaled.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from tinymlaas.graph.operators import traits
 from tinymlaas.models.arrays import Array
 
 _POOLS = ("AVERAGE_POOL_2D", "MAX_POOL_2D")
+# Operators for which f(s × x) = s × f(x), with a positive factor s for each channel.
 _COMMUTE_WITH_SCALING = frozenset(
     (
         *("ABS", "ADD", "CONCATENATION", "LEAKY_RELU", "MAXIMUM", "MEAN", "MINIMUM", "PAD"),
@@ -57,7 +59,9 @@ class _Tracer:
     def __init__(self, network: Network, scaling: bool) -> None:
         self._network = network
         self._scaling = scaling
+        # The parent of each channel in the disjoint-set forest.
         self._parents: list[int] = []
+        # The channel numbers of each value, and the values that must keep theirs, with the reason.
         self._of: dict[int, Array] = {}
         self._fixed: list[tuple[int, str]] = []
 
@@ -75,17 +79,23 @@ class _Tracer:
                 self._of[node.output] = output_channels
         self._protect([head.value for head in network.heads], "its channels are those of an output")
         roots = np.array([self._find_root(channel) for channel in range(len(self._parents))], int)
-        of = {value: roots[numbers] for value, numbers in self._of.items()}
-        fixed = {channel: reason for value, reason in self._fixed for channel in of[value].tolist()}
-        places: dict[int, list[int]] = {}
-        for value, numbers in of.items():
+        channels_by_value = {value: roots[numbers] for value, numbers in self._of.items()}
+        fixed = {
+            channel: reason
+            for value, reason in self._fixed
+            for channel in channels_by_value[value].tolist()
+        }
+        values_by_channel: dict[int, list[int]] = {}
+        for value, numbers in channels_by_value.items():
             for channel_id in numbers.tolist():
-                places.setdefault(channel_id, []).append(value)
+                values_by_channel.setdefault(channel_id, []).append(value)
         groups: dict[tuple[int, ...], list[int]] = {}
-        for channel_id, values in places.items():
+        for channel_id, values in values_by_channel.items():
             if channel_id not in fixed:
                 groups.setdefault(tuple(values), []).append(channel_id)
-        return ChannelMap(of, tuple(map(np.array, groups.values())), fixed, len(roots))
+        return ChannelMap(
+            channels_by_value, tuple(map(np.array, groups.values())), fixed, len(roots)
+        )
 
     def _new_channel_ids(self, value: int) -> Array:
         first = len(self._parents)
@@ -169,6 +179,7 @@ class _Tracer:
         depth = network.depth(node.output)
         last = len(network.shapes[node.inputs[0]]) - 1
         if node.name == "RESHAPE":
+            # Channels survive if the longer of the two last axes repeats the shorter one.
             numbers = np.resize(source, depth)
             longer = max(depth, len(source))
             divides_evenly = not longer % depth and not longer % len(source)
@@ -202,18 +213,24 @@ def prune(network: Network, keep_masks: Mapping[int, Array]) -> Network:
         if not mask.all():
             shapes[value] = (*shapes[value][:-1], int(mask.sum()))
     for node in network.nodes:
-        out = keep_masks[node.output]
+        output_mask = keep_masks[node.output]
         if node.groups > 1:
             nodes.append(replace(node, steps=None))
         elif node.weights is not None:
-            read = node.weight_array[
+            weights_of_kept_inputs = node.weight_array[
                 ..., weighted.broadcast_inputs(node, keep_masks[node.inputs[0]])
             ]
-            weights = np.ascontiguousarray(read if node.name == DEPTHWISE else read[out])
-            nodes.append(replace(node, weights=weights, bias=node.bias_array[out], steps=None))
-        elif _is_multi_input_elementwise(node) and not out.all():
+            weights = np.ascontiguousarray(
+                weights_of_kept_inputs
+                if node.name == DEPTHWISE
+                else weights_of_kept_inputs[output_mask]
+            )
+            nodes.append(
+                replace(node, weights=weights, bias=node.bias_array[output_mask], steps=None)
+            )
+        elif _is_multi_input_elementwise(node) and not output_mask.all():
             for value in node.inputs:
                 if value in constants and network.depth(value) > 1:
-                    constants[value] = np.ascontiguousarray(constants[value][..., out])
+                    constants[value] = np.ascontiguousarray(constants[value][..., output_mask])
                     shapes[value] = constants[value].shape
     return replace(network.replace_nodes(nodes), shapes=tuple(shapes), constants=constants)

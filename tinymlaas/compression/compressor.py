@@ -1,4 +1,11 @@
-"""Carries out the steps of compressing a model: pruning, distillation, rounding and evaluation."""
+"""Carries out the steps of compressing a model: pruning, distillation, rounding and evaluation.
+
+The teacher is the original network. A student is another architecture that learns to imitate it.
+A variant is one compressed int8 model, and its `Form` records its sizes and loss. "Loss" is lost
+accuracy, predicted from the divergence of the outputs. "Work" is computing effort, in equivalents
+of a multiply-accumulate. `task.fitting` are the training samples, `task.choosing` the validation
+samples, and `task.checking` the held-out test set.
+"""
 
 from __future__ import annotations
 
@@ -121,21 +128,23 @@ class Compressor:
         self._prices: dict[Network, bit_allocation.RoundingCosts] = {}
         # The length of the next whole training, as a multiple of the normal length.
         self._training_length = request.effort
+        # The name of the interpreter that last measured a loss.
         self.judge: str | None = None
+        # The loss of accuracy that a variant may have.
         self.allowed = USUAL_LOSS if request.goal.max_loss is None else request.goal.max_loss
         watcher.report_stage("equalising channels")
-        looked_at = running.sample_budget(task.original, _FIT_WORK, 16, len(task.fitting[0]))
-        self._rows = rows = rare_classes.choose_rows(task.original, task.fitting, looked_at)
+        classified_count = running.sample_budget(task.original, _FIT_WORK, 16, len(task.fitting[0]))
+        self._rows = rows = rare_classes.choose_rows(task.original, task.fitting, classified_count)
         self._fitting = task.fitting if rows is None else running.take_rows(task.fitting, rows)
-        few = self._subsample(task.original, _PROBE_WORK, 32, 512)
-        teacher = equalise(task.original, few)
+        calibration_samples = self._subsample(task.original, _PROBE_WORK, 32, 512)
+        teacher = equalise(task.original, calibration_samples)
         # `_heads` are the divergence terms at the outputs, and `_parts` adds those before operators
         # without a gradient. For a student both may be replaced, while `_teacher_terms` keeps the
         # terms of the original.
-        self._heads = divergence.terms(teacher, few, teacher.heads, task.meanings)
+        self._heads = divergence.terms(teacher, calibration_samples, teacher.heads, task.meanings)
         self._parts = (
             *self._heads,
-            *divergence.terms(teacher, few, divergence.barrier_heads(teacher)),
+            *divergence.terms(teacher, calibration_samples, divergence.barrier_heads(teacher)),
         )
         self._teacher_terms = self._parts
         self._variation = variation.find_safe(
@@ -171,18 +180,19 @@ class Compressor:
         self._ranges = {self.base: ranges}
         self._channels = channels.trace_channels(self.base)
         widths = tuple(map(len, self._channels.groups))
+        # The base network with all its channels.
         self.whole = NetworkState(self.base, widths, self.student is not None)
 
     def with_student(self, network: Network, name: str) -> Compressor:
         """Return a compressor for a generated student; its variants' names begin with `name`."""
-        other = copy(self)
+        compressor = copy(self)
         # The cached planner belongs to the old base network.
-        vars(other).pop("planner", None)
-        other.student = self._describe_student(generated=True)
-        other._prefix = name
-        other._parts = other._teacher_terms = self._heads
-        other._set_base(network)
-        return other
+        vars(compressor).pop("planner", None)
+        compressor.student = self._describe_student(generated=True)
+        compressor._prefix = name
+        compressor._parts = compressor._teacher_terms = self._heads
+        compressor._set_base(network)
+        return compressor
 
     def _describe_student(self, *, generated: bool) -> Student:
         return Student(
@@ -200,8 +210,8 @@ class Compressor:
         if not teacher.trainable:
             return None
         module = request.module.with_features(request.features).summary if request.module else None
-        few = self._subsample(teacher, _QUICK_PASS_WORK, 16)
-        return find_time_layout(teacher, self._teacher_terms[: len(self._heads)], few, module)
+        samples = self._subsample(teacher, _QUICK_PASS_WORK, 16)
+        return find_time_layout(teacher, self._teacher_terms[: len(self._heads)], samples, module)
 
     @property
     def may_stream(self) -> bool:
@@ -263,10 +273,10 @@ class Compressor:
 
     def standardise(self, student: Network) -> Network:
         """Return an untrained `student` with good starting weights."""
-        few = self._subsample(self._teacher.network, _PROBE_WORK, 32)
+        samples = self._subsample(self._teacher.network, _PROBE_WORK, 32)
         heads = self._teacher_terms[: len(self._heads)]
-        want = divergence.run_outputs(self._teacher.network, heads, few)
-        return initialisation.standardise(student, few, want)
+        teacher_outputs = divergence.run_outputs(self._teacher.network, heads, samples)
+        return initialisation.standardise(student, samples, teacher_outputs)
 
     def train_student(
         self, network: Network, share: float, name: str = "", rate: float = distillation.NEW_RATE
@@ -334,15 +344,15 @@ class Compressor:
 
     def _train_given_student(self, student: Network) -> Network:
         """Train the user's student: from new weights if it is untrained, or else from its own."""
-        few = self._subsample(student, _PROBE_WORK, 32)
+        samples = self._subsample(student, _PROBE_WORK, 32)
         teacher_heads = self._heads
         self._heads = self._parts = tuple(
-            replace(part, head=replace(head, kind=part.head.kind))
-            for part, head in zip(self._heads, student.heads, strict=True)
+            replace(term, head=replace(head, kind=term.head.kind))
+            for term, head in zip(self._heads, student.heads, strict=True)
         )
-        want = divergence.run_outputs(self._teacher.network, teacher_heads, few)
-        student_outputs = divergence.run_outputs(student, self._heads, few)
-        if initialisation.is_untrained(teacher_heads, want, student_outputs):
+        teacher_outputs = divergence.run_outputs(self._teacher.network, teacher_heads, samples)
+        student_outputs = divergence.run_outputs(student, self._heads, samples)
+        if initialisation.is_untrained(teacher_heads, teacher_outputs, student_outputs):
             self.warn_of_few_samples()
             return self.train_student(self.standardise(student), 1.0, "the student")
         trained = self.train_student(student, 1.0, "the student", distillation.RATE)
@@ -456,11 +466,13 @@ class Compressor:
             self._halve_length()
         report = partial(self._report_step, "distilling", steps)
         rate *= distillation.RATE
-        pairs = list(zip(self._teacher_terms, self._parts, strict=False))
-        few = self._subsample(network, _QUICK_PASS_WORK, 16)
-        pairs += build_hint_terms(self._teacher.network, network, few)
-        new = distillation.distil_student(self._teacher, network, pairs, steps, report, rate)
-        return min(network, new, key=self.expected_loss)
+        term_pairs = list(zip(self._teacher_terms, self._parts, strict=False))
+        samples = self._subsample(network, _QUICK_PASS_WORK, 16)
+        term_pairs += build_hint_terms(self._teacher.network, network, samples)
+        trained = distillation.distil_student(
+            self._teacher, network, term_pairs, steps, report, rate
+        )
+        return min(network, trained, key=self.expected_loss)
 
     def _measure_stats(self, network: Network) -> _QuantisationStats:
         if network not in self._stats:
@@ -527,23 +539,31 @@ class Compressor:
         layers = record.describe_layer_changes(
             self.base, rounded, self._channels, sizes.unpacked, distilled=state.distilled
         )
-        count, before = (
+        weight_count, base_weight_count = (
             sum(n.weight_array.size for n in network.trainable) for network in (rounded, self.base)
         )
-        bits = 8 * estimate_weight_bytes(rounded, sizes) / count
+        bits = 8 * estimate_weight_bytes(rounded, sizes) / weight_count
+        # A name has the student, the share of the weights that is left, and their mean bits.
         name = [self._prefix] if self._prefix else []
-        name += [f"{max(count / before, 0.01):.0%}"] if count < before else []
+        name += (
+            [f"{max(weight_count / base_weight_count, 0.01):.0%}"]
+            if weight_count < base_weight_count
+            else []
+        )
         name += [f"{bits:.1f}-bit"] if bits < 7.95 else []
-        expected = self.expected_loss(rounded)
+        expected_loss = self.expected_loss(rounded)
         if request.goal.fastest:
             # Here the figure decides, and does not only rank. For a very sure classifier the
             # divergence overstates it, and no more accuracy can be lost than classes change.
             # Varied samples may be harder than any real one, but they are more.
             probes = self._validation_probe, self._unvaried_validation_probe
-            changed = min(probe.measure_disagreement(rounded, self._heads) for probe in probes)
+            changed_share = min(
+                probe.measure_disagreement(rounded, self._heads) for probe in probes
+            )
             labelled = self._task.checking.original_loss.measure is Measure.ACCURACY
-            expected = min(
-                expected, changed * (_ACCURACY_LOST_PER_CHANGED_ANSWER if labelled else 1)
+            expected_loss = min(
+                expected_loss,
+                changed_share * (_ACCURACY_LOST_PER_CHANGED_ANSWER if labelled else 1),
             )
         form = Form(
             name="-".join(name) or "8-bit",
@@ -553,7 +573,7 @@ class Compressor:
             instructions=sizes.instructions,
             cycles=sizes.cycles,
             fits=sizes.within(costs.effective_limits(request.goal, request.target)),
-            expected_loss=expected,
+            expected_loss=expected_loss,
             layers=layers,
             loss=self.measure_loss(model) if request.judge else None,
             student=self.student,

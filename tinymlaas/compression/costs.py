@@ -1,7 +1,8 @@
 """Estimates the flash, RAM and cycles that a compressed model's module needs on a board.
 
 These are our compiler's own estimates, for the kernels and the arena that it would choose. A
-compile job measures them when it compares the candidates.
+compile job measures them when it compares the candidates. Packed weights are stored with a Huffman
+code, and decoded when a layer runs.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from tinymlaas.models.summary import InspectedModel, summarise
 
 Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
+# Converts estimated cycles to instructions, unless the goal has a measured count to calibrate with.
 _INSTRUCTIONS_PER_CYCLE = 0.77
 # These give rough estimates if our compiler refuses the model.
 _CODE_BYTES_PER_LAYER = 1000
@@ -174,11 +176,11 @@ class VariantEstimator:
         cycles = estimate_cycles(built, target, self._request.timing)
         unpacked_counts = _unpacked_weight_counts(built)
         # The layers in the body of a loop are not among the module's steps, and keep their bytes.
-        outside = (node for node in network.trainable if node.origin.turn is None)
-        outside = (node for node in outside if node.output not in network.floats)
+        packable_nodes = (node for node in network.trainable if node.origin.turn is None)
+        packable_nodes = (node for node in packable_nodes if node.output not in network.floats)
         packed = [
             node
-            for node in outside
+            for node in packable_nodes
             if switches.packed and node.weight_array.size not in unpacked_counts
         ]
         cycles += estimate_unpacking_cycles(sum(n.weight_array.size for n in packed), target)
@@ -255,8 +257,8 @@ def _estimate_sizes_roughly(network: Network) -> ModuleCosts:
         for node in network.nodes
     )
     ram = max(sum(map(network.element_count, values)) for values in computed)
-    products = sum(
+    macs = sum(
         node.weight_array.size * network.channel_size(node.output) for node in network.trainable
     )
-    every = frozenset(node.output for node in network.trainable)
-    return ModuleCosts(flash, ram, 0, _CYCLES_PER_MAC * products, unpacked=every)
+    all_layers = frozenset(node.output for node in network.trainable)
+    return ModuleCosts(flash, ram, 0, _CYCLES_PER_MAC * macs, unpacked=all_layers)

@@ -53,6 +53,7 @@ def measure_curvature(
     for batch in running.batches(network, inputs):
         tape = running.Tape()
         values = running.forward(network, batch, tape)
+        # The gradients from which backpropagation starts, by tensor number.
         seeds = running.Values()
         for part in parts:
             add(seeds, part.head.value, part.random_gradient(values[part.head.value], generator))
@@ -61,11 +62,11 @@ def measure_curvature(
             node = gradient.node
             key = gradient.node.output
             sums = gradient.sums.reshape(-1, len(node.bias_array))
-            apart = node.name == DEPTHWISE or node.groups > 1
+            are_channels_independent = node.name == DEPTHWISE or node.groups > 1
             add(
                 statistics.sums,
                 key if node.owner is None else node.owner,
-                _moments(sums, apart=apart) / count,
+                _moments(sums, apart=are_channels_independent) / count,
             )
             if periods and key in periods and gradient.source is not None:
                 add(
@@ -74,15 +75,16 @@ def measure_curvature(
                     _moments(gradient.source.reshape(-1, periods[key])) / count,
                 )
                 rows = values[node.inputs[0]].reshape(-1, periods[key])
-                share = len(batch[0]) / count / len(rows)
-                centre = rows.mean(axis=0, dtype=np.float64)
-                add(statistics.mean, key, centre * len(rows) * share)
-                spread = _moments(rows - centre.astype(np.float32))
+                row_weight = len(batch[0]) / count / len(rows)
+                batch_mean = rows.mean(axis=0, dtype=np.float64)
+                add(statistics.mean, key, batch_mean * len(rows) * row_weight)
+                centred_moments = _moments(rows - batch_mean.astype(np.float32))
                 add(
                     statistics.covariance,
                     key,
-                    (spread + _moments(centre[None]) * len(rows)) * share,
+                    (centred_moments + _moments(batch_mean[None]) * len(rows)) * row_weight,
                 )
+    # So far `covariance` holds the second moments. Subtracting the mean's square centres them.
     for key, mean in statistics.mean.items():
         statistics.covariance[key] -= _moments(mean[None])
     return statistics

@@ -1,8 +1,14 @@
 """Trains a student to give the teacher's answers on varied samples; no labels are needed.
 
+The optimiser is SOAP: Adam in the eigenbasis of the gradient's covariance; see `optimiser`. Biases
+and depthwise weights get plain Adam.
+
 Batch normalisation has been folded into the weights, so the optimiser imitates its effect. It
 centres each layer's inputs on their mean, and scales each weight's update by the standard
 deviations of its input and output channels.
+
+"Work" is computing effort, in equivalents of a multiply-accumulate; see `running.macs_per_sample`.
+A `DivergenceTerm` is the loss at one compared tensor; `terms` and `parts` are both lists of them.
 """
 
 from __future__ import annotations
@@ -20,16 +26,17 @@ from tinymlaas.compression.optimiser import MAX_AXIS_SIZE, Optimiser
 from tinymlaas.compression.variation import Augmentation
 from tinymlaas.models.arrays import Array
 
+# The batch size and the peak learning rate for a network that is already trained.
 BATCH = 32
 RATE = 0.04
 NEW_BATCH = 64
 NEW_RATE = 0.25
 """For a network that starts untrained."""
 _WARM_UP_STEPS = 30
-_MIN_FAN_IN = 64
-_BIAS_UNIT = 0.125
-_MIN_RELATIVE_STD = 0.3
-_BATCHES_PER_DRAW = 8
+_MIN_FAN_IN = 64  # keeps the updates of layers with few inputs from growing large
+_BIAS_UNIT = 0.125  # the scale of a bias's updates, as a share of its channel's standard deviation
+_MIN_RELATIVE_STD = 0.3  # floor for a channel's standard deviation, as a share of the tensor's mean
+_BATCHES_PER_DRAW = 8  # batches that are augmented and labelled together
 _WORK_PER_NODE = 6_000_000  # work of a step for each node, whatever its size
 # The optimiser's work for each weight: a fixed part, and a part for each row and column of the
 # weight matrix, for rotating the gradient into the eigenbasis.
@@ -88,27 +95,36 @@ class _LayerOptimiser:
     def __init__(
         self, node: Node, source: running.ChannelMoments, result: running.ChannelMoments
     ) -> None:
-        before, after = _channel_std(source), _channel_std(result)
-        fan = max(node.weight_array.size // len(node.bias_array), _MIN_FAN_IN)
-        unit = (
-            weighted.broadcast_outputs(node, after)
-            / weighted.broadcast_inputs(node, before)
-            / fan**0.5
+        input_std, output_std = _channel_std(source), _channel_std(result)
+        fan_in = max(node.weight_array.size // len(node.bias_array), _MIN_FAN_IN)
+        # The natural size of each weight: output_std / (input_std × sqrt(fan_in)).
+        update_scale = (
+            weighted.broadcast_outputs(node, output_std)
+            / weighted.broadcast_inputs(node, input_std)
+            / fan_in**0.5
         )
-        self._weights = Optimiser(unit, node.weight_array.shape, turned=node.name != DEPTHWISE)
-        self._bias = Optimiser(after * _BIAS_UNIT, node.bias_array.shape, turned=False)
+        # `turned` selects SOAP, which rotates the gradient, instead of plain Adam.
+        self._weights = Optimiser(
+            update_scale, node.weight_array.shape, turned=node.name != DEPTHWISE
+        )
+        self._bias = Optimiser(output_std * _BIAS_UNIT, node.bias_array.shape, turned=False)
         self._centre = weighted.broadcast_inputs(node, source.mean)
 
     def apply_gradients(self, node: Node, weights: Array, bias: Array, rate: float) -> Node:
+        """Return `node` after one step; `weights` and `bias` are the gradients for these."""
         # This is the gradient for centred inputs. The bias then makes up for the shift that the
         # change of the weights causes at the mean input.
-        centred = weights - weighted.broadcast_outputs(node, bias) * self._centre
-        change = self._weights.compute_update(centred, rate)
-        shift = weighted.sum_per_output(node, change * self._centre) - self._bias.compute_update(
-            bias, rate
-        )
+        centred_gradient = weights - weighted.broadcast_outputs(node, bias) * self._centre
+        weight_update = self._weights.compute_update(centred_gradient, rate)
+        # The new weights are no longer multiples of a quantisation step, so `steps` is cleared.
+        bias_change = weighted.sum_per_output(
+            node, weight_update * self._centre
+        ) - self._bias.compute_update(bias, rate)
         return replace(
-            node, weights=node.weight_array - change, bias=node.bias_array + shift, steps=None
+            node,
+            weights=node.weight_array - weight_update,
+            bias=node.bias_array + bias_change,
+            steps=None,
         )
 
 
@@ -134,7 +150,7 @@ def distil_student(
     teacher_terms, student_terms = zip(*pairs, strict=True)
     moments = running.channel_moments(student, running.take_rows(teacher.inputs, slice(4 * BATCH)))
     unshared = (node for node in student.trainable if node.owner is None)  # shared weights stay
-    layers = {
+    optimisers = {
         n.output: _LayerOptimiser(n, moments[n.inputs[0]], moments[n.output]) for n in unshared
     }
     for step in range(steps):
@@ -147,9 +163,13 @@ def distil_student(
         # The rate rises linearly during the warm-up, and decays linearly to zero.
         learning_rate = rate * min((step + 1) / _WARM_UP_STEPS, 1) * (1 - step / steps)
         student = student.replace_nodes(
-            layers[node.output].apply_gradients(node, weights, bias, learning_rate)
-            for node, (weights, bias) in gradients(student, student_terms, batch).items()
-            if node.output in layers
+            optimisers[node.output].apply_gradients(
+                node, weight_gradient, bias_gradient, learning_rate
+            )
+            for node, (weight_gradient, bias_gradient) in gradients(
+                student, student_terms, batch
+            ).items()
+            if node.output in optimisers
         )
     return student
 
@@ -163,14 +183,20 @@ def gradients(
     """
     totals: dict[Node, tuple[Array, Array]] = {}
     input_count = len(network.inputs)
-    for piece in running.batches(network, batch):
+    for sub_batch in running.batches(network, batch):
         tape = running.Tape()
+        # The gradients from which backpropagation starts, by tensor number.
         seeds = running.Values()
-        values = running.forward(network, piece[:input_count], tape)
-        for part, want in zip(parts, piece[input_count:], strict=True):
-            value = part.head.value
-            seeds[value] = seeds.get(value, 0) + part.gradient(want, values[value]) / len(batch[0])
+        values = running.forward(network, sub_batch[:input_count], tape)
+        for term, teacher_answer in zip(parts, sub_batch[input_count:], strict=True):
+            tensor_number = term.head.value
+            seeds[tensor_number] = seeds.get(tensor_number, 0) + term.gradient(
+                teacher_answer, values[tensor_number]
+            ) / len(batch[0])
         for gradient in running.backward(network, values, tape, seeds):
-            weights, bias = totals.get(gradient.node, (0, 0))
-            totals[gradient.node] = weights + gradient.weights, bias + gradient.bias
+            weight_gradient, bias_gradient = totals.get(gradient.node, (0, 0))
+            totals[gradient.node] = (
+                weight_gradient + gradient.weights,
+                bias_gradient + gradient.bias,
+            )
     return totals

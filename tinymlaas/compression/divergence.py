@@ -1,7 +1,11 @@
 """Measures how far a compressed network's outputs are from the original's (the divergence).
 
 For classes it is the Kullback-Leibler divergence at temperature 2, for other outputs half the mean
-square error over the variance. Values that the evaluation judges one by one each have their own.
+square error over the variance. Values that the evaluation judges one by one each have their own
+variance.
+
+A "head" is a tensor at which two networks are compared, such as the logits before a softmax. Each
+head has one `DivergenceTerm`; `parts` is a list of these. `want` holds the original's outputs.
 """
 
 from __future__ import annotations
@@ -89,6 +93,7 @@ class DivergenceTerm:
         if self.head.kind is OutputKind.BINARY:
             noise = signs * np.sqrt(p * (1 - p))
         else:
+            # This noise has the covariance diag(p) - p pᵀ, the Fisher information of a softmax.
             noise = signs * np.sqrt(p)
             noise -= p * noise.sum(axis=-1, keepdims=True)
         return np.asarray(noise * (self._gradient_scale() / self._predictions_per_sample(x) ** 0.5))
@@ -156,8 +161,8 @@ def _build_term(
     p = DivergenceTerm(head).transform(x)
     if head.kind is OutputKind.REAL:
         return _build_real_valued_term(head, p, meaning, signal)
-    pairs = np.stack([p, 1 - p], -1) if head.kind is OutputKind.BINARY else np.sort(p)[..., -2:]
-    return DivergenceTerm(head, doubt=float(pairs.prod(axis=-1).mean()))
+    top_two = np.stack([p, 1 - p], -1) if head.kind is OutputKind.BINARY else np.sort(p)[..., -2:]
+    return DivergenceTerm(head, doubt=float(top_two.prod(axis=-1).mean()))
 
 
 def barrier_heads(network: Network) -> list[ComparedOutput]:
@@ -201,13 +206,19 @@ def to_loss(parts: Sequence[DivergenceTerm], divergence: float, measure: Measure
 
     def loss_of_term(part: DivergenceTerm) -> float:
         if part.head.kind is OutputKind.REAL:
-            squares = 2 * divergence * np.asarray(part.variance, np.float64)
-            error = float(np.max(np.sqrt(squares) / part.spread))
-            return max(error, _alarm_loss(float(squares) / part.margin)) if part.margin else error
-        lost = divergence * (_DECISIVE_SHARE if part.head.kind is OutputKind.CLASSES else 1)
+            mean_square_error = 2 * divergence * np.asarray(part.variance, np.float64)
+            error = float(np.max(np.sqrt(mean_square_error) / part.spread))
+            return (
+                max(error, _alarm_loss(float(mean_square_error) / part.margin))
+                if part.margin
+                else error
+            )
+        accuracy_lost = divergence * (
+            _DECISIVE_SHARE if part.head.kind is OutputKind.CLASSES else 1
+        )
         # An error of size σ changes classes in proportion to σ, and loses accuracy by σ².
-        changed = max((4 / np.pi * part.doubt * lost) ** 0.5, lost)
-        return min(lost if measure is Measure.ACCURACY else changed, 1.0)
+        changed_share = max((4 / np.pi * part.doubt * accuracy_lost) ** 0.5, accuracy_lost)
+        return min(accuracy_lost if measure is Measure.ACCURACY else changed_share, 1.0)
 
     classes = [part for part in parts if part.head.kind is not OutputKind.REAL]
     return max(map(loss_of_term, classes if classes and measure is Measure.ACCURACY else parts))

@@ -35,8 +35,8 @@ def is_flat(shape: Shape) -> bool:
 
 
 def _is_nonlinear(node: Node) -> bool:
-    curved = node.name not in _LINEAR or bool(node.options.get(FUSED))
-    return node.name in _NORMALISING or (traits(node.name).elementwise and curved)
+    is_curved = node.name not in _LINEAR or bool(node.options.get(FUSED))
+    return node.name in _NORMALISING or (traits(node.name).elementwise and is_curved)
 
 
 def find_ending(network: Network, position: int) -> Ending:
@@ -87,16 +87,20 @@ def copy_endings(original: Network, student: Network) -> Network:
     for position, output in enumerate(original.outputs):
         original_ending = find_ending(original, position)
         student_ending = find_ending(student, position)
-        want = original.shapes[original_ending.source]
-        have = student.shapes[student_ending.source]
-        alike = [n for n in want if n > 1] == [n for n in have if n > 1]
-        if original_ending.functions == student_ending.functions or not alike:
+        original_shape = original.shapes[original_ending.source]
+        student_shape = student.shapes[student_ending.source]
+        only_unit_axes_differ = [n for n in original_shape if n > 1] == [
+            n for n in student_shape if n > 1
+        ]
+        if original_ending.functions == student_ending.functions or not only_unit_axes_differ:
             continue
         if original_ending.source not in numbers:
             numbers[original_ending.source] = (
-                student_ending.source if want == have else offset + original_ending.source
+                student_ending.source
+                if original_shape == student_shape
+                else offset + original_ending.source
             )
-            if want != have:
+            if original_shape != student_shape:
                 nodes.append(
                     Node("RESHAPE", (student_ending.source,), (offset + original_ending.source,))
                 )

@@ -19,6 +19,7 @@ _RARE_RMS_SHARE = 0.03
 """A channel whose RMS is below this share of its peak may be far larger on other samples."""
 _FEW_PEAKS = 3.0
 """So may one whose squares add up to fewer peaks than these, as in a dense layer."""
+# Either kind is "rare", and is taken to have at least this share of the typical size.
 _MIN_FRACTION_IF_RARE = 0.3
 _MIN_FRACTION = 0.002
 """Of the typical size: no channel is taken to be smaller."""
@@ -27,6 +28,8 @@ _MIN_FRACTION = 0.002
 def equalise(network: Network, inputs: Inputs) -> Network:
     """Return an equivalent network whose channels are rescaled to similar magnitudes."""
     channel_map = channels.trace_channels(network, scaling=True)
+    # For each channel, over all tensors that have it: the sum of its mean squares, its peak, the
+    # number of these tensors, and the sum of all its squared values.
     squares, peaks, counts, totals = np.zeros((4, channel_map.count))
     for value, moments in running.channel_moments(network, inputs).items():
         np.add.at(squares, channel_map.of[value], moments.square)
@@ -39,23 +42,27 @@ def equalise(network: Network, inputs: Inputs) -> Network:
         np.maximum.at(peaks, channel_map.of[value], moments.peak)
     sizes = np.ones(channel_map.count, FLOAT)
     for group in channel_map.groups:
-        # Weights would like equal mean squares, and activations equal peaks.
+        # Weights round best with equal mean squares, and activations with equal peaks. So a
+        # channel's size is the geometric mean of its RMS and its peak.
         rms = np.sqrt(squares[group] / counts[group])
         size = np.sqrt(rms * peaks[group])
         if size.any():
             typical = size[size > 0].mean()  # channels that never fire would lower the floors
-            seldom = totals[group] / counts[group] <= _FEW_PEAKS * peaks[group] ** 2
-            rare = seldom | (rms <= _RARE_RMS_SHARE * peaks[group])
+            has_few_peaks = totals[group] / counts[group] <= _FEW_PEAKS * peaks[group] ** 2
+            is_rare = has_few_peaks | (rms <= _RARE_RMS_SHARE * peaks[group])
             sizes[group] = np.maximum(
-                size / typical, np.where(rare, _MIN_FRACTION_IF_RARE, _MIN_FRACTION)
+                size / typical, np.where(is_rare, _MIN_FRACTION_IF_RARE, _MIN_FRACTION)
             )
     nodes = []
     for node in network.trainable:
-        before, after = sizes[channel_map.of[node.inputs[0]]], sizes[channel_map.of[node.output]]
+        input_sizes, output_sizes = (
+            sizes[channel_map.of[node.inputs[0]]],
+            sizes[channel_map.of[node.output]],
+        )
         weights = (
             node.weight_array
-            * weighted.broadcast_inputs(node, before)
-            / weighted.broadcast_outputs(node, after)
+            * weighted.broadcast_inputs(node, input_sizes)
+            / weighted.broadcast_outputs(node, output_sizes)
         )
-        nodes.append(replace(node, weights=weights, bias=node.bias_array / after))
+        nodes.append(replace(node, weights=weights, bias=node.bias_array / output_sizes))
     return network.replace_nodes(nodes)

@@ -1,7 +1,8 @@
 """Chooses the layers that stay in float, because int8 alone would already lose too much.
 
 The usual case is a model's own scaler: raw features of very different sizes cannot share one int8
-scale. The other layers are then compressed as in any model.
+scale. The other layers are then compressed as in any model. A network's "stem" is its nodes before
+the first weights.
 """
 
 from __future__ import annotations

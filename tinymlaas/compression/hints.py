@@ -1,7 +1,7 @@
 """Adds distillation targets at each pixel for networks that end in a global average pool.
 
-The layer after a global average can be applied before it. That gives an answer for each place, and
-so far more to learn from each sample.
+The layer after a global average can be applied before it. That gives an answer for each pixel, and
+so far more to learn from each sample. Such an extra target is a "hint".
 """
 
 from __future__ import annotations
@@ -90,10 +90,11 @@ def _layer_after_global_pool(network: Network, value: int) -> tuple[Node, int] |
     average = writer(layer.inputs[0])
     if average is None or average.name not in ("AVERAGE_POOL_2D", "MEAN"):
         return None
+    # A pool is global if it leaves one value for each channel. The layer must read just these.
     sizes = {
         network.element_count(average.output),
         network.depth(average.output),
         layer.weight_array[0].size,
     }
-    alike = sizes == {network.depth(average.inputs[0])}
-    return (layer, average.inputs[0]) if alike else None
+    is_global_pool = sizes == {network.depth(average.inputs[0])}
+    return (layer, average.inputs[0]) if is_global_pool else None

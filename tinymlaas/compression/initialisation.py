@@ -46,24 +46,26 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
     writers = {node.output: node for node in network.nodes}
     targets = {}
     for head, answers in zip(network.heads, want, strict=True):
-        last = writers.get(head.value)
-        moved = False
-        while last is not None and last.name in ("RESHAPE", "TRANSPOSE"):
-            moved |= last.name == "TRANSPOSE"
-            last = writers.get(last.inputs[0])
-        if last is not None and head.kind is OutputKind.REAL:
+        last_layer = writers.get(head.value)
+        is_transposed = False
+        while last_layer is not None and last_layer.name in ("RESHAPE", "TRANSPOSE"):
+            is_transposed |= last_layer.name == "TRANSPOSE"
+            last_layer = writers.get(last_layer.inputs[0])
+        if last_layer is not None and head.kind is OutputKind.REAL:
             # After a transposition the channels lie elsewhere, so all get the same statistics.
-            rows = answers.reshape(-1, 1 if moved else network.depth(last.output))
-            targets[last.output] = rows.mean(axis=0), rows.std(axis=0)
+            rows = answers.reshape(-1, 1 if is_transposed else network.depth(last_layer.output))
+            targets[last_layer.output] = rows.mean(axis=0), rows.std(axis=0)
     activations = running.initial_values(network, inputs)
     nodes = []
     for node in network.nodes:
         node_inputs = [activations[value] for value in node.inputs]
-        new = node
+        rescaled_node = node
         if node.weights is not None and node.owner is None:
-            new = _rescale(network, node, node_inputs, *targets.get(node.output, (0.0, 1.0)))
-            nodes.append(new)
-        activations |= running.run_node(network, new, node_inputs)
+            rescaled_node = _rescale(
+                network, node, node_inputs, *targets.get(node.output, (0.0, 1.0))
+            )
+            nodes.append(rescaled_node)
+        activations |= running.run_node(network, rescaled_node, node_inputs)
     return network.replace_nodes(nodes)
 
 

@@ -1,7 +1,8 @@
 """Varies the samples of a signal, and has the teacher label them once for all students.
 
 A student that starts from nothing needs far more variety than a pruned network, and running the
-teacher takes longer than a student's step of training.
+teacher takes longer than a student's step of training. To "vary" a sample is to augment it. A
+varied sample's origin, or source, is the row of the training sample that it was made from.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from tinymlaas.graph import FLOAT, float_run
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.network_inputs import RawSignals
 
-MAX_POOL_BYTES = 3 << 27
+MAX_POOL_BYTES = 3 << 27  # 384 MiB
 _MIN_POOL_SAMPLES = 512
 _CHUNK_SAMPLES = 2048
 _CHUNK_BYTES = 1 << 24
@@ -149,12 +150,13 @@ def _make_variation(
 ) -> Callable[[Array, Array, int, np.random.Generator], tuple[Array, Array]]:
     """Return a function that draws varied samples, each with the origin of its main part."""
     shape = teacher.inputs[0].shape[1:]
-    safe = teacher.variation
+    safe_augmentation = teacher.variation
     along_time = prod(layout.shape) == prod(shape)
-    view = layout.shape if along_time else shape
-    shifts = safe.shifts[0]
-    mirrors = safe.mirrors[0]
+    sample_shape = layout.shape if along_time else shape
+    shifts = safe_augmentation.shifts[0]
+    mirrors = safe_augmentation.mirrors[0]
     if along_time:
+        # In `layout.shape`, time is axis 2 once the samples' axis is counted.
         shifts = (2,) if layout.shifts else ()
         mirrors = ()
     augmentation = Augmentation((shifts, ()), (mirrors, ()))
@@ -162,7 +164,7 @@ def _make_variation(
     def vary(
         x: Array, origins: Array, count: int, generator: np.random.Generator
     ) -> tuple[Array, Array]:
-        samples_and_origins = [x.reshape(-1, *view), origins]
+        samples_and_origins = [x.reshape(-1, *sample_shape), origins]
         only_shifted = count // _ONLY_SHIFTED_ONE_IN
         varied, sources = augmentation.augment(samples_and_origins, count, generator)
         if along_time:

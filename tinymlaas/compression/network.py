@@ -1,6 +1,8 @@
 """Represents a float model for compression, so that its weights and channel counts can change.
 
-Values are numbered. An array for a value has one more axis than its shape: the samples, first.
+Tensors are numbered, and throughout this package a "value" is such a number. An array for a value
+has one more axis than its shape: the samples, first. A "head" is a tensor at which a compressed
+network is compared with the original.
 """
 
 from __future__ import annotations
@@ -282,12 +284,12 @@ def _weights_key(operator: Operator) -> _Content | None:
 
 def _trainable_node(operator: Operator) -> Node:
     """Convert an operator with trainable weights to a `Node`, without its inputs and outputs."""
-    place = WEIGHTED[operator.name]
+    input_positions = WEIGHTED[operator.name]
     weights = operator.inputs[1]
-    result = operator.outputs[0]
-    bias_inputs = operator.inputs[place.bias :]
+    output = operator.outputs[0]
+    bias_inputs = operator.inputs[input_positions.bias :]
     bias = np.asarray(
-        bias_inputs[0].data if bias_inputs else np.zeros(result.shape[-1]), FLOAT
+        bias_inputs[0].data if bias_inputs else np.zeros(output.shape[-1]), FLOAT
     ).ravel()
     return Node(
         name=operator.name,
@@ -298,7 +300,7 @@ def _trainable_node(operator: Operator) -> Node:
         weights=weights.data,
         bias=bias,
         groups=operator.inputs[0].shape[3] // weights.shape[3] if operator.name == CONV else 1,
-        size=result.shape[1:3] if operator.name == TRANSPOSED else (),
+        size=output.shape[1:3] if operator.name == TRANSPOSED else (),
     )
 
 
@@ -310,22 +312,25 @@ def _find_compared_output(
     That is the logits before a final softmax, sigmoid or arg-max, looking through reshapes. Without
     one it is the output itself.
     """
-    several = prod(tensors[value].shape) > 1
-    head = ComparedOutput(value, OutputKind.CLASSES if classifier and several else OutputKind.REAL)
+    has_several_elements = prod(tensors[value].shape) > 1
+    head = ComparedOutput(
+        value, OutputKind.CLASSES if classifier and has_several_elements else OutputKind.REAL
+    )
     while (node := writers.get(value)) is not None:
         value = node.inputs[0]
         if node.name in ("SOFTMAX", "LOG_SOFTMAX"):
             return ComparedOutput(value, OutputKind.CLASSES, node.options.get("beta", 1.0))
-        if node.name == "LOGISTIC" and (head.kind is OutputKind.CLASSES or not several):
+        if node.name == "LOGISTIC" and (
+            head.kind is OutputKind.CLASSES or not has_several_elements
+        ):
             return ComparedOutput(value, OutputKind.BINARY)
         if node.name == "ARG_MAX" and _is_channel_axis(tensors[value], tensors[node.inputs[1]]):
             head = ComparedOutput(value, OutputKind.CLASSES)
         elif node.name != "RESHAPE":
             break
         elif head.kind is OutputKind.CLASSES and tensors[head.value].shape[-1] == 1:
-            head = ComparedOutput(
-                value, OutputKind.CLASSES
-            )  # logits of (1, classes, 1, 1), as ONNX has them
+            # ONNX has logits of shape (1, classes, 1, 1), so look before that reshape.
+            head = ComparedOutput(value, OutputKind.CLASSES)
     return head
 
 

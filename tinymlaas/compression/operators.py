@@ -3,6 +3,9 @@
 An element-wise operator needs no entry here: its record in `graph.operators` is enough, and its
 slope is then taken numerically. Any other operator that is not here is run by LiteRT, and has no
 gradient.
+
+A rule returns an operator's result and its backward function, whose argument `d` is the gradient of
+the result. Axis 0 of every array counts the samples, so an operator's own axes are shifted by one.
 """
 
 from __future__ import annotations
@@ -34,17 +37,20 @@ def activation_bounds(node: Node) -> tuple[float, float] | None:
 
 def apply_activation(node: Node, result: Array) -> Array:
     """Apply the node's clamping activation (such as ReLU) to `result` in place, and return it."""
-    if (ends := activation_bounds(node)) is not None:
-        np.clip(result, *ends, out=result)
+    if (bounds := activation_bounds(node)) is not None:
+        np.clip(result, *bounds, out=result)
     return result
 
 
 def backprop_activation(node: Node, result: Array, gradient: Array) -> Array:
     """Backpropagate the `gradient` through the node's clamping activation."""
-    if (ends := activation_bounds(node)) is None:
+    if (bounds := activation_bounds(node)) is None:
         return gradient
-    free = result > ends[0]
-    return np.asarray(gradient * (free if ends[1] == np.inf else free & (result < ends[1])))
+    above_lower_bound = result > bounds[0]
+    return np.asarray(
+        gradient
+        * (above_lower_bound if bounds[1] == np.inf else above_lower_bound & (result < bounds[1]))
+    )
 
 
 def softmax(logits: Array) -> Array:
@@ -161,9 +167,9 @@ def _pool(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array,
     images = inputs[0].reshape(-1, *inputs[0].shape[-3:])
     kernel = node.options["filter_height"], node.options["filter_width"]
     window = KernelWindow.of(node.options, kernel, images)
-    largest = node.name == "MAX_POOL_2D"
-    view = window.patches(images, -np.inf if largest else 0.0)
-    if largest:
+    is_max_pool = node.name == "MAX_POOL_2D"
+    view = window.patches(images, -np.inf if is_max_pool else 0.0)
+    if is_max_pool:
         result = view.max(axis=(3, 4), keepdims=True)
     else:
         counts = window.patches(np.ones_like(images[:1, :, :, :1])).sum(axis=(3, 4), keepdims=True)
@@ -171,7 +177,9 @@ def _pool(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array,
 
     def back(d: Array) -> tuple[Array]:
         d = d.reshape(result.shape)
-        return (window.sum_patch_grads(images, d * (view == result) if largest else d / counts),)
+        return (
+            window.sum_patch_grads(images, d * (view == result) if is_max_pool else d / counts),
+        )
 
     return result, back
 

@@ -32,8 +32,12 @@ class Optimiser:
         self._step = 0
         self._mean = np.zeros(shape, FLOAT).reshape(shape[0], -1)
         self._square = np.zeros_like(self._mean)
-        sides = [axis for axis in (0, 1) if turned and 1 < self._mean.shape[axis] <= MAX_AXIS_SIZE]
-        self._covariances = {axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in sides}
+        rotated_axes = [
+            axis for axis in (0, 1) if turned and 1 < self._mean.shape[axis] <= MAX_AXIS_SIZE
+        ]
+        self._covariances = {
+            axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in rotated_axes
+        }
         self._bases: dict[int, Array] = {}
 
     def compute_update(self, gradient: Array, rate: float) -> Array:
@@ -52,18 +56,22 @@ class Optimiser:
         rms = np.sqrt(self._square / (1 - _SQUARE_DECAY**self._step))
         # This is Adam's epsilon, relative to the typical size of the gradient.
         rms += 1e-3 * rms.mean() + 1e-12
+        # Adam's step is taken in the eigenbasis, clipped against outliers, and rotated back.
         direction = self._to_eigenbasis(
             (self._to_eigenbasis(self._mean) / rms).clip(-2, 2), back=True
         )
+        # The divisor is Adam's bias correction of the first moment.
         return direction.reshape(self._shape) * self._unit * (rate / (1 - _MEAN_DECAY**self._step))
 
     def _update_eigenbasis(self, axis: int, covariance: Array) -> None:
         """Recompute the optimiser's eigenbasis, and carry Adam's second moments over to it."""
-        new = np.linalg.eigh(covariance.astype(np.float64))[1].astype(FLOAT)
+        new_basis = np.linalg.eigh(covariance.astype(np.float64))[1].astype(FLOAT)
         if axis in self._bases:
-            shares = (self._bases[axis].T @ new) ** 2
-            self._square = self._square @ shares if axis else shares.T @ self._square
-        self._bases[axis] = new
+            squared_overlaps = (self._bases[axis].T @ new_basis) ** 2
+            self._square = (
+                self._square @ squared_overlaps if axis else squared_overlaps.T @ self._square
+            )
+        self._bases[axis] = new_basis
 
     def _to_eigenbasis(self, x: Array, *, back: bool = False) -> Array:
         for axis, basis in self._bases.items():

@@ -25,6 +25,7 @@ from tinymlaas.quantise.scales import quantise_graph
 # Bounds on the number of samples to fit with. As many other samples judge the result.
 _MIN_FIT_SAMPLES = 16
 _MAX_SAMPLES = 64
+# The compute budget that decides the number within these bounds; see `running.sample_budget`.
 _WORK = 1.5e9
 # A model is left as it is if its RMS error is at most this share of each output's standard
 # deviation.
@@ -65,27 +66,33 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
         zip(a.outputs, b.outputs, strict=True) for a, b in zip(nodes, graph.operators, strict=True)
     )
     tensor_by_value = dict(chain.from_iterable(output_pairs))
-    old = graph.subgraph([tensor_by_value[head_value] for head_value in heads])
+    old_graph = graph.subgraph([tensor_by_value[head_value] for head_value in heads])
     try:
-        want = _stack_samples(float_run.run_samples(old, held_out_samples))
-        before = _errors(old, ranges, held_out_samples, want)
-        if (before.mean(axis=1) <= [_NEGLIGIBLE_ERROR**2 * x.var() for x in want]).all():
+        float_outputs = _stack_samples(float_run.run_samples(old_graph, held_out_samples))
+        errors_before = _errors(old_graph, ranges, held_out_samples, float_outputs)
+        if (
+            errors_before.mean(axis=1) <= [_NEGLIGIBLE_ERROR**2 * x.var() for x in float_outputs]
+        ).all():
             return None
         with np.errstate(all="raise", under="ignore"):
             inputs = _stack_samples(fitting)
             improved_graph, tensors = to_graph(_correct_biases(equalise(network, inputs), inputs))
-        new = improved_graph.subgraph([tensors[head_value] for head_value in heads])
+        new_graph = improved_graph.subgraph([tensors[head_value] for head_value in heads])
         # A channel that was enlarged may be cut off on new samples, or widen its tensor's range.
-        unseen = (
-            _errors(x, _calibrate_ranges(x, fitting, want), held_out_samples, want)
-            for x in (old, new)
+        errors_with_fitted_ranges = (
+            _errors(
+                x, _calibrate_ranges(x, fitting, float_outputs), held_out_samples, float_outputs
+            )
+            for x in (old_graph, new_graph)
         )
-        if not _is_better(*unseen):
+        if not _is_better(*errors_with_fitted_ranges):
             return None
         ranges = float_run.find_ranges(improved_graph, samples)
         return (
             (improved_graph, ranges)
-            if _is_better(before, _errors(new, ranges, held_out_samples, want))
+            if _is_better(
+                errors_before, _errors(new_graph, ranges, held_out_samples, float_outputs)
+            )
             else None
         )
     except (UnsupportedModel, FloatingPointError):
@@ -103,10 +110,12 @@ def _correct_biases(network: Network, inputs: Inputs) -> Network:
     for node in network.trainable:
         largest = np.abs(weighted.weights_as_matrix(node)).max(axis=2).ravel()
         steps = weighted.broadcast_outputs(node, np.where(largest, largest, 1) / 127)
-        lost = node.weight_array - np.rint(node.weight_array / steps) * steps
+        rounding_errors = node.weight_array - np.rint(node.weight_array / steps) * steps
         mean = moments[node.inputs[0]].mean
         if not node.weight_array.shape[-1] % len(mean):
-            shift = weighted.sum_per_output(node, lost * weighted.broadcast_inputs(node, mean))
+            shift = weighted.sum_per_output(
+                node, rounding_errors * weighted.broadcast_inputs(node, mean)
+            )
             nodes.append(replace(node, bias=node.bias_array + shift))
     return network.replace_nodes(nodes)
 

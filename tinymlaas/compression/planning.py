@@ -2,6 +2,9 @@
 
 RAM and time can only be saved by pruning, so they are met first. Then flash is saved by whichever
 costs less divergence: fewer channels, or fewer bits.
+
+A group is a set of channels that occur in the same tensors; see `channels`. The divergence is the
+distance of the outputs from the original's. A "path" is a sequence of ever smaller widths.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ Widths = tuple[int, ...]
 """For each group, the number of channels that stay."""
 _SHARE_AFTER_DISTILLATION = 0.25
 """The share of the divergence from pruning that is expected to remain after distillation."""
+# The coarseness of rounding that size estimates assume for packed weights; see `rounding`.
 _TYPICAL_LEVEL = 0.4
 # After pruning for RAM, this many groups are tried with some of their channels restored.
 _MAX_RESTORED_GROUPS = 8
@@ -74,6 +78,7 @@ class Planner:
         self._estimate = estimate
         self._preferred = preferred
         self._size_cache: dict[tuple[Widths, str], tuple[ModuleCosts, float]] = {}
+        # The widths of the unpruned network.
         self.whole: Widths = tuple(len(group) for group in channel_map.groups)
         layers = network.trainable
         # Both are (layers, groups): the share of a layer's input, or of its output, that one
@@ -83,6 +88,7 @@ class Planner:
         self._writes = self._tensor_share_per_channel([node.output for node in layers])
         self._weights = np.array([node.weight_array.size for node in layers], float)
         self._outputs = np.array([len(node.bias_array) for node in layers], float)
+        # The pixels at which each layer applies its weights: weights × positions is its MACs.
         self._positions = np.array([network.channel_size(node.output) for node in layers], float)
 
     def kept_masks(self, widths: Widths) -> dict[int, Array]:
@@ -113,9 +119,11 @@ class Planner:
 
     def _layer_counts(self, widths: Widths) -> tuple[Array, Array]:
         """Return each layer's numbers of weights and of output channels."""
-        gone = np.subtract(self.whole, widths)
-        left = 1 - self._writes @ gone
-        return self._weights * left * (1 - self._reads @ gone), self._outputs * left
+        removed_channels = np.subtract(self.whole, widths)
+        output_share_left = 1 - self._writes @ removed_channels
+        return self._weights * output_share_left * (
+            1 - self._reads @ removed_channels
+        ), self._outputs * output_share_left
 
     def _cost(self, group: int, width: int) -> float:
         """Return the divergence that is expected, after distillation, from pruning one group."""
@@ -132,6 +140,7 @@ class Planner:
         Multiples of four are favoured, since kernels are fastest with them.
         """
         count = self.whole[group]
+        # A large group has at most 32 steps, each a multiple of 4. Small groups have finer steps.
         step = 4 * -(-count // 128) if count >= 16 else 2 if count >= 8 else 1
         finer = {*range(step, max_width, step), *range(4, min(max_width, 4 * step), 4)}
         return sorted({max_width, *finer}, reverse=True)
@@ -146,10 +155,12 @@ class Planner:
             current_size = size(self._layer_counts(widths)[0])
             cuts = []
             for group, width in enumerate(widths):
-                for less in self._widths_for(group, width)[1:2]:
-                    cut = _replace_group_width(widths, group, less)
+                for next_width in self._widths_for(group, width)[1:2]:
+                    cut = _replace_group_width(widths, group, next_width)
                     saved = max(current_size - size(self._layer_counts(cut)[0]), 1e-12)
-                    cuts.append(((self._cost(group, less) - self._cost(group, width)) / saved, cut))
+                    cuts.append(
+                        ((self._cost(group, next_width) - self._cost(group, width)) / saved, cut)
+                    )
             if not cuts:
                 return
             widths = min(cuts)[1]
@@ -187,11 +198,13 @@ class Planner:
         first = next(path)
         if need(self._estimate_sizes(first, options)[0]) <= limit:
             return first
-        every = [first, *path]
-        least = need(self._estimate_sizes(every[-1], options)[0])
-        aim = limit if least <= limit else least * _UNREACHABLE_LIMIT_SLACK
-        return every[
-            bisect_left(every, True, key=lambda w: need(self._estimate_sizes(w, options)[0]) <= aim)
+        all_widths = [first, *path]
+        min_need = need(self._estimate_sizes(all_widths[-1], options)[0])
+        aim = limit if min_need <= limit else min_need * _UNREACHABLE_LIMIT_SLACK
+        return all_widths[
+            bisect_left(
+                all_widths, True, key=lambda w: need(self._estimate_sizes(w, options)[0]) <= aim
+            )
         ]
 
     def _prune_to_fit_ram(self, limit: int, options: Options, start: Widths) -> Widths:
@@ -206,8 +219,8 @@ class Planner:
 
         sizes = np.zeros(len(start))
         for value, numbers in self._channels.of.items():
-            inside = np.isin([group[0] for group in self._channels.groups], numbers)
-            sizes = np.maximum(sizes, self._network.element_count(value) * inside)
+            has_group = np.isin([group[0] for group in self._channels.groups], numbers)
+            sizes = np.maximum(sizes, self._network.element_count(value) * has_group)
         paths = (
             self._capped_path(start, group_sizes) for group_sizes in (sizes, np.ones(len(start)))
         )
@@ -221,9 +234,11 @@ class Planner:
             wider = [
                 width for width in self._widths_for(group, start[group]) if width > widths[group]
             ]
-            tried = [_replace_group_width(widths, group, width) for width in wider]
-            if tried and self._ram(tried[-1], options) <= aim:
-                widths = tried[bisect_left(tried, True, key=lambda w: self._ram(w, options) <= aim)]
+            wider_candidates = [_replace_group_width(widths, group, width) for width in wider]
+            if wider_candidates and self._ram(wider_candidates[-1], options) <= aim:
+                widths = wider_candidates[
+                    bisect_left(wider_candidates, True, key=lambda w: self._ram(w, options) <= aim)
+                ]
         return widths
 
     def _ram(self, widths: Widths, options: Options) -> int:
@@ -292,13 +307,17 @@ class Planner:
         come closest.
         """
         excess = [(not plan.sizes.possible, max(plan.sizes.flash, limit)) for plan in plans]
-        least = min(excess)
-        near = [
-            plan for plan, plan_excess in zip(plans, excess, strict=True) if plan_excess == least
+        min_excess = min(excess)
+        closest_plans = [
+            plan
+            for plan, plan_excess in zip(plans, excess, strict=True)
+            if plan_excess == min_excess
         ]
-        products = (float(self._layer_counts(plan.widths)[0] @ self._positions) for plan in near)
-        return near[
-            self._preferred([(p.divergence, n) for p, n in zip(near, products, strict=True)])
+        macs = (
+            float(self._layer_counts(plan.widths)[0] @ self._positions) for plan in closest_plans
+        )
+        return closest_plans[
+            self._preferred([(p.divergence, n) for p, n in zip(closest_plans, macs, strict=True)])
         ]
 
     def forecast(self, plan: CompressionPlan, limit: int) -> CompressionPlan:

@@ -17,6 +17,7 @@ from tinymlaas.compression.network import DEPTHWISE, Inputs, Network
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 
+# This share of the mean variance is added to a covariance's diagonal, so that it can be inverted.
 _RIDGE = 1e-3
 # In groups well above this size, several channels are removed at a time.
 _ONE_BY_ONE_CHANNELS = 256
@@ -55,6 +56,7 @@ class _PruningErrorTracker:
         self._full = covariance.ndim == 2
         self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
         self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
+        # `_weight` is the Fisher information F, and `_left` marks the group's unpruned columns.
         self._weight = statistics.source[key].copy()
         self._left = places >= 0
 
@@ -72,23 +74,30 @@ class _PruningErrorTracker:
         columns = np.flatnonzero(np.isin(self._places, places))
         self._left[columns] = False
         if self._full:
+            # With T = `transfer` and c the pruned columns, the precision becomes its Schur
+            # complement, and F becomes F - Tᵀ F[c] - F[c]ᵀ T + Tᵀ F[c, c] T. `half_update` lets one
+            # matrix product compute those three terms.
             block = np.ix_(columns, columns)
-            moved = np.linalg.solve(self._precision[block], self._precision[columns])
-            half = self._weight[columns] - self._weight[block] @ moved / 2
-            self._weight -= np.concatenate([moved, half]).T @ np.concatenate([half, moved])
-            self._precision -= self._precision[:, columns] @ moved
+            transfer = np.linalg.solve(self._precision[block], self._precision[columns])
+            half_update = self._weight[columns] - self._weight[block] @ transfer / 2
+            self._weight -= np.concatenate([transfer, half_update]).T @ np.concatenate(
+                [half_update, transfer]
+            )
+            self._precision -= self._precision[:, columns] @ transfer
 
     def make_predictor(self, places: Array) -> _ChannelPredictor:
         """Return a function that replaces the pruned channels of the layer's input
         by predictions.
         """
-        gone = np.isin(self._places, places)
-        mixing = np.diag(~gone) if self._full else ~gone
+        is_pruned = np.isin(self._places, places)
+        mixing = np.diag(~is_pruned) if self._full else ~is_pruned
         if self._full:
             mixing = mixing.astype(FLOAT)
-            among = np.ix_(~gone, ~gone)
-            towards = np.ix_(~gone, gone)
-            mixing[towards] = np.linalg.solve(self._covariance[among], self._covariance[towards])
+            kept_by_kept = np.ix_(~is_pruned, ~is_pruned)
+            kept_by_pruned = np.ix_(~is_pruned, is_pruned)
+            mixing[kept_by_pruned] = np.linalg.solve(
+                self._covariance[kept_by_kept], self._covariance[kept_by_pruned]
+            )
         return _ChannelPredictor(self._mean, mixing)
 
 
@@ -120,12 +129,12 @@ def rank_channels(
     statistics = curvature.measure_curvature(network, parts, inputs, periods)
     rankings = []
     for group in channels.groups:
-        place = np.full(channels.count, -1)
-        place[group] = np.arange(len(group))
+        index_in_group = np.full(channels.count, -1)
+        index_in_group[group] = np.arange(len(group))
         readers = [
-            _PruningErrorTracker(key, place[columns[key]], statistics)
+            _PruningErrorTracker(key, index_in_group[columns[key]], statistics)
             for key in statistics.source
-            if (place[columns[key]] >= 0).any()
+            if (index_in_group[columns[key]] >= 0).any()
         ]
         order, curve = _greedy_order(readers, len(group))
         counts = sorted({int(share * len(group)) for share in _MEASURED_SHARES} - {0})
@@ -156,12 +165,14 @@ def _greedy_order(readers: Sequence[_PruningErrorTracker], count: int) -> tuple[
     """Order a group's channels greedily by pruning cost; also return the cumulative costs."""
     order = list[int]()
     costs = [0.0]
-    at_once = max(count * count // _ONE_BY_ONE_CHANNELS**2, 1)
-    at_once = min(at_once, max(count // 16, 1))
+    removed_per_round = max(count * count // _ONE_BY_ONE_CHANNELS**2, 1)
+    removed_per_round = min(removed_per_round, max(count // 16, 1))
     while len(order) < count - 1:
         channel_costs = sum((reader.pruning_costs(count) for reader in readers), np.zeros(count))
         channel_costs[order] = np.inf
-        cheapest = np.argsort(channel_costs, kind="stable")[: min(at_once, count - 1 - len(order))]
+        cheapest = np.argsort(channel_costs, kind="stable")[
+            : min(removed_per_round, count - 1 - len(order))
+        ]
         for reader in readers:
             reader.remove_channels(cheapest)
         order += cheapest.tolist()

@@ -50,6 +50,7 @@ def _repeat_counts(classes: Array, total: int) -> Array:
     """Return how often to repeat each sample so that rare classes get a fair share of `total`."""
     _, inverse, counts = np.unique(classes, return_inverse=True, return_counts=True)
     min_share = _MIN_CLASS_SHARE / len(counts)
+    # A class is rare if it has at most half of the minimum share.
     rare = (2 * counts <= min_share * len(classes)) & (len(classes) >= _MIN_PER_CLASS * len(counts))
     repeats = np.minimum(min_share * total // counts, _MAX_REPEATS).astype(int)
     return np.where(rare, repeats, 1)[inverse]

@@ -11,6 +11,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 _PAIR = ("QuantizeLinear", "DequantizeLinear")
+# The operators after which a quantiser may have folded a ReLU into the result's range.
 _FUSING = ("Add", "BatchNormalization", "Conv", "Gemm", "MatMul")
 
 
@@ -32,15 +33,15 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
     now_float: set[str] = set()
 
     def remove_pair(node: onnx.NodeProto, nodes: Builder) -> bool:
-        paired = node.op_type in _PAIR and all(
+        is_removable = node.op_type in _PAIR and all(
             input_name in constants for input_name in node.input[1:] if input_name
         )
-        if not paired and any(marker in node.op_type for marker in ("Linear", "Integer")):
+        if not is_removable and any(marker in node.op_type for marker in ("Linear", "Integer")):
             raise UnsupportedModel(
                 f"{name}: cannot be compressed, as it has {node.op_type}; give the float model "
                 "that it was made from, or one in the QDQ format"
             )
-        if not paired:
+        if not is_removable:
             return False
         source = node.input[0]
         scale = constants[node.input[1]]
@@ -50,8 +51,10 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
             graph.initializer.append(numpy_helper.from_array(real, node.output[0]))
             return True
         # Quantisers leave a ReLU out where the result's range does its work.
-        cuts = writers.get(source) in _FUSING and (zero == np.iinfo(zero.dtype).min).all()
-        nodes.append(helper.make_node("Relu" if cuts else "Identity", [source], node.output))
+        implies_relu = writers.get(source) in _FUSING and (zero == np.iinfo(zero.dtype).min).all()
+        nodes.append(
+            helper.make_node("Relu" if implies_relu else "Identity", [source], node.output)
+        )
         now_float.update((source, node.output[0]))
         return True
 

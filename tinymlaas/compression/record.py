@@ -11,6 +11,7 @@ from tinymlaas.compression.network import Network, Node
 from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.graph.operators import WEIGHTED, traits
 
+# Reasons for `LayerChange.whole`, which says why a layer has kept all its channels.
 _OTHER = "it is of a kind that is not compressed"
 _COMPUTED = "its weights are computed"
 
@@ -59,8 +60,11 @@ def describe_layer_changes(
 def _reportable_node_groups(network: Network) -> list[list[Node]]:
     """Return the nodes worth reporting, grouped by the operator of the file that they come from."""
     # Operators that only move data are no layers to a user; an unrolled loop has hundreds.
-    left = {node for node in network.nodes if _is_unprunable_operator(network, node)}
-    reportable_nodes = {*network.trainable, *(node for node in left if not traits(node.name).moves)}
+    unprunable_nodes = {node for node in network.nodes if _is_unprunable_operator(network, node)}
+    reportable_nodes = {
+        *network.trainable,
+        *(node for node in unprunable_nodes if not traits(node.name).moves),
+    }
     return _group_by_source_operator(node for node in network.nodes if node in reportable_nodes)
 
 
@@ -110,7 +114,7 @@ def _is_unprunable_operator(network: Network, node: Node) -> bool:
 
 def unpruned_operator_notes(network: Network) -> tuple[str, ...]:
     """Return a note for the user that lists the operators which compression could not prune."""
-    left = (node for node in network.nodes if _is_unprunable_operator(network, node))
-    counts = Counter(map(_layer_type, _group_by_source_operator(left)))
+    unprunable_nodes = (node for node in network.nodes if _is_unprunable_operator(network, node))
+    counts = Counter(map(_layer_type, _group_by_source_operator(unprunable_nodes)))
     kinds = ", ".join(f"{count} {name}" for name, count in counts.items())
     return (f"these layers and their input channels were not pruned: {kinds}",) if counts else ()

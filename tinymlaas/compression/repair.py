@@ -62,20 +62,23 @@ def refit_weights(
     nodes = []
     for old, node in zip(original.nodes, changed.nodes, strict=True):
         original_values |= _pre_activation_outputs(original, old, original_values)
-        new = node
+        refitted_node = node
         if node.weights is not None:
             mask = keep_masks[node.output] if keep_masks else slice(None)
-            want = original_values[node.output][..., mask]
+            target_sums = original_values[node.output][..., mask]
             addend = _find_residual_addend(original, old)
-            if (
-                addend in changed_values
-            ):  # the sum is what counts, so this layer makes up for the other
-                want = want + original_values[addend][..., mask] - changed_values[addend]
+            # In a residual sum, this layer also makes up for the error of the other addend.
+            if addend in changed_values:
+                target_sums = (
+                    target_sums + original_values[addend][..., mask] - changed_values[addend]
+                )
             rounding = (rounders or {}).get(node.output if node.owner is None else node.owner)
-            new = _refit_layer(node, changed_values[node.inputs[0]], want, rounding)
-            nodes.append(new)
+            refitted_node = _refit_layer(
+                node, changed_values[node.inputs[0]], target_sums, rounding
+            )
+            nodes.append(refitted_node)
             operators.apply_activation(old, original_values[node.output])
-        changed_values |= _run_node(changed, new, changed_values)
+        changed_values |= _run_node(changed, refitted_node, changed_values)
         for value in set(node.inputs):
             if last_reader[value] == node.output:
                 del original_values[value], changed_values[value]
@@ -121,8 +124,10 @@ def _find_residual_addend(network: Network, node: Node) -> int:
         return -1
     # The ADD has two inputs, so subtracting the number of one leaves the number of the other.
     other = sum(readers[0].inputs) - node.output
-    alike = network.shapes[other] == network.shapes[node.output] and other not in network.constants
-    return other if alike and other != node.output else -1
+    is_same_shape_activation = (
+        network.shapes[other] == network.shapes[node.output] and other not in network.constants
+    )
+    return other if is_same_shape_activation and other != node.output else -1
 
 
 def _run_node(network: Network, node: Node, values: running.Values) -> running.Values:
@@ -157,42 +162,48 @@ def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Round
     view = weighted.input_patches(node, x)
     weights = weighted.weights_as_matrix(node).copy()
     groups, _, columns = weights.shape
-    places = int(np.prod(view.shape[:3]))
-    enough = min(max(_ROWS_PER_COLUMN * columns, _MIN_ROWS), _MAX_ROWS)
-    count = min(places, enough, max(_MAX_ELEMENTS // (groups * columns), 64))
-    sampled_places = np.sort(np.random.default_rng(0).choice(places, count, replace=False))
-    patches = view[np.unravel_index(sampled_places, view.shape[:3])]
-    targets = want.reshape(places, -1)[sampled_places]
+    position_count = int(np.prod(view.shape[:3]))
+    target_row_count = min(max(_ROWS_PER_COLUMN * columns, _MIN_ROWS), _MAX_ROWS)
+    row_count = min(position_count, target_row_count, max(_MAX_ELEMENTS // (groups * columns), 64))
+    sampled_positions = np.sort(
+        np.random.default_rng(0).choice(position_count, row_count, replace=False)
+    )
+    patches = view[np.unravel_index(sampled_positions, view.shape[:3])]
+    targets = want.reshape(position_count, -1)[sampled_positions]
     # Both as (groups, rows, columns).
-    patches = patches.reshape(count, -1, groups, patches.shape[-1] // groups).transpose(2, 0, 1, 3)
-    patches = np.ascontiguousarray(patches).reshape(groups, count, columns)
-    targets = targets.reshape(count, groups, -1).swapaxes(0, 1)
-    share = np.full((1, count), 1 / count, FLOAT)
-    input_mean = share @ patches
-    target_mean = share @ targets
+    patches = patches.reshape(row_count, -1, groups, patches.shape[-1] // groups).transpose(
+        2, 0, 1, 3
+    )
+    patches = np.ascontiguousarray(patches).reshape(groups, row_count, columns)
+    targets = targets.reshape(row_count, groups, -1).swapaxes(0, 1)
+    row_weights = np.full((1, row_count), 1 / row_count, FLOAT)
+    input_mean = row_weights @ patches
+    target_mean = row_weights @ targets
     patches -= input_mean
     residual = targets - target_mean - patches @ weights.swapaxes(1, 2)
     for block in np.array_split(np.arange(columns), -(-columns // _BLOCK_COLUMNS)):
-        part = slice(block[0], block[-1] + 1)
-        block_inputs = patches[:, :, part]
+        column_slice = slice(block[0], block[-1] + 1)
+        block_inputs = patches[:, :, column_slice]
         covariance = np.stack(
             [group_inputs.T @ group_inputs for group_inputs in block_inputs]
         ).astype(np.float64)
-        ridge = max(_RIDGE, _RIDGE_IF_FEW_ROWS * columns / count)
+        ridge = max(_RIDGE, _RIDGE_IF_FEW_ROWS * columns / row_count)
         variance = np.einsum("gii->g", covariance) / len(block)
         # The floors keep the system solvable where inputs are constant.
         variance = (
             np.maximum(variance, 1e-3 * variance.mean())
             + 1e-12
-            + 1e-6 * count * np.mean(input_mean**2)
+            + 1e-6 * row_count * np.mean(input_mean**2)
         )
         covariance += np.eye(len(block)) * (ridge * variance)[:, None, None]
         change = np.linalg.solve(covariance, block_inputs.swapaxes(1, 2) @ residual).swapaxes(1, 2)
-        new = weights[:, :, part] + change
-        new = (rounding[1](new, covariance) if rounding else new).astype(FLOAT)
-        if part.stop < columns:
-            residual -= block_inputs @ (new - weights[:, :, part]).swapaxes(1, 2)
-        weights[:, :, part] = new
+        block_weights = weights[:, :, column_slice] + change
+        block_weights = (
+            rounding[1](block_weights, covariance) if rounding else block_weights
+        ).astype(FLOAT)
+        if column_slice.stop < columns:
+            residual -= block_inputs @ (block_weights - weights[:, :, column_slice]).swapaxes(1, 2)
+        weights[:, :, column_slice] = block_weights
     bias = (target_mean - input_mean @ weights.swapaxes(1, 2)).ravel().astype(FLOAT)
     steps = rounding[0] if rounding else None
     return replace(node, weights=weighted.from_matrix(node, weights), bias=bias, steps=steps)

@@ -39,7 +39,7 @@ class CompressionRequest:
         student_name: The name of that file, for messages.
         effort: A factor on the length of training.
         smallest: Whether a model that fits already is made as small as the goal's loss allows.
-        front: Whether smaller variants than needed are made too.
+        front: Whether smaller variants than needed are made too, to show what size costs in loss.
         judge: Whether an interpreter measures each variant's loss. A compile job measures the
             module instead.
         format: The file format of the variants.

@@ -53,8 +53,10 @@ class QuantisationGrid:
         size = np.sqrt(np.mean(rows**2, axis=1))
         size = np.maximum(size, 1e-3 * size.mean() + _TINY)
         # A channel that no sample has used may matter for others.
-        need = sensitivities * size**2
-        unit = size / np.maximum(need / (need.mean() or 1), 0.02) ** 0.25
+        importance = sensitivities * size**2
+        # The bearable error is 1 / sqrt(sensitivity). Its geometric mean with the size is
+        # size / importance^(1/4). The next line normalises so that level 1 is the RMS weight.
+        unit = size / np.maximum(importance / (importance.mean() or 1), 0.02) ** 0.25
         unit *= np.sqrt(np.mean((size / unit) ** 2))
         return cls(
             unit,
@@ -90,6 +92,7 @@ def huffman_bits(values: Array) -> float:
     entropy = float(-(shares * np.log2(shares)).sum())
     # No code word is shorter than a bit, which wastes most where one value is common.
     largest_share = float(shares.max())
+    # The estimate is the entropy plus 0.04 bits of overhead, or else a floor of at least one bit.
     return max(entropy + 0.04, 1.0 + (1.7 * (1 - largest_share) if largest_share > 0.4 else 0))
 
 
@@ -109,9 +112,9 @@ def _round_with_feedback(steps: Array, matters: Array, weights: Array, covarianc
         moments = matters * np.outer(scale, scale)
         moments += np.diag(_DAMPING * (np.diag(moments) + np.diag(moments).mean()) + _TINY**2)
         for block in np.array_split(np.arange(count), -(-count // _BLOCK_ROWS)):
-            rows, across = error_feedback_factors(moments[np.ix_(block, block)][None])
+            rows, output_factors = error_feedback_factors(moments[np.ix_(block, block)][None])
             scaled[0, block[rows]] = _by_diagonals(
-                scaled[0, block[rows]], across[0], input_factors[0]
+                scaled[0, block[rows]], output_factors[0], input_factors[0]
             )
     return np.asarray(scaled[:, :, np.argsort(columns)] * scale)
 
@@ -123,13 +126,15 @@ def _round_to_int8_range(values: Array) -> Array:
 def _by_diagonals(weights: Array, across: Array, input_factors: Array) -> Array:
     """Round each weight after those above it and to its left: an antidiagonal at a time."""
     height, width = weights.shape
-    aims = weights.copy()
+    corrected_weights = weights.copy()
     rounded_weights = np.empty_like(weights)
     for diagonal in range(height + width - 1):
         rows = np.arange(max(diagonal - width + 1, 0), min(diagonal + 1, height))
         columns = diagonal - rows
-        rounded_weights[rows, columns] = integers = _round_to_int8_range(aims[rows, columns])
+        rounded_weights[rows, columns] = integers = _round_to_int8_range(
+            corrected_weights[rows, columns]
+        )
         errors = weights[rows, columns] - integers
         first = columns[-1]
-        aims[:, first:] += (across[rows].T * errors) @ input_factors[columns, first:]
+        corrected_weights[:, first:] += (across[rows].T * errors) @ input_factors[columns, first:]
     return rounded_weights

@@ -30,6 +30,7 @@ _WORK_PER_LITERT_NODE = 5_000_000
 class Tape:
     """The gradient functions that a forward pass records for backpropagation, by node."""
 
+    # Those of layers with weights, and those of all other nodes.
     products: dict[int, weighted.Back] = field(default_factory=dict)
     others: dict[int, operators.Back] = field(default_factory=dict)
 

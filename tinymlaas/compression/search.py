@@ -3,6 +3,11 @@
 Sizes are estimates, so variants are made for several size targets, at and below the limits. Each is
 derived from the next larger one: first from the original, or from a generated student. Effort is
 counted in work and never in seconds, so the same request gives the same variants.
+
+A variant is one compressed int8 model, and its `form` records its sizes and loss of accuracy. The
+"plain" variant is the unpruned one with 8-bit weights. A student is a new, smaller architecture
+that is trained to imitate the original. Packing stores weights with a Huffman code. "Time" is
+counted in instructions.
 """
 
 from __future__ import annotations
@@ -170,6 +175,7 @@ class _VariantSearch:
         self._variants: list[CompressedVariant] = []
         self.notes: list[str] = []
         self.plain = compressor.baseline_int8_variant(self._goal_options)
+        # Whether the model fits already, and the search is for the smallest accurate variant.
         self._shrinking = request.smallest and self.plain.form.fits and not goal.fastest
         self._student_bases: dict[str, Network] = {}
         self._briefly_trained: dict[tuple[NetworkState, str, int], CompressedVariant] = {}
@@ -198,8 +204,10 @@ class _VariantSearch:
         if self._request.goal.fastest and self._speed_up_while_accurate():
             return self._ranked_variants()
         limits = self._shrink_while_accurate() if self._shrinking else self._limits
-        roomy = _variant_sizes(self.plain.form).within(_tighten_limits(limits, *_SIZE_TARGETS[-1]))
-        if (roomy or self._shrinking) and not self._request.front:
+        plain_fits_easily = _variant_sizes(self.plain.form).within(
+            _tighten_limits(limits, *_SIZE_TARGETS[-1])
+        )
+        if (plain_fits_easily or self._shrinking) and not self._request.front:
             return self._ranked_variants()
         self._make_variants(self._compressor, limits)
         return self._ranked_variants()
@@ -212,17 +220,17 @@ class _VariantSearch:
             self._candidate_plans(compressor, target, unpruned_state.widths)
         ):
             state = compressor.prune_and_refit(unpruned_state, plan.widths)
-            if lossy := compressor.needs_distillation(state):
+            if needs_training := compressor.needs_distillation(state):
                 # Report a quick variant, in case the user does not wait for the training.
                 self._report_best(
                     compressor.quantise_to_fit(state, plan, target.flash, quickly=True)
                 )
-            coarse = self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
-            hard = lossy or coarse or not plan.sizes.within(target)
-            competes = hard and compressor.student is None and not self._shrinking
-            if competes and not index:
+            loses_too_much = self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
+            is_hard = needs_training or loses_too_much or not plan.sizes.within(target)
+            students_compete = is_hard and compressor.student is None and not self._shrinking
+            if students_compete and not index:
                 self._make_student_variants(state, plan, limits)
-            if not (competes and self._skips_hopeless_pruning(state, plan, limits)):
+            if not (students_compete and self._skips_hopeless_pruning(state, plan, limits)):
                 self._try_smaller_size_targets(compressor, state, plan, limits)
             # A student's success does not end the pruning, nor the other way round.
             forms = (
@@ -251,8 +259,11 @@ class _VariantSearch:
         target = replace(target, instructions=min(target.instructions, max_instructions))
         if (trial := self._students.choose_student(target, self._goal_options)) is None:
             return
-        rival = self._train_pruned_briefly(pruned, plan, target.flash) if fits else None
-        if rival is None or trial.loss <= _HOPELESS_STUDENT * rival.form.expected_loss:
+        pruned_variant = self._train_pruned_briefly(pruned, plan, target.flash) if fits else None
+        if (
+            pruned_variant is None
+            or trial.loss <= _HOPELESS_STUDENT * pruned_variant.form.expected_loss
+        ):
             self._make_variants(self._finish_student(trial), limits)
 
     def _skips_hopeless_pruning(
@@ -271,10 +282,10 @@ class _VariantSearch:
             return False
         if not plan.sizes.within(target := _tighten_limits(limits, *_SIZE_TARGETS[0])):
             return not plan.sizes.within(_tighten_limits(limits, _OVERSHOOT, 0, _OVERSHOOT))
-        rival = self._train_pruned_briefly(pruned, plan, target.flash)
-        least = min(student.form.expected_loss for student in students)
-        within_reach = _MAX_TRAINING_GAIN * max(self._allowed, least)
-        if rival is None or rival.form.expected_loss <= within_reach:
+        pruned_variant = self._train_pruned_briefly(pruned, plan, target.flash)
+        best_student_loss = min(student.form.expected_loss for student in students)
+        max_recoverable_loss = _MAX_TRAINING_GAIN * max(self._allowed, best_student_loss)
+        if pruned_variant is None or pruned_variant.form.expected_loss <= max_recoverable_loss:
             return False
         losses = (
             student.form.loss or self._compressor.measure_loss(student.model)
@@ -282,7 +293,7 @@ class _VariantSearch:
         )
         if not all(map(self._is_acceptable, losses)):
             return False
-        self._add_variant(rival)
+        self._add_variant(pruned_variant)
         return True
 
     def _train_pruned_briefly(
@@ -355,10 +366,10 @@ class _VariantSearch:
         if not plan.sizes.within(limits):
             return False
         state = compressor.prune_and_refit(unpruned_state, plan.widths)
-        if (rival := self._train_pruned_briefly(state, plan, limits.flash)) is None:
+        if (pruned_variant := self._train_pruned_briefly(state, plan, limits.flash)) is None:
             return True
-        self._add_variant(rival)
-        return rival.form.expected_loss <= _MAX_TRAINING_GAIN * self._allowed
+        self._add_variant(pruned_variant)
+        return pruned_variant.form.expected_loss <= _MAX_TRAINING_GAIN * self._allowed
 
     def _is_likely_to_pass(self, form: Form) -> bool:
         return form.fits and form.expected_loss <= _FASTEST_LOSS_SHARE * self._allowed
@@ -382,8 +393,12 @@ class _VariantSearch:
         plain = self.plain.form
         limits = _tighten_limits(self._limits, *_SIZE_TARGETS[0])
         front_end_time = plain.instructions * plain.feature_cycles // max(plain.cycles, 1)
-        good = (e.form.instructions for e in self._variants if self._is_likely_to_pass(e.form))
-        best_time = min([plain.instructions, *good]) - front_end_time
+        passing_times = (
+            variant.form.instructions
+            for variant in self._variants
+            if self._is_likely_to_pass(variant.form)
+        )
+        best_time = min([plain.instructions, *passing_times]) - front_end_time
         failed_time = 0.0
         time = first * best_time
         for _ in range(trials):
@@ -399,6 +414,7 @@ class _VariantSearch:
                 and form.instructions - front_end_time < best_time
             ):
                 best_time = form.instructions - front_end_time
+                # A variant well above the time asked for is taken to be the fastest possible.
                 failed_time = best_time if best_time > time * _OVERSHOOT else failed_time
             elif persists:
                 failed_time = time
@@ -452,14 +468,14 @@ class _VariantSearch:
         planner = self._compressor.planner
         limits = replace(self._limits, flash=self.plain.form.flash_bytes)
         while True:
-            less = replace(limits, flash=int(limits.flash * _FORECAST_FLASH_FACTOR))
-            plan = planner.plan(less, PACKED | self._goal_options, planner.whole)
+            smaller_limits = replace(limits, flash=int(limits.flash * _FORECAST_FLASH_FACTOR))
+            plan = planner.plan(smaller_limits, PACKED | self._goal_options, planner.whole)
             if (
-                not plan.sizes.within(less)
+                not plan.sizes.within(smaller_limits)
                 or self._predict_loss(plan) > _SMALLEST_LOSS_SHARE * self._allowed
             ):
                 return limits
-            limits = less
+            limits = smaller_limits
 
     def _predict_loss(self, plan: CompressionPlan) -> float:
         return self._compressor.to_loss(plan.divergence)
@@ -511,20 +527,21 @@ class _VariantSearch:
         options = dict(first.options)
         plan = first
         state = compressor.retrain_if_needed(state)
-        lower = [_tighten_limits(limits, *margins) for margins in _SIZE_TARGETS]
+        size_targets = [_tighten_limits(limits, *margins) for margins in _SIZE_TARGETS]
         if self._request.front:
-            reached = min(limits.flash, self.plain.form.flash_bytes)
-            lower += [
-                replace(lower[-1], flash=int(reached * share)) for share in _FRONT_FLASH_SHARES
+            starting_flash = min(limits.flash, self.plain.form.flash_bytes)
+            size_targets += [
+                replace(size_targets[-1], flash=int(starting_flash * share))
+                for share in _FRONT_FLASH_SHARES
             ]
         if costs.packs_weights(options):
             self._add_variant(
                 compressor.quantise_to_fit(state, first, int(limits.flash * _OVERSHOOT))
             )
-        for index, size_target in enumerate(lower):
+        for index, size_target in enumerate(size_targets):
             if index == len(_SIZE_TARGETS):
                 options = PACKED | options
-            if index and not first.sizes.within(lower[0]):
+            if index and not first.sizes.within(size_targets[0]):
                 return  # the nearest variant has been made
             plan = _plan_smaller(compressor.planner, plan, size_target, options) if index else plan
             state = compressor.retrain_if_needed(compressor.prune_and_refit(state, plan.widths))
@@ -581,17 +598,20 @@ class _VariantSearch:
                 "is, with --objective flash"
             )
         smaller_variants.sort(key=lambda variant: self._ranking_key(variant.form, slack))
-        good = next(
+        best = next(
             (variant for variant in smaller_variants if self._meets_all_limits(variant.form)),
             smaller_variants[0],
         )
-        if good is not smaller_variants[0]:
+        if best is not smaller_variants[0]:
             self.notes.append(
                 f"form {smaller_variants[0].form.name} was preferred, but lost too much; "
-                f"{good.form.name} was then chosen on the samples that also measure its loss, so "
+                f"{best.form.name} was then chosen on the samples that also measure its loss, so "
                 "that loss may be slightly underestimated"
             )
-        return (good, *(variant for variant in smaller_variants if variant is not good))
+        return (
+            best,
+            *(variant for variant in smaller_variants if variant is not best),
+        )
 
     def _meets_all_limits(self, form: Form) -> bool:
         """Return whether a compressed variant fits, and its measured loss meets all limits."""
@@ -605,10 +625,13 @@ def _plan_smaller(
     planner: Planner, above: CompressionPlan, target: ModuleCosts, options: dict[str, str]
 ) -> CompressionPlan:
     """Return the plan for a smaller size target. Rounding is quick; pruning needs training."""
-    same = planner.forecast(above, target.flash)
-    new = planner.plan(target, options, above.widths)
-    enough = same.sizes.within(target) and same.divergence <= _WORTH_TRAINING * new.divergence
-    return same if enough else new
+    rounded_plan = planner.forecast(above, target.flash)
+    pruned_plan = planner.plan(target, options, above.widths)
+    rounding_suffices = (
+        rounded_plan.sizes.within(target)
+        and rounded_plan.divergence <= _WORTH_TRAINING * pruned_plan.divergence
+    )
+    return rounded_plan if rounding_suffices else pruned_plan
 
 
 def _ratio_over_limits(sizes: ModuleCosts, limits: ModuleCosts) -> float:
@@ -624,7 +647,7 @@ def _tighten_limits(
 ) -> ModuleCosts:
     """Return `limits` lowered to one of the `_SIZE_TARGETS`."""
     # Below 2 KiB of RAM, the margin shrinks in proportion.
-    less = min(ram, limits.ram * ram // 2048)
+    ram_margin = min(ram, limits.ram * ram // 2048)
     return ModuleCosts(
-        int(limits.flash * flash), limits.ram - less, int(limits.instructions * instructions)
+        int(limits.flash * flash), limits.ram - ram_margin, int(limits.instructions * instructions)
     )

@@ -74,8 +74,8 @@ class SourceModel:
     @property
     def description(self) -> str:
         """The description text for a compressed model's file: its float origin and other marks."""
-        real = self.integer is None or was_quantised_from_float(self.integer[0])
-        return MARK * real + self.model.boundary.marks
+        was_float = self.integer is None or was_quantised_from_float(self.integer[0])
+        return MARK * was_float + self.model.boundary.marks
 
     @property
     def io_ranges(self) -> list[Span | None]:
@@ -161,8 +161,8 @@ class SourceModel:
         Raises:
             UnsupportedModel: see `prepare_and_calibrate`.
         """
-        few = list_samples(inputs, range(min(len(inputs[0]), _MAX_PROBE_SAMPLES)))
-        return prepare_and_calibrate(self.model, few, Activations.INT8)[0]
+        probe_samples = list_samples(inputs, range(min(len(inputs[0]), _MAX_PROBE_SAMPLES)))
+        return prepare_and_calibrate(self.model, probe_samples, Activations.INT8)[0]
 
     def run_on_samples(
         self, graph: Graph | None, inputs: Inputs, indices: Array, name: str
@@ -295,12 +295,13 @@ def _unquantise(graph: Graph) -> Graph:
     """Strip the quantisation from a dequantised graph, restoring ReLUs that its ranges implied."""
     for operator in graph.operators:
         operator.subgraphs = tuple(map(_unquantise, operator.subgraphs))
-        result = operator.outputs[0]
-        fuses = operator.name in (*WEIGHTED, "ADD") and not operator.options.get(FUSED)
+        output = operator.outputs[0]
+        can_fuse_relu = operator.name in (*WEIGHTED, "ADD") and not operator.options.get(FUSED)
         # Converters leave a ReLU out where the result's range does its work.
-        if fuses and result.affine is not None and result.affine.zero_point == -128:
-            six = abs(float(result.affine.scale) * 255 - 6) < 0.03
-            operator.options[FUSED] = ACTIVATION["RELU6" if six else "RELU"]
+        if can_fuse_relu and output.affine is not None and output.affine.zero_point == -128:
+            # The 255 steps of int8 then span 0 to 6.
+            is_relu6 = abs(float(output.affine.scale) * 255 - 6) < 0.03
+            operator.options[FUSED] = ACTIVATION["RELU6" if is_relu6 else "RELU"]
     for x in graph.tensors():
         x.affine = None
 

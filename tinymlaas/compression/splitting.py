@@ -3,6 +3,9 @@
 A sample that occurs several times, in one file or in both, is in one part only, and there once.
 Each person, machine or recording is in one part, and so are neighbours within a recording. A rare
 class gets into every part if it can.
+
+`order` is always the shuffled indices of the distinct samples. A run, or stretch, is a sequence of
+samples that depend on each other, such as overlapping windows. `check` asks for a test set too.
 """
 
 from __future__ import annotations
@@ -103,8 +106,8 @@ def split_samples(calibration: LabelledFile, data: LabelledFile | None) -> Sampl
         UsageError: there are too few different samples, or a recording is too short.
     """
     calibration_digests = hash_samples(calibration.inputs)
-    first = np.unique(calibration_digests, return_index=True)[1]
-    order = np.random.default_rng(0).permutation(np.sort(first))
+    first_occurrences = np.unique(calibration_digests, return_index=True)[1]
+    order = np.random.default_rng(0).permutation(np.sort(first_occurrences))
     runs = calibration.dependent_runs()
     if len(order) < _MIN_SAMPLES:
         noun = "sample" if len(order) == 1 else "samples"
@@ -151,8 +154,10 @@ def _split_single_file(file: LabelledFile, order: Array, runs: SampleRuns | None
             f"neighbours in {file.name} overlap or are alike, so whole stretches of it were kept "
             f"apart to measure the loss: {len(test):,} samples"
         )
-    few = [Code.TOO_FEW_GROUPS(file=file.name)] if len(file.name_groups(order)) > 1 else []
-    return SampleSplit(training, validation, np.sort(test), file.count_overlap(), (note, *few))
+    group_notes = [Code.TOO_FEW_GROUPS(file=file.name)] if len(file.name_groups(order)) > 1 else []
+    return SampleSplit(
+        training, validation, np.sort(test), file.count_overlap(), (note, *group_notes)
+    )
 
 
 def _split_off_validation(
@@ -277,12 +282,13 @@ def _find_neighbours(runs: SampleRuns, numbers: Array) -> Array:
 
 def _group_stretches(runs: SampleRuns) -> Array:
     """Group adjacent stretches of a recording, so that few samples are lost at split boundaries."""
-    places = np.arange(len(runs.joined))
+    run_indices = np.arange(len(runs.joined))
     runs_per_group = min(
-        max(len(places) // _GROUPS_PER_RECORDING, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS
+        max(len(run_indices) // _GROUPS_PER_RECORDING, _MIN_RUNS_PER_GROUP), _MAX_GROUP_RUNS
     )
-    since_start = places - np.maximum.accumulate(np.where(runs.joined, 0, places))
-    return np.cumsum(since_start % runs_per_group == 0) - 1
+    # A run that is not joined to the one before it starts a new recording, and so a new group.
+    runs_since_start = run_indices - np.maximum.accumulate(np.where(runs.joined, 0, run_indices))
+    return np.cumsum(runs_since_start % runs_per_group == 0) - 1
 
 
 def _assign_groups_to_sets(
@@ -298,21 +304,27 @@ def _assign_groups_to_sets(
         groups, return_index=True, return_inverse=True, return_counts=True
     )
     parts = np.full(len(sizes), _TRAINING)
-    left = np.argsort(firsts)
+    unassigned_groups = np.argsort(firsts)
     for part, set_size in ((_TEST, test_count), (_VALIDATION, validation_count)):
-        count = int((np.cumsum(sizes[left]) - sizes[left] < set_size).sum())
-        parts[left[:count]] = part
-        left = left[count:]
-    kinds = np.unique(classes[classes != UNKNOWN])
-    used = np.unique(parts)
-    for kind in kinds if _MIN_SAMPLES_PER_CLASS * len(kinds) <= len(classes) else ():
-        members = np.unique(groups[classes == kind])
-        for part in used:
+        count = int(
+            (np.cumsum(sizes[unassigned_groups]) - sizes[unassigned_groups] < set_size).sum()
+        )
+        parts[unassigned_groups[:count]] = part
+        unassigned_groups = unassigned_groups[count:]
+    known_classes = np.unique(classes[classes != UNKNOWN])
+    used_sets = np.unique(parts)
+    for class_number in (
+        known_classes if _MIN_SAMPLES_PER_CLASS * len(known_classes) <= len(classes) else ()
+    ):
+        members = np.unique(groups[classes == class_number])
+        for part in used_sets:
             counts = np.bincount(parts[members], minlength=3)
-            richest = counts.argmax()
-            can_spare = (counts[richest] > 1 or part == _TRAINING) and (parts == richest).sum() > 1
+            richest_set = counts.argmax()
+            can_spare = (counts[richest_set] > 1 or part == _TRAINING) and (
+                parts == richest_set
+            ).sum() > 1
             if not counts[part] and can_spare:
-                donated_group = members[parts[members] == richest][-1]
+                donated_group = members[parts[members] == richest_set][-1]
                 parts[donated_group] = part
     return np.asarray(parts[groups])
 

@@ -92,8 +92,15 @@ class CompressionTask:
 class _ModelAndSamples:
     """The model to compress, its calibration samples, any ``--data`` samples, and their split.
 
-    If the samples were played through a module, `played` is that of the judged ones. `shown` are
-    the model's outputs that the module has too; the others are state. `raw` goes with `own`.
+    Attributes:
+        given: The user's model.
+        own: The calibration samples.
+        data: The samples of ``--data``, if there are any.
+        parts: The split into training, validation and test sets.
+        played: If the samples were fed through a module, the record of that for the test set's
+            file.
+        shown: The positions of the model's outputs that the module has too; the others are state.
+        raw: The sensor's signals behind `own`, if those are features.
     """
 
     given: SourceModel
@@ -240,12 +247,12 @@ def _sample_classes(
     max_count = min(
         max(_CLASSIFIED_BYTES // max(size, 1), _MIN_CLASSIFIED_SAMPLES), _MAX_CLASSIFIED
     )
-    places = np.arange(0, count, -(-count // max_count))
+    sample_indices = np.arange(0, count, -(-count // max_count))
     sample_classes = np.full(count, UNKNOWN)
     name = source_model.model.boundary.outputs[output].name
     if source_model.model.boundary.outputs[output].size > _MAX_CLASSIFIED:
         return np.zeros(count, int)
-    samples = source.list_samples(loaded.inputs, places.tolist())
+    samples = source.list_samples(loaded.inputs, sample_indices.tolist())
     (values,) = stack_outputs([[source_model.run(sample)[output]] for sample in samples])
     stated_meanings = {
         key: meaning
@@ -254,12 +261,12 @@ def _sample_classes(
     }
     if stated_meanings.get(EVERY_OUTPUT) is Meaning.RECONSTRUCTION:  # which may be another output
         return np.zeros(count, int)
-    signal = loaded.inputs[0][places]
+    signal = loaded.inputs[0][sample_indices]
     classes = source_model.model.boundary.classes
     (output_meaning,) = infer_meanings(
         [values], Context([name], stated_meanings, classes=classes, signal=signal)
     )
-    sample_classes[places] = predicted_class_indices(values, output_meaning.meaning)
+    sample_classes[sample_indices] = predicted_class_indices(values, output_meaning.meaning)
     return sample_classes
 
 
@@ -300,14 +307,14 @@ def _replay_sample_files(
     # Neighbouring windows of one recording are nearly the same, so it is parted in stretches.
     if request.data is None or request.data == request.calibration:
         try:
-            played = source_model.replay(
+            replay = source_model.replay(
                 request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
             )
         except UsageError as error:
             advice = "the loss is measured with the module, so --data must hold the module's inputs"
             raise UsageError(*error.reasons, advice) from None
-        return played.loaded, None, played, played.raw
-    played = source_model.replay(request.data, request.data_name, module, request.sensor)
+        return replay.loaded, None, replay, replay.raw
+    replay = source_model.replay(request.data, request.data_name, module, request.sensor)
     try:
         calibration_replay = source_model.replay(
             request.calibration, request.calibration_name, module, request.sensor, keep_raw=True
@@ -319,8 +326,8 @@ def _replay_sample_files(
             )
         except UsageError:
             raise as_played from None
-        return loaded, played.loaded, played, None
-    return calibration_replay.loaded, played.loaded, played, calibration_replay.raw
+        return loaded, replay.loaded, replay, None
+    return calibration_replay.loaded, replay.loaded, replay, calibration_replay.raw
 
 
 def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
@@ -329,45 +336,46 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
     Raises:
         Rejection: a model or the samples are not accepted, or do not go together.
     """
-    read = _ModelAndSamples.from_request(request, scratch)
-    source_model = read.given
-    calibration_samples = read.own
-    parts = read.parts
+    loaded = _ModelAndSamples.from_request(request, scratch)
+    source_model = loaded.given
+    calibration_samples = loaded.own
+    parts = loaded.parts
     max_count = max(
         _MAX_TRAINING_SAMPLE_BYTES // max(sum(x[0].nbytes for x in calibration_samples.inputs), 1),
         64,
     )
     fitting = running.take_rows(calibration_samples.inputs, rows := parts.fitting[:max_count])
     graph = source_model.quantisable_graph(fitting)
-    checking, notes = read.test_set(request, graph)
-    logits, guessed = _find_logit_outputs(checking, read.shown)
+    checking, notes = loaded.test_set(request, graph)
+    logits, guessed = _find_logit_outputs(checking, loaded.shown)
     student = None
     written = source_model
     if request.student is not None:
-        other = _read_student(request.student, source_model, request, scratch / "student")
-        written = other if request.keeps_interface else source_model
-        small = other.quantisable_graph(fitting)
-        heads = from_graph(small).heads
+        student_model = _read_student(request.student, source_model, request, scratch / "student")
+        written = student_model if request.keeps_interface else source_model
+        student_graph = student_model.quantisable_graph(fitting)
+        heads = from_graph(student_graph).heads
         logits |= {
             position for position, head in enumerate(heads) if head.kind is OutputKind.CLASSES
         }
-        student = from_graph(small, logits=logits, guessed=guessed)
-    state = [position for position in range(len(graph.outputs)) if position not in read.shown]
+        student = from_graph(student_graph, logits=logits, guessed=guessed)
+    state = [position for position in range(len(graph.outputs)) if position not in loaded.shown]
     original = from_graph(graph, logits=logits, guessed=guessed, state=state)
     if student is not None:
         if not request.keeps_interface:
-            finished = to_graph(copy_endings(original, student))[0]
-            student = from_graph(finished, logits=logits, guessed=guessed)
+            finished_graph = to_graph(copy_endings(original, student))[0]
+            student = from_graph(finished_graph, logits=logits, guessed=guessed)
         student = replace(student, is_student=True)
         notes += tuple(_warn_of_other_endings(original, student, source_model, request))
     choosing = running.take_rows(calibration_samples.inputs, parts.choosing)
     meanings = {
         position: output_meaning.meaning
-        for position, output_meaning in zip(read.shown, checking.meanings, strict=True)
+        for position, output_meaning in zip(loaded.shown, checking.meanings, strict=True)
     }
     # Where the loss is the difference from the original, correcting the original would add to it.
     has_useful_labels = (
-        checking.original_loss.accuracy is not None and read.shown[calibration_samples.output] == 0
+        checking.original_loss.accuracy is not None
+        and loaded.shown[calibration_samples.output] == 0
     )
     labels = (
         calibration_samples.labels[rows]
@@ -380,13 +388,13 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
         written=written,
         fitting=fitting,
         choosing=choosing,
-        checked=read.evaluation_samples.inputs,
+        checked=loaded.evaluation_samples.inputs,
         checking=checking,
         notes=notes,
         is_float=source_model.integer is None,
         meanings=meanings,
         labels=labels,
-        raw=read.raw and read.raw.take(rows),
+        raw=loaded.raw and loaded.raw.take(rows),
     )
 
 
@@ -436,11 +444,14 @@ def _find_logit_outputs(
     for position, (model_position, output_meaning) in enumerate(
         zip(visible_outputs, checking.meanings, strict=True)
     ):
-        last = output_meaning.axis in (None, squeeze_inner(checking.expected[position]).ndim - 1)
+        is_on_last_axis = output_meaning.axis in (
+            None,
+            squeeze_inner(checking.expected[position]).ndim - 1,
+        )
         is_map = output_meaning.task is TaskName.SEGMENTATION and output_meaning.axis is not None
         if (
             output_meaning.meaning is Meaning.LOGITS
-            and last
+            and is_on_last_axis
             and (is_map or output_meaning.task is TaskName.MULTI_CLASS)
         ):
             logits.add(model_position)

@@ -1,4 +1,8 @@
-"""Finds out whether a network's input runs along time, and on which axis."""
+"""Finds out whether a network's input runs along time, and on which axis.
+
+A "split" views the input as three axes: the elements before time, the time steps, and the elements
+after. It "shifts" if rolling the input along that time axis hardly changes the network's answers.
+"""
 
 from __future__ import annotations
 
@@ -97,13 +101,18 @@ def find_time_layout(
 
 def _find_layers_input(network: Network) -> tuple[int, tuple[Node, ...]]:
     """Return the last value that is computed without weights, if all layers depend only on it."""
-    early = [node for node in network.nodes if node.output not in network.weight_dependent]
-    while early and traits(early[-1].name).moves:
-        early.pop()
-    before = {network.inputs[0], *(value for node in early for value in node.outputs)}
-    read = {value for node in network.nodes if node not in early for value in node.inputs}
-    if len(shared := read & before) == 1 and network.dtypes[source := shared.pop()] == FLOAT:
-        return source, tuple(early) if source != network.inputs[0] else ()
+    stem_nodes = [node for node in network.nodes if node.output not in network.weight_dependent]
+    while stem_nodes and traits(stem_nodes[-1].name).moves:
+        stem_nodes.pop()
+    stem_values = {network.inputs[0], *(value for node in stem_nodes for value in node.outputs)}
+    values_read_later = {
+        value for node in network.nodes if node not in stem_nodes for value in node.inputs
+    }
+    if (
+        len(shared := values_read_later & stem_values) == 1
+        and network.dtypes[source := shared.pop()] == FLOAT
+    ):
+        return source, tuple(stem_nodes) if source != network.inputs[0] else ()
     return network.inputs[0], ()
 
 
@@ -120,24 +129,27 @@ def _infer_split(
 ) -> tuple[int, int, int] | None:
     """Infer the axis of time from the first layer, and from whether a split `shifts` freely."""
     shape = network.shapes[source]
-    first = network.trainable[0]
-    slides = first.name in (CONV, DEPTHWISE)
+    first_layer = network.trainable[0]
+    is_convolution = first_layer.name in (CONV, DEPTHWISE)
     for node in network.nodes:  # a flat input that the network folds into frames
         if len(_long_axes(shape)) == 1 and node.name == "RESHAPE" and node.inputs[0] == source:
             source = node.output
             shape = network.shapes[node.output]
     axes = _long_axes(shape)
     if len(axes) < 2:
-        if slides:
+        if is_convolution:
             return 1, prod(shape), 1
         return _split_flat(running.run_in_batches(network, inputs, [source])[0])
     sides = sorted(shape[axis] for axis in axes)
-    if slides and min(first.weight_array.shape[1:3]) > 1:
+    # A 2-D kernel on a square or nearly square input shows a picture, which has no time.
+    if is_convolution and min(first_layer.weight_array.shape[1:3]) > 1:
         square = sides[-1] == sides[-2]
         if square or (len(axes) > 2 and sides[-1] < _MIN_OBLONG * sides[-2]):
             return None
-    depth = network.depth(first.inputs[0])
-    if first.name != DENSE or depth < prod(shape):  # the axis that it reads whole has the channels
+    depth = network.depth(first_layer.inputs[0])
+    if first_layer.name != DENSE or depth < prod(
+        shape
+    ):  # the axis that it reads whole has the channels
         axes = [axis for axis in axes if shape[axis] != depth] or axes
     axes = [axis for axis in axes if shape[axis] >= MIN_STEPS] or axes
     axes = [axis for axis in axes if shifts(_split_at(shape, axis))] or axes
@@ -149,15 +161,17 @@ def _split_flat(x: Array) -> tuple[int, int, int] | None:
     rows = x.reshape(len(x), -1)
     rows = (rows - rows.mean(axis=0)) / np.maximum(rows.std(axis=0), 1e-12)
     size = rows.shape[1]
+    # With n interleaved channels, values correlate most at the lag n.
     lags = [lag for lag in range(1, min(_MAX_INTERLEAVED, size // MIN_STEPS) + 1) if not size % lag]
 
     def correlate(lag: int) -> float:
         return float(np.mean(rows[:, lag:] * rows[:, :-lag]))
 
-    best = max(lags, key=correlate, default=None)
+    best_lag = max(lags, key=correlate, default=None)
     side = isqrt(size)
-    if best is None or correlate(best) < _MIN_CORRELATION:
+    if best_lag is None or correlate(best_lag) < _MIN_CORRELATION:
         return None
+    # A flattened square picture correlates again at the lag of one row.
     if side**2 == size and correlate(side) > correlate(side // 2) + _MIN_ROW_GAIN:
         return None
-    return 1, size // best, best
+    return 1, size // best_lag, best_lag

@@ -51,9 +51,9 @@ class Augmentation:
                 is_mirrored = generator.random(count) < 0.5
                 x[is_mirrored] = np.flip(x[is_mirrored], axis)
             for axis in shifts:
-                by = generator.integers(-max_shift(x, axis), max_shift(x, axis) + 1, count)
-                for distance in np.unique(by):
-                    x[by == distance] = np.roll(x[by == distance], distance, axis)
+                distances = generator.integers(-max_shift(x, axis), max_shift(x, axis) + 1, count)
+                for distance in np.unique(distances):
+                    x[distances == distance] = np.roll(x[distances == distance], distance, axis)
         return samples
 
     def augment(self, inputs: Inputs, count: int, generator: np.random.Generator) -> list[Array]:
@@ -74,11 +74,15 @@ class Augmentation:
             high = x.max()
             spread = x.std(axis=(0, *shifts), keepdims=True)
             if shifts:
+                # Splice: up to half of the axis, from a random start, comes from another sample.
                 axis = shifts[generator.integers(len(shifts))]
                 broadcast_shape = [-1 if dimension == axis else 1 for dimension in range(x.ndim)]
-                places = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(broadcast_shape)
-                inside = (places + amounts(1, x)) % 1 < amounts(_SPLICED_SHARE, x) / 2
-                np.copyto(x, np.roll(x, 1, axis=0), where=inside)
+                positions = np.linspace(0, 1, x.shape[axis], endpoint=False).reshape(
+                    broadcast_shape
+                )
+                is_spliced = (positions + amounts(1, x)) % 1 < amounts(_SPLICED_SHARE, x) / 2
+                np.copyto(x, np.roll(x, 1, axis=0), where=is_spliced)
+            # Mixup: blend with another sample, which gets a weight of at most a half.
             x[...] += amounts(_MIXED_SHARE, x) / 2 * (x[::-1] - x)
             noise = generator.standard_normal(x.shape, np.float32)
             np.clip(x + amounts(_NOISY_SHARE, x) * _NOISE * spread * noise, low, high, out=x)
@@ -88,9 +92,9 @@ class Augmentation:
         """Return `count` training samples: the given ones, plus augmented ones if there are too
         few.
         """
-        if (lack := count - len(inputs[0])) <= 0:
+        if (missing_count := count - len(inputs[0])) <= 0:
             return running.take_rows(inputs, slice(count))
-        augmented_samples = self.augment(inputs, lack, np.random.default_rng(0))
+        augmented_samples = self.augment(inputs, missing_count, np.random.default_rng(0))
         return [np.concatenate(both) for both in zip(inputs, augmented_samples, strict=True)]
 
 
@@ -103,12 +107,15 @@ def vary_along_time(x: Array, generator: np.random.Generator, *, stretch: bool) 
     """Return signals (samples, channels, time, channels) with other gains, offsets and speeds."""
     count, _, steps, _ = x.shape
     if stretch:
+        # Resample about the middle, with linear interpolation.
         speeds = np.exp(generator.uniform(-_STRETCH, _STRETCH, (count, 1)))
-        places = ((np.arange(steps) - steps // 2) * speeds + steps // 2).clip(0, steps - 1)
-        before = np.minimum(places.astype(int), steps - 2)
+        positions = ((np.arange(steps) - steps // 2) * speeds + steps // 2).clip(0, steps - 1)
+        left_steps = np.minimum(positions.astype(int), steps - 2)
         rows = np.arange(count)[:, None]
-        share = (places - before).astype(np.float32)[..., None, None]
-        x = (x[rows, :, before] * (1 - share) + x[rows, :, before + 1] * share).swapaxes(1, 2)
+        fraction = (positions - left_steps).astype(np.float32)[..., None, None]
+        x = (
+            x[rows, :, left_steps] * (1 - fraction) + x[rows, :, left_steps + 1] * fraction
+        ).swapaxes(1, 2)
     mean = x.mean(axis=2, keepdims=True)
     offsets = _OFFSET * generator.random((count, 1, 1, 1), np.float32)
     gains = np.exp(_GAIN * generator.standard_normal(mean.shape, np.float32))
@@ -122,14 +129,16 @@ def vary_recording(signal: Array, other: Array, generator: np.random.Generator) 
     steps = len(signal)
     rows = signal.reshape(len(signal), -1)
     speed = np.exp(generator.uniform(-_STRETCH, _STRETCH))
-    places = (np.arange(steps) - steps / 2) * speed + steps / 2 + generator.random()
-    varied = np.stack([np.interp(places, np.arange(steps), channel) for channel in rows.T], axis=1)
+    positions = (np.arange(steps) - steps / 2) * speed + steps / 2 + generator.random()
+    varied = np.stack(
+        [np.interp(positions, np.arange(steps), channel) for channel in rows.T], axis=1
+    )
     mean = varied.mean(axis=0)  # such as gravity, which no gain changes
     varied = (varied - mean) * np.exp(_LOUDNESS * generator.standard_normal())
     if generator.random() < _MIXED_SHARE:
-        behind = other.reshape(rows.shape) - other.reshape(rows.shape).mean(axis=0)
-        level = _BACKGROUND * generator.random() * varied.std() / max(behind.std(), 1.0)
-        varied += level * np.roll(behind, generator.integers(steps), axis=0)
+        background = other.reshape(rows.shape) - other.reshape(rows.shape).mean(axis=0)
+        level = _BACKGROUND * generator.random() * varied.std() / max(background.std(), 1.0)
+        varied += level * np.roll(background, generator.integers(steps), axis=0)
     return np.asarray((varied + mean).round().clip(-32768, 32767), np.int16).reshape(signal.shape)
 
 

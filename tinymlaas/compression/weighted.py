@@ -1,4 +1,9 @@
-"""Computes outputs and gradients of convolutions and dense layers in NumPy, for compression."""
+"""Computes outputs and gradients of convolutions and dense layers in NumPy, for compression.
+
+A layer is a matrix product over the windows of its input (im2col). In a backward function,
+`further` asks for the gradient of the input too. The einsum axes are n for the sample, h for the
+row, i and j for the kernel's row and column, and x for columns and channels merged.
+"""
 
 from __future__ import annotations
 
@@ -90,15 +95,15 @@ def _insert_zeros(node: Node, x: Array) -> tuple[Array, tuple[slice, ...]]:
     kernel = node.weight_array.shape[1:3]
     # Its padding is that of the convolution from the result back to the source.
     window = KernelWindow.of(node.options, kernel, np.empty((0, *node.size, 0)))
-    places = [slice(None)]
+    pixel_slices = [slice(None)]
     sides = []
     for axis, stride in enumerate(window.stride):
         first = kernel[axis] - 1 - window.pads[axis][0]
-        places.append(slice(first, first + stride * (images.shape[1 + axis] - 1) + 1, stride))
+        pixel_slices.append(slice(first, first + stride * (images.shape[1 + axis] - 1) + 1, stride))
         sides.append(node.size[axis] + kernel[axis] - 1)
-    spread = np.zeros((len(images), *sides, images.shape[3]), FLOAT)
-    spread[tuple(places)] = images
-    return spread, tuple(places)
+    zero_stuffed = np.zeros((len(images), *sides, images.shape[3]), FLOAT)
+    zero_stuffed[tuple(pixel_slices)] = images
+    return zero_stuffed, tuple(pixel_slices)
 
 
 def _merge_axes(view: Array) -> Array:
@@ -128,21 +133,21 @@ def run_layer(node: Node, x: Array) -> tuple[Array, Back]:
     view = input_patches(node, x)
     depth = len(node.bias_array)
     if node.name == DEPTHWISE:
-        read = _merge_axes(view)
-        result = _apply_depthwise_kernel(read, node.weight_array[0])
+        windows = _merge_axes(view)
+        result = _apply_depthwise_kernel(windows, node.weight_array[0])
     else:
-        read = view.reshape(-1, node.weight_array[0].size)
-        result = read @ node.weight_array.reshape(depth, -1).T
+        windows = view.reshape(-1, node.weight_array[0].size)
+        result = windows @ node.weight_array.reshape(depth, -1).T
     result += node.bias_array
 
     def back(gradient: Array, further: bool) -> tuple[Array | None, Array, Array]:
         flat = gradient.reshape(-1, depth)
         images = flat.reshape(*view.shape[:3], depth)
         if node.name == DEPTHWISE:
-            wide = np.einsum("nhijx,nhx->ijx", read, flat.reshape(*view.shape[:2], -1))
+            wide = np.einsum("nhijx,nhx->ijx", windows, flat.reshape(*view.shape[:2], -1))
             weights = wide.reshape(*view.shape[3:5], -1, depth).sum(axis=2)
         else:
-            weights = flat.T @ read
+            weights = flat.T @ windows
         source = _input_gradient(node, x, images).reshape(x.shape) if further else None
         return source, weights.reshape(node.weight_array.shape), np.ones(len(flat), FLOAT) @ flat
 
@@ -150,11 +155,11 @@ def run_layer(node: Node, x: Array) -> tuple[Array, Back]:
 
 
 def _forward_transposed_conv(node: Node, x: Array) -> tuple[Array, Back]:
-    spread, pixels = _insert_zeros(node, x)
-    result, way_back = run_layer(_as_convolution(node), spread)
+    zero_stuffed, pixels = _insert_zeros(node, x)
+    result, convolution_back = run_layer(_as_convolution(node), zero_stuffed)
 
     def back(gradient: Array, further: bool) -> tuple[Array | None, Array, Array]:
-        source, weights, bias = way_back(gradient, further)
+        source, weights, bias = convolution_back(gradient, further)
         source = None if source is None else source[pixels].reshape(x.shape)
         return source, weights[:, ::-1, ::-1], bias
 

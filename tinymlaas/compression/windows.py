@@ -35,8 +35,8 @@ class KernelWindow:
 
         def pad(axis: int) -> Pair:
             size = x.shape[1 + axis]
-            reach = (kernel[axis] - 1) * dilation[axis] + 1
-            total = max((size - 1) // stride[axis] * stride[axis] + reach - size, 0)
+            kernel_span = (kernel[axis] - 1) * dilation[axis] + 1
+            total = max((size - 1) // stride[axis] * stride[axis] + kernel_span - size, 0)
             return (total // 2, total - total // 2) if options["padding"] == SAME else (0, 0)
 
         return cls(x.shape[1:3], (kernel[0], kernel[1]), stride, dilation, (pad(0), pad(1)))
@@ -86,6 +86,7 @@ class KernelWindow:
 
     def sum_patch_grads(self, like: Array, taps: Array) -> Array:
         """Sum the per-window gradients `taps` back into images shaped as `like`."""
+        # Overlapping windows must be added tap by tap. Others can be assigned all at once.
         if any(self.count_positions(a) > 1 and self.stride[a] <= self.span(a) for a in (0, 1)):
             taps = np.broadcast_to(taps, (*taps.shape[:3], *self.kernel, taps.shape[5]))
             return self.sum_tap_grads(like, lambda row, column: taps[:, :, :, row, column])
@@ -103,13 +104,13 @@ class KernelWindow:
 
     def _strided_window_view(self, padded_images: Array) -> Array:
         count, height, width, depth = padded_images.shape
-        item = padded_images.itemsize
-        column, row = depth * item, width * depth * item
+        element_bytes = padded_images.itemsize
+        pixel_bytes, row_bytes = depth * element_bytes, width * depth * element_bytes
         return as_strided(
             padded_images,
             (count, self.count_positions(0), self.count_positions(1), *self.kernel, depth),
             (
-                *(height * row, row * self.stride[0], column * self.stride[1]),
-                *(row * self.dilation[0], column * self.dilation[1], item),
+                *(height * row_bytes, row_bytes * self.stride[0], pixel_bytes * self.stride[1]),
+                *(row_bytes * self.dilation[0], pixel_bytes * self.dilation[1], element_bytes),
             ),
         )
