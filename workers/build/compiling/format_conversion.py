@@ -78,8 +78,10 @@ def restore_tensor_names(compiled: Compiled, summary: ModelSummary) -> Compiled:
     """
 
     def renamed(tensor: ArenaTensor, original_spec: TensorSpec) -> ArenaTensor:
-        steps = tensor.spec.quantization if original_spec.quantization else None
-        spec = tensor.spec.model_copy(update={"name": original_spec.name, "quantization": steps})
+        quantisation = tensor.spec.quantization if original_spec.quantization else None
+        spec = tensor.spec.model_copy(
+            update={"name": original_spec.name, "quantization": quantisation}
+        )
         return ArenaTensor(spec=spec, offset=tensor.offset)
 
     inputs = tuple(map(renamed, compiled.inputs, summary.inputs))

@@ -28,13 +28,13 @@ def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
         DoesNotFit: flash or RAM or both are too small; names the sizes.
     """
     reasons = []
-    for kind, memory_name, needed, certain in (
+    for kind, memory_name, needed, lower_bound in (
         (MemoryKind.FLASH, "flash", estimate.flash_bytes, estimate.flash_at_least),
         (MemoryKind.RAM, "RAM", estimate.ram_bytes, estimate.ram_at_least),
     ):
         capacity = target.capacity(kind)
-        if capacity is not None and certain > capacity:
-            size = max(needed, certain)
+        if capacity is not None and lower_bound > capacity:
+            size = max(needed, lower_bound)
             reasons.append(
                 Code.ESTIMATED_TOO_LARGE(
                     needed=format_size(size),
@@ -83,9 +83,8 @@ def estimate_with_variants(
     variants = variants_to_estimate(compiler.describe(), task)
     variant_tasks = (task.model_copy(update={"options": options}) for options in variants)
     base_estimate, *variant_estimates = estimate_each([task, *variant_tasks], model, compiler)
-    if variants and isinstance(
-        base_estimate, Rejection
-    ):  # a batch loses the error's type, so ask again
+    # A batch of estimates loses the error's type, so ask again.
+    if variants and isinstance(base_estimate, Rejection):
         base_estimate = _estimate_or_rejection(task, model, compiler)
     if isinstance(base_estimate, Rejection):
         raise base_estimate
@@ -115,6 +114,7 @@ def compare_variant(
         and variant.code_digest == base_estimate.code_digest
     }
     if (extra := variant.comparable_cycles - base_estimate.comparable_cycles) > 0:
+        # A variant with more cycles may still be faster if it is smaller and waits less for flash.
         pairs = zip(_code_and_constants(variant), _code_and_constants(base_estimate), strict=True)
         smaller = any(size < _CLEARLY_SMALLER * other for size, other in pairs)
         differences |= {"extra_cycles": extra, "may_wait_less": smaller}

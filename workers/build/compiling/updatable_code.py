@@ -1,4 +1,8 @@
-"""Takes an updatable module's layout and constants from its compiler's output, for the archive."""
+"""Takes an updatable module's layout and constants from its compiler's output, for the archive.
+
+An updatable module can be given new weights without a new build. Its layout says how a model's
+weights are encoded as the constants that its code reads.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Makes the image of a finished module from its archive, and verifies it in the simulator."""
+"""Makes the image of a finished module from its archive, and verifies it in the simulator.
+
+An image is a module as one linked binary, which a device installs into a slot of its flash. It has
+a header, the code, a table of the inputs and outputs, and a self-test. The golden inputs are the
+test samples that a module's archive stores with their expected outputs.
+"""
 
 from __future__ import annotations
 
@@ -78,8 +83,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
     linked = link_image(archive, address, cache)
-    steps = graph_scales.list_axis_steps(archive)
-    tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive), steps)
+    axis_steps = graph_scales.list_axis_steps(archive)
+    tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive), axis_steps)
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
     without_self_test = Image(
         name=name,
@@ -107,11 +112,11 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     samples = split_samples(golden.inputs, golden.samples)
     interface = manifest.model_copy(update={"stateful": may_keep_state(archive)})
     if interface.stateful:  # the self-test and the golden samples each begin after a setup
-        first, simulation = (
+        self_test_run, simulation = (
             _simulate(without_self_test, manifest, calls, cache)
             for calls in ([self_test_inputs], samples)
         )
-        simulation = replace(simulation, outputs=first.outputs + simulation.outputs)
+        simulation = replace(simulation, outputs=self_test_run.outputs + simulation.outputs)
     else:
         simulation = _simulate(without_self_test, manifest, [self_test_inputs, *samples], cache)
     # The first outputs are those for the self-test's inputs, and the rest for the golden samples.
@@ -194,8 +199,8 @@ def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
     """Return the link recipe for a module's device image: all its sources, with its own flags."""
     manifest = archive.manifest
     files = {
-        path: content
-        for path, content in archive.members.items()
+        path: content_address
+        for path, content_address in archive.members.items()
         if path.startswith(("src/", "include/"))
     }
     if any(path.endswith(".o") for path in files):
@@ -206,10 +211,11 @@ def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
     folders = {str(Path(path).parent) for path in files if Path(path).suffix in _HEADERS}
     flags = (*manifest.compiler.cflags, *(f"-I{folder}" for folder in sorted(folders | {"src"})))
     entries = (f"{manifest.name}_setup", f"{manifest.name}_run")
-    content = None if address is None else address + image.HEADER_BYTES
-    return ImageRecipe(manifest.target.core, files, units, flags, entries, content)
+    content_address = None if address is None else address + image.HEADER_BYTES
+    return ImageRecipe(manifest.target.core, files, units, flags, entries, content_address)
 
 
+# C functions that jump to the image's entry points, at the offsets `setup` and `run`.
 _CALLS = """\
 #include <stdint.h>
 extern const uint8_t tinymlaas_image[];

@@ -1,4 +1,9 @@
-"""Chooses the inputs of an image's self-test: a seed and, for a stateful model, a sequence."""
+"""Chooses the inputs of an image's self-test: a seed and, for a stateful model, a sequence.
+
+A device generates pseudo-random inputs from the seed, runs the image, and compares the outputs
+with the stored ones. Outputs are "sensitive" if damage to the module would change them; saturated
+ones are not.
+"""
 
 from __future__ import annotations
 
@@ -167,6 +172,7 @@ def _count_affordable_seeds(manifest: ModuleManifest) -> int:
     """Return how many self-test inputs may be tried at once, given the cost of an inference."""
     elements = sum(tensor.spec.size for tensor in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
+    # Without a measured instruction count, the flash size stands in for it.
     cost = (measured or manifest.footprint.flash_bytes) * record_of(manifest.target.core).slowness
     return min(_MAX_INSTRUCTIONS // max(cost, 1), _MAX_ELEMENTS // max(elements, 1))
 
@@ -203,6 +209,7 @@ def _random_words_to_values(words: NDArray[np.uint32], dtype: DType) -> Any:
         case DType.FLOAT32:  # from -1 to 1
             return np.ldexp((words.view(np.int32) >> 8).astype(np.float32), -23)
         case DType.FLOAT16:  # from 1 to 2
+            # 0x3C00 is 1.0 in float16, and the top ten random bits become the fraction.
             return (words >> 22 | 0x3C00).astype(np.uint16).view(np.float16)
         case DType.INT32 | DType.INT64:  # mostly indices or counts
             return (words >> 30).astype(dtype.value)

@@ -1,4 +1,7 @@
-"""Stores a winner's image for devices. A farm makes it, as its clients may have no toolchain."""
+"""Makes and stores the device image of the module that a job delivers.
+
+A farm makes the image on a worker, as its clients may have no toolchain.
+"""
 
 from __future__ import annotations
 

@@ -67,12 +67,14 @@ def compute_threshold(
     """
     summary = task.summary
     output_index = find_reconstruction_output(task.summary)
-    real, left_out = _normal_samples(model, file, sensor)
+    real_inputs, left_out = _normal_samples(model, file, sensor)
     max_simulated = budget.user_count(task)
     max_scored = max_simulated if own_arithmetic else _SCORED_PER_RUN * max_simulated
-    count = min(len(real), max(max_scored, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
-    real = real[np.arange(count) * len(real) // count]  # from all over the file: it may be sorted
-    samples = [[sample] for sample in quantised(real, summary.inputs[0])]
+    count = min(len(real_inputs), max(max_scored, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
+    real_inputs = real_inputs[
+        np.arange(count) * len(real_inputs) // count
+    ]  # from all over the file: it may be sorted
+    samples = [[sample] for sample in quantised(real_inputs, summary.inputs[0])]
     vectors = reference_for_user_samples(model, samples).vectors
     if vectors.samples != count:
         raise UsageError(
@@ -80,11 +82,13 @@ def compute_threshold(
             f"{count:,} samples, so they cannot be normal: remove them"
         )
     scores = anomaly_scores(
-        to_real_values(vectors.outputs[output_index], summary.outputs[output_index]), real
+        to_real_values(vectors.outputs[output_index], summary.outputs[output_index]), real_inputs
     )
     if run is not None:
-        rescored = count if own_arithmetic else min(max_simulated, count // _SCORED_PER_RUN + 2)
-        highest = np.argsort(-scores, kind="stable")[:rescored]
+        rescored_count = (
+            count if own_arithmetic else min(max_simulated, count // _SCORED_PER_RUN + 2)
+        )
+        highest = np.argsort(-scores, kind="stable")[:rescored_count]
         outputs = np.stack(
             [
                 sample_outputs[output_index]
@@ -92,13 +96,13 @@ def compute_threshold(
             ]
         )
         reconstructed = to_real_values(outputs, summary.outputs[output_index])
-        scores[highest] = anomaly_scores(reconstructed, real[highest])
-    value = min(threshold_for_false_alarms(scores), MAX_ANOMALY_SCORE)
+        scores[highest] = anomaly_scores(reconstructed, real_inputs[highest])
+    threshold = min(threshold_for_false_alarms(scores), MAX_ANOMALY_SCORE)
     return AnomalyThreshold(
-        value=value,
+        value=threshold,
         output=output_index,
         samples=count,
-        false_alarms=intervals.wilson(int((scores > value).sum()), count),
+        false_alarms=intervals.wilson(int((scores > threshold).sum()), count),
         left_out=left_out,
         by_module=run is not None,
     )
@@ -116,21 +120,21 @@ def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) ->
         sensor=sensor,
         columns=input_columns.read_embedded(model.static),
     )
-    read = read_samples(file, tensors, limit, spread=True)
-    model_inputs = np.stack([sample[0] for sample in read.samples])
-    real = to_real_values(model_inputs, spec).astype(np.float32)
+    loaded = read_samples(file, tensors, limit, spread=True)
+    model_inputs = np.stack([sample[0] for sample in loaded.samples])
+    real_inputs = to_real_values(model_inputs, spec).astype(np.float32)
     if spec.quantization is not None:
         # The score includes what quantising rounds and clips, unless the file is quantised too.
         float_spec = spec.model_copy(update={"dtype": DType.FLOAT32, "quantization": None})
         with suppress(UsageError):  # the file says that it is quantised
-            again = read_samples(
+            loaded_as_float = read_samples(
                 file, ModelTensors.of([float_spec], outputs, sensor=sensor), limit, spread=True
             )
-            unquantised = np.stack([sample[0] for sample in again.samples])
+            unquantised = np.stack([sample[0] for sample in loaded_as_float.samples])
             # Use the file's own values only if they quantise to the same inputs, within a step.
             if np.abs(quantised(unquantised, spec).astype(np.int32) - model_inputs).max() <= 1:
-                real = unquantised
-    normal = real if read.labels is None else real[read.labels == 0]
+                real_inputs = unquantised
+    normal = real_inputs if loaded.labels is None else real_inputs[loaded.labels == 0]
     if not len(normal):
         raise UsageError(f"{file.name}: no sample has the label 0, which marks the normal ones")
-    return normal, len(real) - len(normal)
+    return normal, len(real_inputs) - len(normal)

@@ -1,4 +1,9 @@
-"""Measures how much accuracy a compressed module has lost compared with the original model."""
+"""Measures how much accuracy a compressed module has lost compared with the original model.
+
+A "call" is one inference. A "run" is as many calls as one simulation has time for, which is
+`budget.user_count`. A stream's history is the calls that one of its outputs depends on; its size is
+None if all earlier calls count.
+"""
 
 from __future__ import annotations
 
@@ -349,8 +354,12 @@ class _SampleRunner:
         The host build is used only if it matches the simulator bit for bit on some samples.
         """
         manifest = self.archive.manifest
-        proof = self.archive.manifest.verification
-        if not (proof and proof.numerics.bit_exact) or manifest.target.accelerator or manifest.chip:
+        verification = self.archive.manifest.verification
+        if (
+            not (verification and verification.numerics.bit_exact)
+            or manifest.target.accelerator
+            or manifest.chip
+        ):
             return None
         try:
             if (built := HostLibrary.of(self.archive)) is None:
@@ -371,20 +380,22 @@ class _SampleRunner:
         self, run: Callable[..., RunResult], sample_indices: Array, max_calls: int
     ) -> Tensors:
         """Return the outputs for `sample_indices`, from runs of up to about `max_calls` calls."""
-        at_once = (
+        samples_per_batch = (
             len(sample_indices)
             if self._history_size is None
             else max(max_calls // self._history_size, 1)
         )
         outputs: list[Sequence[Array]] = []
-        for first in range(0, len(sample_indices), at_once):
+        for first in range(0, len(sample_indices), samples_per_batch):
             stage = f"measuring the loss: {first:,} of {len(sample_indices):,}"
             self.tools.progress.stage(self.archive.digest[:12], stage)
-            part = sample_indices[first : first + at_once]
-            calls = self.calls_for(part)
+            batch_indices = sample_indices[first : first + samples_per_batch]
+            calls = self.calls_for(batch_indices)
             resets = np.flatnonzero(np.isin(calls, self.starts)).tolist()
             batch_outputs = run([self.calls[number] for number in calls], resets=resets).outputs
-            outputs += [batch_outputs[place] for place in np.searchsorted(calls, part)]
+            outputs += [
+                batch_outputs[position] for position in np.searchsorted(calls, batch_indices)
+            ]
         return outputs
 
 

@@ -46,21 +46,23 @@ def select_samples(
     evenly_spread = _spread(len(chunks), max_count // chunk_length)
     searched = [sample for chunk in chunks for sample in chunk]
     if files.summary.trees is not None:  # their samples also give the mean time
-        needed = []
+        selected_chunks = []
     elif max_count <= _MAX_PICKED_BY_ACTIVITY and not files.summary.stateful:
-        needed = _pick_by_activity(files, searched, max_count // 2)
+        selected_chunks = _pick_by_activity(files, searched, max_count // 2)
     else:
         classes = classify_samples(files, searched)
-        won = [
+        classes_by_chunk = [
             set(classes[start : start + chunk_length])
             for start in range(0, len(classes), chunk_length)
         ]
-        needed = _find_rare_classes(evenly_spread, won, with_previous=chunk_length > 1)[
-            : len(evenly_spread)
-        ]
-    rest = sorted(set(evenly_spread) - set(needed))
-    needed += [rest[number] for number in _spread(len(rest), len(evenly_spread) - len(needed))]
-    return [sample for number in sorted(needed) for sample in chunks[number]]
+        selected_chunks = _find_rare_classes(
+            evenly_spread, classes_by_chunk, with_previous=chunk_length > 1
+        )[: len(evenly_spread)]
+    rest = sorted(set(evenly_spread) - set(selected_chunks))
+    selected_chunks += [
+        rest[number] for number in _spread(len(rest), len(evenly_spread) - len(selected_chunks))
+    ]
+    return [sample for number in sorted(selected_chunks) for sample in chunks[number]]
 
 
 def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int) -> list[int]:

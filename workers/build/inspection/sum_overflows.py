@@ -12,7 +12,9 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import InspectedModel, inspect
 
-_MAX_SAFE_WEIGHTS = 2**31 // 255**2  # a dynamic-range layer with no more cannot overflow
+# A dynamic-range layer quantises its float input in each call. One of its products is at most 255²,
+# so with no more weights than this its 32-bit sums cannot overflow.
+_MAX_SAFE_WEIGHTS = 2**31 // 255**2
 
 
 def name_overflowing_layers(model: bytes, format: ModelFormat, *, dynamic: bool = False) -> str:
@@ -67,6 +69,7 @@ def _warn_of_divisions(inspection: InspectedModel) -> list[str]:
 
 
 def _may_have_long_dynamic_sums(inspection: InspectedModel) -> bool:
+    # A file has at least one byte for each weight.
     if len(inspection.model) <= _MAX_SAFE_WEIGHTS:
         return False
     if inspection.format is ModelFormat.TFLITE:

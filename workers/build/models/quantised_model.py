@@ -1,6 +1,10 @@
 """Quantises a float model with the user's samples, and reports on the integer TFLite model.
 
 `quantise` runs in the sandbox. `quantise_with_cache` calls it there, unless the result is stored.
+
+A playback is a recording that is fed to a model with state, one call after another. `Judges` holds
+the evaluators that compare the quantised model with the float one, on the calibration samples and
+on the user's test data.
 """
 
 from __future__ import annotations
@@ -85,6 +89,7 @@ from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODUL
 from tinymlaas.workers.build.models.task_keys import make_result_key
 
 SECONDS = 1800.0
+# The name of this step in progress reports.
 WHO = "quantise"
 _SILENT = Silent()
 # The user is advised to calibrate if that would cut the error of int8 weights below this share.
@@ -342,16 +347,16 @@ def _quantise_weights(
     if not fitted.fitted_layers:
         return with_samples, fitted
     plain = round_with()
-    without = _evaluate_rounded(model, plain, judges)
+    without_samples = _evaluate_rounded(model, plain, judges)
     error, plain_error = (
-        deviation.total_error(expected, x.outputs) for x in (with_samples, without)
+        deviation.total_error(expected, x.outputs) for x in (with_samples, without_samples)
     )
     if error < plain_error and not request.calibration_is_test_data:
         return with_samples, fitted
     if error < _HINT_ERROR_RATIO * plain_error:
         hint = Code.CALIBRATION_WOULD_HELP(share=1 - error / plain_error)
-        without = replace(without, remarks=(*without.remarks, hint))
-    return without, plain
+        without_samples = replace(without_samples, remarks=(*without_samples.remarks, hint))
+    return without_samples, plain
 
 
 def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) -> EvaluatedModel:
@@ -484,9 +489,9 @@ def _summarise_module_with_state(
         summary=(add_stream_summary(inspected, stream) if stream else inspected).summary,
     )
     module = inspection.with_features(request.features).summary
-    played = stream_of(module)
+    module_stream = stream_of(module)
     # A module resets the variables for each window if the windows overlap.
-    return module if played.state or (has_variables and not played.overlaps) else None
+    return module if module_stream.state or (has_variables and not module_stream.overlaps) else None
 
 
 def _data_evaluator(
@@ -572,9 +577,9 @@ def plan_quantisation(
         return stored.model_copy(update={"report": report})
 
     task = request.to_task()
-    used = libraries.require_libraries(source)
+    library_versions = libraries.require_libraries(source)
     return CachedWork(
-        make_result_key(task, service_sources_digest(), used, request.precisions),
+        make_result_key(task, service_sources_digest(), library_versions, request.precisions),
         QuantisationOutcome,
         lambda: _quantise_in_sandbox(request, source, store, seconds, progress),
         inputs=(task.model.digest, request.calibration_file.digest),
@@ -604,7 +609,7 @@ def _quantise_in_sandbox(
         data = request.data.whole() if isinstance(request.data, UserFile) else request.data
         form = "int8 weights" if request.int8_weights else request.activations
         progress.stage(WHO, f"quantising to {form}")
-        done = sandbox.call(
+        quantised = sandbox.call(
             quantise_in_working_dir,
             replace(request, calibration=excerpt, data=data),
             step=sandbox.WorkKind.QUANTISE,
@@ -614,5 +619,5 @@ def _quantise_in_sandbox(
             preload=TENSORFLOW_MODULES if source is FloatFormat.KERAS else (),
         )
     progress.end(WHO, "done")
-    store.put(keys.blob_of(done.model), done.model)
-    return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
+    store.put(keys.blob_of(quantised.model), quantised.model)
+    return QuantisationOutcome(model_digest=sha256(quantised.model), report=quantised.report)

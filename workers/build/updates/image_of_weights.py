@@ -1,4 +1,8 @@
-"""Makes the image of an updatable module's weights, and runs such images with the module's code."""
+"""Makes the image of an updatable module's weights, and runs such images with the module's code.
+
+An updatable module can be given new weights without a new build. A module is `bound` once one set
+of weights has been put into its archive, so that it can be run.
+"""
 
 from __future__ import annotations
 
@@ -82,17 +86,17 @@ def pack_weights(bound: Archive, cache: Path, simulation: RunResult, tested: Out
     come from `run_with_self_test`, on samples that begin with the golden ones.
     """
     manifest = bound.manifest
-    rounds = require_updatable(bound).has_floats
+    may_round_otherwise = require_updatable(bound).has_floats
     weights_image = describe_weights(bound, read_constants(bound))
 
     def run(samples: list[list[Array]]) -> Outputs:
         return run_archive(bound, samples, cache).outputs
 
     if manifest.stateful:
-        calls, test = make_seeded_calls_test(manifest, tested, rounds_otherwise=rounds)
+        calls, test = make_seeded_calls_test(manifest, tested, rounds_otherwise=may_round_otherwise)
     else:
         calls = 1
-        test = make_self_test(manifest, tested[0], run, rounds_otherwise=rounds)
+        test = make_self_test(manifest, tested[0], run, rounds_otherwise=may_round_otherwise)
     golden = decode_golden(bound.members)
     meaning = image_meaning.infer_meaning_code(manifest, golden)
     weights_image = replace(
@@ -102,7 +106,7 @@ def pack_weights(bound: Archive, cache: Path, simulation: RunResult, tested: Out
         return weights_image
     inputs = split_samples(golden.inputs, golden.samples)
     return add_test_sequence(
-        weights_image, manifest, inputs, simulation.outputs, rounds_otherwise=rounds
+        weights_image, manifest, inputs, simulation.outputs, rounds_otherwise=may_round_otherwise
     )
 
 

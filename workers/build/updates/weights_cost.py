@@ -1,7 +1,9 @@
 """Compares the time and stack of new weights with those of the module's own.
 
 The same code is slower with weights that its fast kernels cannot take, and with deeper trees.
-Both sets of weights are traced, because an earlier timing model may have priced the stored trace.
+A trace is a simulation that counts an inference's instructions and cycles, as a `Work`. "Waits" are
+the cycles that a board adds for its memory. Both sets of weights are traced, because the module's
+stored trace may have been counted with an earlier timing model.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from tinymlaas.verify.run import RunResult
 
 _REPORTED_SLOWDOWN = 1.1  # the user is told if the time grows by more than this factor
 _EQUALLY_FAST = 1.02  # up to this ratio: any other weights take a few other branches
-# What earlier versions gave these chips. Any other values in a profile are the user's own.
+# The timing that earlier versions gave these chips. Any other values in a profile are the user's.
 _FORMER_TIMINGS = {"RP2040": {"wait_states": 56, "line_bytes": 8, "correction": 1.0}}
 
 
@@ -73,10 +75,10 @@ def _replace_time_limit(record: ModuleRecord, max_seconds: float) -> TimeLimit |
     """Return a module's time limit for a new ``--max-time``; None if its time is not recorded."""
     limits = record.limits or ModuleLimits()
     former = record.time_limit
-    if not (took := limits.milliseconds or (former.milliseconds if former else None)):
+    if not (milliseconds := limits.milliseconds or (former.milliseconds if former else None)):
         return None
     board = former.board if former else record.board
-    new = TimeLimit(milliseconds=took, most_milliseconds=1e3 * max_seconds, board=board)
+    new = TimeLimit(milliseconds=milliseconds, most_milliseconds=1e3 * max_seconds, board=board)
     return new.tighter(limits.pace)
 
 
@@ -140,6 +142,7 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, user_option: str 
         is_tighter = bool(user_option) and (
             own_limit is None or limit_ms < own_limit.most_milliseconds
         )
+        # The weights are not to blame if only the corrected timing model breaks the limit.
         if not is_tighter and ratio <= _EQUALLY_FAST and ratio * limit.milliseconds <= limit_ms:
             return [Code.TIME_LIMIT_NOW_MISSED(took_ms=took_ms, limit_ms=limit_ms)]
         if user_option:

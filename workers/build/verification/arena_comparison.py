@@ -66,14 +66,14 @@ class ArenaView(Model):
             spec = tensor.tensor.spec
             offset = tensor.tensor.offset
             module_values = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
-            wrong = (
+            wrong_counts = (
                 module_values != _to_module_layout(tensor, arrays[: len(arenas)], module_values)
             )[:, tensor.start : tensor.end].sum(axis=1)
-            if wrong.any():
+            if wrong_counts.any():
                 return (
                     f"layer {tensor.layer} {tensor.operator} {spec.name!r} differs after "
-                    f"{np.count_nonzero(wrong):,} of {len(wrong):,} calls, in up to "
-                    f"{wrong.max():,} of {tensor.end - tensor.start:,} values"
+                    f"{np.count_nonzero(wrong_counts):,} of {len(wrong_counts):,} calls, in up to "
+                    f"{wrong_counts.max():,} of {tensor.end - tensor.start:,} values"
                 )
         return ""
 

@@ -1,7 +1,8 @@
 """Verifies the module of a quantised ONNX model that was compiled as int8 TFLite.
 
 An NPU or an FPGA shows no layers. But if it computes exactly what the converted model does in the
-reference interpreter, that interpreter's layers can be held to one step of onnxruntime's instead.
+reference interpreter, that interpreter's layers can be compared with onnxruntime's instead, within
+one quantisation step. A tap is a tensor between layers that is recorded for this comparison.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class ConvertedProbe(LayerProbe):
         """Check that the converted model reproduces the module's `outputs`; compare its layers."""
         summary = self.job.task.summary
         samples = to_network_inputs(summary.front_end, split_samples(golden.inputs, golden.samples))
-        count = len(summary.outputs)
+        output_count = len(summary.outputs)
         results = []
         done = 0
         while done < len(samples):
@@ -52,14 +53,16 @@ class ConvertedProbe(LayerProbe):
                 what="the reference",
             )
             if not taps or {len(sample_tensors) for sample_tensors in batch_tensors} != {
-                count + len(taps)
+                output_count + len(taps)
             }:
                 raise CannotProbe(
                     "the converted model shows no layers: it has no intermediate tensors to compare"
                 )
             batch = slice(done, done + len(batch_tensors))
-            self._check_same_outputs([sample[:count] for sample in batch_tensors], outputs[batch])
-            tensors = [sample[count:] for sample in batch_tensors]
+            self._check_same_outputs(
+                [sample[:output_count] for sample in batch_tensors], outputs[batch]
+            )
+            tensors = [sample[output_count:] for sample in batch_tensors]
             results.append(
                 self.compare_stepwise(golden.select(batch), outputs[batch], taps, tensors)
             )
@@ -113,7 +116,7 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
             )
             tap_tensor = ArenaTensor(spec=spec, offset=0)
             taps.append(Tap(layer=index, operator=node.op_type, tensor=tap_tensor))
-    opened = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)
-    interpreter = open_reference(opened, ModelFormat.TFLITE, DType.INT8)
-    first = plan_batches(len(samples), [tap.tensor for tap in taps])[0]
-    return taps, [interpreter.run(sample) for sample in samples[first]]
+    tflite_model = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)
+    interpreter = open_reference(tflite_model, ModelFormat.TFLITE, DType.INT8)
+    first_batch = plan_batches(len(samples), [tap.tensor for tap in taps])[0]
+    return taps, [interpreter.run(sample) for sample in samples[first_batch]]

@@ -1,4 +1,9 @@
-"""Chooses the golden vectors that a module stores, and verifies the module by its outputs."""
+"""Chooses the golden vectors that a module stores, and verifies the module by its outputs.
+
+Golden vectors are the first few test inputs with their expected outputs, which firmware can check
+again. Their `proven` outputs, if set, are the module's own, and replace the reference's in such
+checks. `bounds` has each output's tolerance, as a share of its range.
+"""
 
 from __future__ import annotations
 
@@ -107,13 +112,17 @@ def _choose_expected_outputs(
     )
     if passes or not setup.can_use_float64(reference):
         return golden, ""
-    exact = run_in_float64(setup.files, golden, sequence=True)
-    decided = replace(golden, outputs=pick_nearer(golden.outputs, exact, stack(module_outputs)))
-    expected = split_samples(decided.outputs, golden.samples)
+    float64_outputs = run_in_float64(setup.files, golden, sequence=True)
+    nearer_vectors = replace(
+        golden, outputs=pick_nearer(golden.outputs, float64_outputs, stack(module_outputs))
+    )
+    expected = split_samples(nearer_vectors.outputs, golden.samples)
     if is_within(compare(expected, module_outputs, bounds)):
-        return decided, ""
-    errors = sample_errors(exact, stack(module_outputs), exact, stepped=False)
-    return golden, describe_sensitivity(reference, golden.outputs, exact, errors.exceeding(bounds))
+        return nearer_vectors, ""
+    errors = sample_errors(float64_outputs, stack(module_outputs), float64_outputs, stepped=False)
+    return golden, describe_sensitivity(
+        reference, golden.outputs, float64_outputs, errors.exceeding(bounds)
+    )
 
 
 def _allow_for_rounding(
@@ -137,12 +146,16 @@ def _allow_for_rounding(
     wider = widen_tolerances(setup.summary.outputs, bounds, measured)
     if is_within(compare(expected, golden_outputs, wider)):
         return golden, golden_outputs, wider
-    linked = setup.summary.stateful
-    passing_rows = _find_passing_samples(golden, golden_outputs, bounds, linked=linked)
+    is_stateful = setup.summary.stateful
+    passing_rows = _find_passing_samples(golden, golden_outputs, bounds, linked=is_stateful)
     samples = enumerate(split_samples(golden.inputs, golden.samples))
     # One random input may lie at a threshold by chance, but several show a fault.
-    ordinary = sum(number not in passing_rows and not is_flat(sample) for number, sample in samples)
-    if (ordinary > 1 and not linked) or not _is_explained_by_rounding(setup, reference, outputs):
+    failed_non_flat_count = sum(
+        number not in passing_rows and not is_flat(sample) for number, sample in samples
+    )
+    if (failed_non_flat_count > 1 and not is_stateful) or not _is_explained_by_rounding(
+        setup, reference, outputs
+    ):
         return golden, golden_outputs, wider
     if passing_rows.size < _MIN_GOLDEN_SAMPLES:
         return replace(golden, proven=stack(golden_outputs)), golden_outputs, wider

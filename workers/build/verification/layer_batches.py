@@ -22,8 +22,9 @@ _MAX_BATCH_BYTES = 64 << 20  # half of what a sandbox may answer
 class ProbeResult:
     """The result of a layer-by-layer comparison: errors for each tensor, and their summary.
 
-    `stepwise` is set if the model was compared in stretches.
-    `on_host` says that the target had no room, or would have taken long.
+    `stepwise` is set if the model was compared in stretches; see `layerwise_verification`.
+    `on_host` says that the layers were computed on the host, since the target had no room or would
+    have taken long.
     """
 
     rows: tuple[LayerNumerics, ...]
@@ -43,21 +44,23 @@ def plan_batches(samples: int, tensors: Sequence[ArenaTensor]) -> list[slice]:
 def group_tensors(tensors: Sequence[ArenaTensor]) -> list[tuple[ArenaTensor, ...]]:
     """Split `tensors` into groups that one run can record. Only huge models need several."""
     groups: list[list[ArenaTensor]] = []
-    room = -1
+    free_bytes = -1
     for tensor in tensors:
-        if tensor.spec.nbytes > room:
+        if tensor.spec.nbytes > free_bytes:
             groups.append([])
-            room = _MAX_BATCH_BYTES
+            free_bytes = _MAX_BATCH_BYTES
         groups[-1].append(tensor)
-        room -= tensor.spec.nbytes
+        free_bytes -= tensor.spec.nbytes
     return [*map(tuple, groups)]
 
 
 def join_results(batches: Sequence[ProbeResult]) -> ProbeResult:
     """Return the result for consecutive `batches`, with each tensor's worst error."""
     rows = tuple(
-        same[0].model_copy(update={"numerics": _pick_worst([row.numerics for row in same])})
-        for same in zip(*(batch.rows for batch in batches), strict=True)
+        rows_of_tensor[0].model_copy(
+            update={"numerics": _pick_worst([row.numerics for row in rows_of_tensor])}
+        )
+        for rows_of_tensor in zip(*(batch.rows for batch in batches), strict=True)
     )
     parts = [batch.stepwise for batch in batches if batch.stepwise]
     stepwise = None

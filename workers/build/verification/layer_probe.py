@@ -1,7 +1,9 @@
 """Compares a module with the reference layer by layer.
 
 A probe is the same module, compiled once more so that it keeps the tensors between its layers. It
-runs where the module ran, if there is room for that and the simulation is short.
+runs where the module ran, if there is room for that and the simulation is short. A tap is one such
+tensor. A comparison is "stepwise", or in stretches, if each part of the model is compared by
+itself; see `layerwise_verification`.
 """
 
 from __future__ import annotations
@@ -152,19 +154,21 @@ class LayerProbe:
             Failure: a tool or simulator failed, or no machine has enough memory for the copies.
         """
         task = self.job.task
-        stepped = self._is_stepped
+        is_stepwise = self._is_stepped
         if (stream := task.summary.stream) is not None:
             # Sliding layers keep only their newest results, and ONNX has no strict tolerance for
             # the layers after them. So an ONNX stream is compared only if it has no window.
-            onnx_shows = stream.window is None and is_mixed(task.summary)
-            if not stepped or (task.format is ModelFormat.ONNX and not onnx_shows):
+            is_comparable_onnx_stream = stream.window is None and is_mixed(task.summary)
+            if not is_stepwise or (
+                task.format is ModelFormat.ONNX and not is_comparable_onnx_stream
+            ):
                 raise CannotProbe(
                     "the layers of a streaming module cannot be compared: compile without --stream "
                     "and --state"
                 )
         # Integers are the same on every core. So the host saves a second long simulation, if it
         # gives the outputs that the module gave on its own core.
-        if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
+        if is_stepwise and is_slow_to_simulate(task) and not is_mixed(task.summary):
             try:
                 return self._compare_build(golden, outputs, on_host=True)
             except (DebugBuildMismatch, *_CANNOT_RUN) as error:
@@ -173,7 +177,7 @@ class LayerProbe:
         try:
             return self._compare_build(golden, outputs, on_host=False)
         except _CANNOT_RUN as error:
-            if not stepped or isinstance(error, MachineFault):
+            if not is_stepwise or isinstance(error, MachineFault):
                 raise
         return self._compare_build(golden, outputs, on_host=True)  # no room for the copies
 
@@ -189,8 +193,8 @@ class LayerProbe:
         runs = [*map(link, group_tensors(recorded))]
         batches = plan_batches(vectors.samples, recorded)
         samples = split_samples(vectors.inputs, vectors.samples)
-        restarts = task.summary.stateful and len(batches) > 1
-        if restarts:
+        batches_reset_state = task.summary.stateful and len(batches) > 1
+        if batches_reset_state:
             self._check_second_build(link(compiled.outputs)(samples), outputs, on_host=on_host)
         output_count = len(compiled.outputs)
         results = []
@@ -198,7 +202,7 @@ class LayerProbe:
             parts = zip(*(run(samples[batch]) for run in runs), strict=True)
             recorded_samples = [[*chain.from_iterable(tensor_groups)] for tensor_groups in parts]
             final_outputs: Outputs = [sample[:output_count] for sample in recorded_samples]
-            if not restarts:
+            if not batches_reset_state:
                 self._check_second_build(final_outputs, outputs[batch], on_host=on_host)
                 final_outputs = outputs[batch]
             tensors = [sample[output_count:] for sample in recorded_samples]
@@ -207,7 +211,7 @@ class LayerProbe:
             )
         result = replace(join_results(results), on_host=on_host)
         # The batches began from resets, so their outputs are not those of the whole sequence.
-        if restarts and (stepwise := result.stepwise):
+        if batches_reset_state and (stepwise := result.stepwise):
             choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
             expected = [
                 from_reference if loose else from_module
@@ -289,24 +293,28 @@ class LayerProbe:
             sorted(self.exact_operators),
             taps,
             to_network_inputs(summary.front_end, samples),
-            [[*ends, *inner] for ends, inner in pairs],
+            [[*final_outputs, *tapped_tensors] for final_outputs, tapped_tensors in pairs],
             step=WorkKind.REFERENCE,
             what="the reference",
         )
-        count = len(summary.outputs)
+        output_count = len(summary.outputs)
         if (
             not len(comparison.compared)
             == len(comparison.numerics)
             == len(comparison.loose)
-            >= count
-            or not set(comparison.compared[count:]) <= set(range(count, count + len(taps)))
+            >= output_count
+            or not set(comparison.compared[output_count:])
+            <= set(range(output_count, output_count + len(taps)))
             or [output.shape for output in comparison.outputs]
             != [output.shape for output in vectors.outputs]
         ):
             raise CompilerCrashed("the reference returned the wrong tensors")
-        inner_errors = zip(comparison.compared[count:], comparison.numerics[count:], strict=True)
+        inner_errors = zip(
+            comparison.compared[output_count:], comparison.numerics[output_count:], strict=True
+        )
         rows = [
-            describe_tap(taps[position - count], numerics) for position, numerics in inner_errors
+            describe_tap(taps[position - output_count], numerics)
+            for position, numerics in inner_errors
         ]
         return ProbeResult(tuple(rows), summarise(rows, comparison.tensors), comparison)
 

@@ -1,5 +1,9 @@
 """Verifies the module of a mixed or quantised model in stretches; see `reference.stepwise`.
 
+A mixed model has both quantised and float layers. A stretch is the part of a model between two
+quantised tensors that the module shows. The reference restarts from each, so that errors do not
+accumulate. A rounding is "hidden" if the module does not show its result.
+
 A second build keeps the tensors between the layers, and must give the same outputs. It runs on the
 host if the board is too small, or for a quantised ONNX model from 50 million MACs. If such a large
 model's outputs there are not those of the simulated core, its layers take a second simulation.
@@ -85,9 +89,9 @@ def verify_each_layer(
     expected = split_samples(stepwise.outputs, len(outputs))
     results = stepwise.numerics[: len(specs)]
     if generated:
-        first = expected[:GOLDEN_SAMPLES]
-        wide = tolerances(specs, first, stepped=True)
-        results.append(compare(first, outputs[:GOLDEN_SAMPLES], wide))
+        golden_expected = expected[:GOLDEN_SAMPLES]
+        quantised_bounds = tolerances(specs, golden_expected, stepped=True)
+        results.append(compare(golden_expected, outputs[:GOLDEN_SAMPLES], quantised_bounds))
     for numerics in results:
         if not is_within(numerics):
             subject = "after its last quantised layer it" if probed.rows else "an output"

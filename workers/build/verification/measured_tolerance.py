@@ -48,10 +48,10 @@ def measure_golden_tolerance(
     )
     if only_dynamic_range and not (dynamic or summary.int8_weights):
         return 0.0
-    moved = measure_tolerance(files, reference, golden, sequence=True)
+    rounding_errors = measure_tolerance(files, reference, golden, sequence=True)
     scales = sample_errors(golden.outputs, golden.outputs, golden.outputs, stepped=False).scale
-    real = [bool(tolerance) for tolerance in float_tolerances(summary.outputs)]
-    share = float((moved / scales)[:, real].max(initial=0.0))
+    is_float_output = [bool(tolerance) for tolerance in float_tolerances(summary.outputs)]
+    share = float((rounding_errors / scales)[:, is_float_output].max(initial=0.0))
     # Two digits keep the last bits of this machine's reference out of the certificate.
     return min(float(f"{share:.2g}"), QUANTIZED_TOLERANCE if dynamic else MAX_FLOAT_TOLERANCE)
 
@@ -69,7 +69,7 @@ def measure_rerun_tolerance(
     specs = files.summary.outputs
     bounds = float_tolerances(specs)
     errors = sample_errors(expected.outputs, module_outputs, golden.outputs, stepped=False)
-    moved = (errors.absolute * errors.exceeding(bounds)).max(axis=0)
+    errors_by_output = (errors.absolute * errors.exceeding(bounds)).max(axis=0)
     inputs = to_network_inputs(
         files.summary.front_end, split_samples(golden.inputs, golden.samples)
     )
@@ -84,10 +84,10 @@ def measure_rerun_tolerance(
         )
         if len(by_noise) != len(specs):
             raise CompilerCrashed("the reference returned the wrong tolerances")
-        moved = np.fmax(moved, by_noise)
+        errors_by_output = np.fmax(errors_by_output, by_noise)
     shares = [
         NOISE_MARGIN * error / value_range([values])
-        for spec, error, values in zip(specs, moved, golden.outputs, strict=True)
+        for spec, error, values in zip(specs, errors_by_output, golden.outputs, strict=True)
         if not is_discrete(spec)
     ]
     return min(float(f"{max([FLOAT32_TOLERANCE, *bounds, *shares]):.2g}"), QUANTIZED_TOLERANCE)

@@ -133,6 +133,7 @@ class Verifier(VerificationSetup):
         vectors = defined.reference.vectors
         golden = defined.reference.golden
         bounds = [
+            # An output whose tolerance is 0 stays exact.
             bound and max(bound, room)
             for bound in self.list_tolerances(reference, [vectors.outputs])
         ]
@@ -246,10 +247,10 @@ def recheck_with_second(
     if name is None or count < GOLDEN_SAMPLES:
         return None
     expected = split_samples(reference.second, count)
+    # Only the errors are needed here, so each tolerance is the whole range.
     total = compare(expected, outputs[:count], [1.0] * len(reference.second))
-    first_golden = verdict.golden.select(
-        slice(count)
-    )  # a stream carries more than `GOLDEN_SAMPLES`
+    # A stream stores more than `GOLDEN_SAMPLES`, perhaps more than the second runtime has run.
+    first_golden = verdict.golden.select(slice(count))
     golden = Vectors(
         first_golden.inputs, stack(expected[: first_golden.samples]), first_golden.outputs
     )

@@ -1,4 +1,8 @@
-"""Tells a chip's own rounding from wrong outputs, where no tolerance for single values can."""
+"""Checks that the outputs of a chip with its own arithmetic follow the reference's at all.
+
+Such a chip rounds differently, so no tolerance for single values can tell its rounding from a
+fault. Its errors are compared with how much the reference's outputs vary instead.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +48,7 @@ def check_plausible(
     Raises:
         OutputMismatch: an output is too far off for any way of rounding.
     """
+    # This only measures the errors, so each tolerance is the whole range.
     errors = compare(expected, module_outputs, [1.0] * len(specs))
     bounds = tolerances(specs, expected, stepped=True)
     for spec, bound, expected_output, actual in zip(
@@ -96,11 +101,11 @@ def check_build(
     vectors = tried.vectors
     golden = generated.golden
     expected = split_samples(vectors.outputs, vectors.samples)
-    first = outputs[: golden.samples]
+    golden_outputs = outputs[: golden.samples]
     tried_outputs = outputs[-vectors.samples :]
     errors = check_plausible(summary.outputs, expected, tried_outputs, module, tried.name)
-    stored = split_samples(golden.outputs, golden.samples)
-    on_golden = compare(stored, first, [1.0] * len(summary.outputs))
+    golden_expected = split_samples(golden.outputs, golden.samples)
+    on_golden = compare(golden_expected, golden_outputs, [1.0] * len(summary.outputs))
     tolerance = max(errors.max_rel_error, on_golden.max_rel_error) + FLOAT32_TOLERANCE
     coverage = Coverage(
         inputs=vectors.samples,
@@ -113,6 +118,6 @@ def check_build(
     return PassedVerification(
         tried.name + NOT_VERIFIED,
         errors.model_copy(update={"tolerance": tolerance, "bit_exact": exact}),
-        replace(golden, proven=stack(first)),
+        replace(golden, proven=stack(golden_outputs)),
         coverage.weighed(),
     )

@@ -60,11 +60,11 @@ def check_each_sample(
         vectors.outputs, module_outputs, golden.outputs, stepped=setup.files.quantised
     )
     beyond = errors.exceeding(bounds)
-    linked = sequence and setup.summary.stateful
+    is_linked_by_state = sequence and setup.summary.stateful
     by_float64 = False
     remark = ""
     if beyond.any() and setup.can_use_float64(reference):
-        rechecked = _outliers(beyond, linked=linked)
+        rechecked = _outliers(beyond, linked=is_linked_by_state)
         in_float64 = [y.copy() for y in vectors.outputs]
         computed = run_in_float64(setup.files, vectors.select(rechecked), sequence=sequence)
         for all_values, recomputed in zip(in_float64, computed, strict=True):
@@ -73,9 +73,9 @@ def check_each_sample(
         # The ranges stay those of the reference, so that float64 cannot widen a tolerance.
         nearer_errors = sample_errors(nearer, module_outputs, golden.outputs, stepped=False)
         errors = replace(nearer_errors, scale=errors.scale)
-        before = beyond
+        beyond_before = beyond
         beyond = errors.exceeding(bounds)
-        by_float64 = bool((before & ~beyond).any())
+        by_float64 = bool((beyond_before & ~beyond).any())
         remark = describe_sensitivity(reference, vectors.outputs, in_float64, beyond)
     if beyond.any():
         measured = measure_golden_tolerance(
@@ -89,21 +89,23 @@ def check_each_sample(
     wrong = beyond.copy()
     doubtful = np.flatnonzero(beyond.any(axis=1))
     if doubtful.size and not setup.requires_same_bits(reference):
-        rechecked = _outliers(beyond, linked=linked)
+        rechecked = _outliers(beyond, linked=is_linked_by_state)
         allowance = np.zeros(beyond.shape)
-        part = vectors.select(rechecked)
+        rechecked_vectors = vectors.select(rechecked)
         allowance[rechecked] = measure_tolerance(
-            setup.files, reference.name, part, sequence=sequence
+            setup.files, reference.name, rechecked_vectors, sequence=sequence
         )
         wrong = errors.exceeding(bounds, allowance)
         if wrong.any() and not setup.files.quantised and setup.summary.trees is None:
-            sum_allowance = measure_summation_tolerance(setup.files, part)
+            sum_allowance = measure_summation_tolerance(setup.files, rechecked_vectors)
             sums_dominate = sum_allowance > _MIN_SUM_NOISE_RATIO * allowance[rechecked]
             allowance[rechecked] = np.where(sums_dominate, sum_allowance, allowance[rechecked])
             wrong = errors.exceeding(bounds, allowance)
     if wrong.any():
         failed = np.flatnonzero(wrong.any(axis=1))
-        diagnosed = np.arange(failed[0] + 1) if linked else failed[:_MAX_DIAGNOSED_SAMPLES]
+        diagnosed = (
+            np.arange(failed[0] + 1) if is_linked_by_state else failed[:_MAX_DIAGNOSED_SAMPLES]
+        )
         finding = ""
         if not needs_probe(setup.summary) and (sequence or not setup.summary.stateful):
             diagnosed_outputs = [outputs[n] for n in diagnosed]

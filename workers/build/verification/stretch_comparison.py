@@ -70,25 +70,33 @@ def verify_in_stretches(
         return None
     setup.say("comparing layer by layer")
     if isinstance(probe, ConvertedProbe):
-        proof = verify_via_tflite(probe, reference, outputs, golden, generated=sequence)
+        layerwise = verify_via_tflite(probe, reference, outputs, golden, generated=sequence)
     else:
-        proof = verify_each_layer(probe, reference, outputs, golden, generated=sequence)
-    if proof is None:
+        layerwise = verify_each_layer(probe, reference, outputs, golden, generated=sequence)
+    if layerwise is None:
         return None
     module_outputs = stack(outputs)
-    from_stretches = replace(reference.vectors, outputs=stack(proof.outputs))
-    linked = sequence or setup.summary.stateful
-    rest = check_each_sample(
-        setup, reference, from_stretches, outputs, golden, sequence=linked, bounds=proof.bounds
+    from_stretches = replace(reference.vectors, outputs=stack(layerwise.outputs))
+    is_sequence = sequence or setup.summary.stateful
+    output_check = check_each_sample(
+        setup,
+        reference,
+        from_stretches,
+        outputs,
+        golden,
+        sequence=is_sequence,
+        bounds=layerwise.bounds,
     )
-    total = compare([reference.vectors.outputs], [module_outputs], [1.0] * len(module_outputs))
-    other_class = max_differences(from_stretches.outputs, module_outputs)[
-        :, np.isinf(proof.bounds)
+    end_to_end = compare([reference.vectors.outputs], [module_outputs], [1.0] * len(module_outputs))
+    # An infinite bound marks a class number, which may differ after a rounding that is not shown.
+    has_other_class = max_differences(from_stretches.outputs, module_outputs)[
+        :, np.isinf(layerwise.bounds)
     ].any(axis=1)
     inconclusive = min(
-        proof.inconclusive + rest.inconclusive + int(other_class.sum()), len(outputs)
+        layerwise.inconclusive + output_check.inconclusive + int(has_other_class.sum()),
+        len(outputs),
     )
-    return ComparisonResult(total, inconclusive, layers_on_host=proof.on_host), proof
+    return ComparisonResult(end_to_end, inconclusive, layers_on_host=layerwise.on_host), layerwise
 
 
 def _needs_stretches(
@@ -168,6 +176,6 @@ def with_achievable_tolerance(
 ) -> Numerics:
     """Return a module's overall errors, with a tolerance wide enough for its golden outputs."""
     golden = compare(expected, module_outputs, [1.0] * len(expected[0]))
-    room = max(QUANTIZED_TOLERANCE, golden.max_rel_error + FLOAT32_TOLERANCE)
+    tolerance = max(QUANTIZED_TOLERANCE, golden.max_rel_error + FLOAT32_TOLERANCE)
     worse = max(golden, total, key=lambda numerics: numerics.max_rel_error)
-    return worse.model_copy(update={"bit_exact": total.bit_exact, "tolerance": room})
+    return worse.model_copy(update={"bit_exact": total.bit_exact, "tolerance": tolerance})

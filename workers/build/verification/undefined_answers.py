@@ -5,6 +5,9 @@ Neither is wrong, and they do not agree. Such an input is inconclusive, and the 
 
 An updatable module of an earlier release has no clamps at the largest float, and must still take
 new weights. It is held to the model without clamps wherever those change the answer.
+
+An input's `Singularity` rates the huge, infinite or NaN values that the model computes for it. A
+module has "lost" a number where it gives NaN or infinity, and the reference a finite value.
 """
 
 from __future__ import annotations
@@ -101,10 +104,10 @@ def keep_defined_answers(
     if not (differs | lost).any():
         return DefinedAnswers(reference, outputs)
 
-    levels = np.array(rate_singularities(files, vectors))
-    is_singular = levels > Singularity.NONE
-    undefined = differs & (levels >= excused)
-    if generated and (levels < excused).sum() < min(_ENOUGH_DEFINED, vectors.samples / 2):
+    singularities = np.array(rate_singularities(files, vectors))
+    is_singular = singularities > Singularity.NONE
+    undefined = differs & (singularities >= excused)
+    if generated and (singularities < excused).sum() < min(_ENOUGH_DEFINED, vectors.samples / 2):
         undefined[:] = False
     unclamped = np.zeros_like(differs)
     unsaturated = np.zeros_like(differs)
@@ -116,16 +119,19 @@ def keep_defined_answers(
 
     inputs = f"{vectors.samples:,} {'test inputs' if generated else 'samples'}"
     # Where the module has lost a number, the comparison either fails or is inconclusive.
-    noted = ((unclamped, _WITHOUT_CLAMPS), ((undefined | lost) & ~unclamped, _UNDEFINED))
+    masks_and_wordings = (
+        (unclamped, _WITHOUT_CLAMPS),
+        ((undefined | lost) & ~unclamped, _UNDEFINED),
+    )
     remarks = tuple(
         _REMARK.format(
-            count=int(which.sum()),
+            count=int(mask.sum()),
             inputs=inputs,
-            answer="NaN or infinity" if (which & lost).any() else "other numbers",
-            **words,
+            answer="NaN or infinity" if (mask & lost).any() else "other numbers",
+            **wording,
         )
-        for which, words in noted
-        if which.any()
+        for mask, wording in masks_and_wordings
+        if mask.any()
     )
     remaining = _leave_out(files.summary, reference, outputs, undefined | unclamped)
     return replace(remaining, unsaturated=int(unsaturated.sum()), remarks=remarks)

@@ -141,8 +141,8 @@ class VerificationStages:
     def use_calibration(self, files: ModelFiles, samples: list[list[Array]]) -> None:
         """Compute reference outputs for some calibration `samples`, for `run` to verify on."""
         self._calibration_samples = len(samples)
-        tried = samples[: budget.user_count(self._task)]
-        self._calibrated = reference_for_user_samples(files, tried)
+        verified_samples = samples[: budget.user_count(self._task)]
+        self._calibrated = reference_for_user_samples(files, verified_samples)
 
     def load_reference(self, files: ModelFiles) -> Reference:
         """Return the model's test inputs and reference outputs; any thread may ask for them."""
@@ -318,7 +318,7 @@ class VerificationStages:
         work = add_accelerator_cycles(simulation.work, compiled.accelerator)
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:
-            slow = FAST_REGION in self._task.options
+            has_slow_arena = FAST_REGION in self._task.options
             traced_run = run_module(
                 library,
                 self._task.name,
@@ -326,7 +326,7 @@ class VerificationStages:
                 compiled,
                 samples,
                 cache=self._cache,
-                slow_arena=slow,
+                slow_arena=has_slow_arena,
                 trace_all=True,
             )
             return traced_run.sample_work
@@ -365,8 +365,8 @@ class VerificationStages:
         """Return test inputs and reference outputs, as many as the simulator has time to run."""
         self._announce("running the reference")
         reference = self.load_reference(files)
-        further = budget.extra_count(self._task.summary, self._task.target)
-        return reference.head(budget.GOLDEN_SAMPLES + further)
+        extra_count = budget.extra_count(self._task.summary, self._task.target)
+        return reference.head(budget.GOLDEN_SAMPLES + extra_count)
 
     def _simulate(
         self,
@@ -420,15 +420,15 @@ class VerificationStages:
         )
         verdict: PassedVerification | None
         if self._description.can.judged_by_loss:
-            tried = self._calibrated or reference
+            tested_reference = self._calibrated or reference
             module = f"{job.compiler} on {simulation.machine}"
-            verdict = check_build(files, reference, tried, simulation.outputs, module)
+            verdict = check_build(files, reference, tested_reference, simulation.outputs, module)
             calibration_fields = {
                 "calibration": job.calibration,
                 "calibration_samples": self._calibration_samples,
             }
             arithmetic = OwnArithmetic.model_validate(
-                {"reference": tried.name, **calibration_fields}
+                {"reference": tested_reference.name, **calibration_fields}
             )
             evidence = replace(evidence, own_arithmetic=arithmetic)
         else:

@@ -33,7 +33,7 @@ def flat_outputs(
     """Return the names of the outputs that vary so little that a constant would pass every test."""
     if not any(spec.size for spec in summary.inputs):
         return ()
-    moved = max_differences(
+    differences_from_first = max_differences(
         outputs, [np.broadcast_to(output[0], output.shape) for output in outputs]
     )
     bounds = [
@@ -45,7 +45,7 @@ def flat_outputs(
     return tuple(
         spec.name
         for number, spec in enumerate(summary.outputs)
-        if spec.size and moved[:, number].max() <= bounds[number]
+        if spec.size and differences_from_first[:, number].max() <= bounds[number]
     )
 
 
