@@ -132,25 +132,27 @@ class Api:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         headers = Headers(scope=scope)
-        visit = AccessLogEntry(scope)
+        log_entry = AccessLogEntry(scope)
 
         async def sent(message: Message) -> None:
             if message["type"] == "http.response.start":
-                visit.status = int(message["status"])
-                self._answered(visit.status)
+                log_entry.status = int(message["status"])
+                self._answered(log_entry.status)
                 message["headers"] = [*message["headers"], *_COMMON_HEADERS]
             await send(message)
 
         try:
-            await self._answer(visit, headers, receive, sent)
+            await self._answer(log_entry, headers, receive, sent)
         except Exception as error:
             if not isinstance(error, _EXPECTED):
                 _log.exception("a request failed: %s %a", scope["method"], scope["path"][:200])
-            if not visit.status:  # else the server ends the connection, if the answer is not whole
-                visit.refusal = as_http_error(error).reasons[0]
+            if (
+                not log_entry.status
+            ):  # else the server ends the connection, if the answer is not whole
+                log_entry.refusal = as_http_error(error).reasons[0]
                 await self._limiter.send(error_answer(error, headers), scope, receive, sent)
         finally:
-            visit.log()
+            log_entry.log()
 
     async def _authenticate(self, headers: Headers) -> Grant:
         token = parse_bearer_token(headers.get("authorization", ""))

@@ -47,8 +47,11 @@ MAX_CONTENT_TYPE_CHARS = 1024  # its parameters take quadratic time to parse
 _MAX_FILENAME_CHARS = 255
 # Finds JSON that may hold a surrogate: as an escape, in UTF-8, or in UTF-16, which has zero bytes.
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")
+# The pattern in the OpenAPI schema: base64, with white space allowed anywhere.
 _BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
+# The names and aliases of the options that a form may give several times.
 _REPEATABLE = {n for name, o in OPTIONS.items() if o.written in REPEATABLE for n in (name, o.alias)}
+# The longest pause between two pieces of a body, and the longest time for the whole body.
 _SILENT_SECONDS = 20.0
 _UPLOAD_SECONDS = 900.0
 
@@ -279,10 +282,10 @@ async def _parse_body_fields(
                     sum(_length(part) for n, part in parts if n not in file_field_names)
                 )
                 encoding = _class_file_encoding(form)
-                read = [
+                parsed_parts = [
                     (n, await _to_field(n, p, n in file_field_names, encoding)) for n, p in parts
                 ]
-                fields = collect_fields(kind, read)
+                fields = collect_fields(kind, parsed_parts)
             body_limits.check_fields(fields, kind.model_fields, file_field_names)
             return fields
     except TimeoutError:

@@ -38,8 +38,10 @@ def check_json(text: str | bytes, subject: str) -> None:
     Raises:
         HttpError: it may have too many values.
     """
-    marks = sum(map(text.count, ",[{")) if isinstance(text, str) else sum(map(text.count, b",[{"))
-    if marks > MAX_JSON_ITEMS:
+    separator_count = (
+        sum(map(text.count, ",[{")) if isinstance(text, str) else sum(map(text.count, b",[{"))
+    )
+    if separator_count > MAX_JSON_ITEMS:
         raise _too_large(
             f"{subject} has more than {MAX_JSON_ITEMS:,} values, too many to parse as JSON"
         )

@@ -78,9 +78,10 @@ def as_http_error(error: Exception) -> HttpError:
         return error
     if isinstance(error, Busy):
         return HttpError(HTTPStatus.TOO_MANY_REQUESTS, "too many requests at a time")
-    if isinstance(error, RequestValidationError):  # a place begins with "body", "query" or "path"
-        places = [(mistake["loc"][1:], mistake["msg"]) for mistake in error.errors()]
-        return HttpError(HTTPStatus.BAD_REQUEST, format_error_list(places))
+    if isinstance(error, RequestValidationError):
+        # A location begins with "body", "query" or "path", which is left out.
+        mistakes = [(mistake["loc"][1:], mistake["msg"]) for mistake in error.errors()]
+        return HttpError(HTTPStatus.BAD_REQUEST, format_error_list(mistakes))
     if isinstance(error, HTTPException | ClientDisconnect):
         return HttpError(HTTPStatus.BAD_REQUEST, "the request's body cannot be read")
     if isinstance(error, TinymlaasError):

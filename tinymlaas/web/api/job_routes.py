@@ -1,4 +1,8 @@
-"""The routes of jobs; each is a call of the Python client."""
+"""The routes of jobs; each is a call of the Python client.
+
+An order is what a job is asked to do. A candidate is one of its builds, and a candidate's standing
+is its current status. `respell_status` rewrites command-line flags in messages as the API's fields.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,7 @@ from tinymlaas.web.api.waiting import MAX_SILENT_SECONDS, LongWait
 from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
 from tinymlaas.web.status.records import Download
 
-_AGAIN_SECONDS = 1.0
+_AGAIN_SECONDS = 1.0  # the pause before a job is watched again after a temporary error
 ZIP = "application/zip"
 _BYTES = "application/octet-stream"
 _WHEN = "an RFC 3339 time, a day of UTC, or an age such as 12h."
@@ -232,10 +236,10 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
         except NotFinished:
             if seconds < query.wait:
                 call.client.check(job.id)
-                rest = LongWait(
+                long_wait = LongWait(
                     call, _queued(call, job.id), deadline, True, order.warnings, location
                 )
-                return rest.respond(HTTPStatus.ACCEPTED)
+                return long_wait.respond(HTTPStatus.ACCEPTED)
             # The job is accepted even if no scheduler can say now what it waits for.
             with contextlib.suppress(NoScheduler, UnknownJob):
                 status = job.status()
@@ -286,10 +290,10 @@ def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
     conditions = query.model_dump(exclude={"limit", "label"}, exclude_defaults=True)
     if query.label:
         conditions["labels"] = query.label
-    share = _tenant_listing_slots.setdefault(
+    tenant_slots = _tenant_listing_slots.setdefault(
         call.grant.tenant, threading.Semaphore(LISTINGS_OF_A_TENANT)
     )
-    with _acquire_listing_slot(share), _acquire_listing_slot(_listing_slots):
+    with _acquire_listing_slot(tenant_slots), _acquire_listing_slot(_listing_slots):
         return as_json(call.client.jobs(query.limit, **conditions))
 
 

@@ -27,6 +27,7 @@ from tinymlaas.web.api.claims import grant_for_claims
 from tinymlaas.web.api.grant import BadToken, Grant
 
 # No HMAC, for which a public key would be the secret (RFC 8725, 2.1).
+# The table has the type of key for the first two letters of an algorithm's name.
 _KEY_TYPES = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
 _ALGORITHMS = [*(f"{k}{bits}" for k in ("RS", "PS", "ES") for bits in (256, 384, 512)), "EdDSA"]
 _CLOCK_SKEW_SECONDS = 30

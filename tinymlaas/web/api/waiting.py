@@ -24,7 +24,7 @@ from tinymlaas.web.api.spelling import respell_status
 from tinymlaas.web.status.http import HttpResponse
 
 MAX_SILENT_SECONDS = 45.0  # leaves time to ask a scheduler, which may take ten seconds
-_AGAIN_SECONDS = 1.0
+_AGAIN_SECONDS = 1.0  # the pause before the wait continues after a temporary error
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
 """Answers ``/backlog``: the tasks that wait or run in each pool, for an autoscaler.
 
-A Service leads to any scheduler, and a standby's own metrics are empty. So the active one is asked.
+A Kubernetes Service may lead to a standby scheduler, whose own metrics are empty. So the active
+scheduler is asked.
 """
 
 from __future__ import annotations

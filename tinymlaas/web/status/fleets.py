@@ -34,7 +34,8 @@ Facts = dict[str, Any]
 class FleetCache:
     """Reads and caches the device fleets' data for the status page. Thread-safe.
 
-    Methods raise `Busy` or `StoreError`.
+    Methods return a `Snapshot`, from which a page takes its ETag and the time that it shows, and
+    the values for the page's template. They raise `Busy` or `StoreError`.
     """
 
     def __init__(self, store: ObjectStore) -> None:
@@ -65,6 +66,7 @@ class FleetCache:
                 expiry = began + max(
                     _FRESH_SECONDS, _CACHE_TIME_FACTOR * (time.monotonic() - began)
                 )
+                # This snapshot has no scheduler event, a digest of the content, and the age 0.
                 cached_view = expiry, Snapshot(None, sha256(text), datetime.now(UTC), 0.0), facts
                 self._views.put(key, cached_view, len(text))
             return cached_view[1:]
@@ -80,6 +82,8 @@ def _fleet_page_values(fleet: Fleet) -> Facts:
     census = Census(len(devices), sum(device.online for device in devices), running)
     census = census if page.next is None else fleet.census()
     statuses = (fleet.status(rollout.rollout_id, limit=0) for rollout in rollouts)
+    # A rollout's `field` has the counters that its devices report, by version. The page shows those
+    # of the newest rollout that has any.
     newest = next((status for status in statuses if status.field), None)
     return {
         "total": census.total,

@@ -94,9 +94,8 @@ class Records:
             StoreError: the store cannot be read.
         """
         cached_end = self.cached_record(tenant, job_id)
-        if (
-            cached_end is not None and not cached_end.data.state.repeatable
-        ):  # else it may have run again
+        # A job that ended in a repeatable state may have run again, so its record is read anew.
+        if cached_end is not None and not cached_end.data.state.repeatable:
             return cached_end
         try:
             with self._acquire_read_slot():
@@ -127,9 +126,9 @@ class Records:
         except ObjectNotFound:
             return None
         text = data[-_TAIL:].decode(errors="replace")
-        cut = text.partition("\n")[2] if len(data) > _TAIL else text
-        self._tails.put(end.log, cut, len(cut))
-        return cut
+        tail = text.partition("\n")[2] if len(data) > _TAIL else text
+        self._tails.put(end.log, tail, len(tail))
+        return tail
 
     def read_module(self, end: JobEnd) -> Download | None:
         """Return a job's module archive, None if it has none (any more).

@@ -169,11 +169,13 @@ class StatusSite:
             return self._starting_up_page(visitor)
         snapshot = self._status_client.overview(tenant)
         facts: Facts = {"tenant": tenant, "view": None, "notice": _stale_notice(snapshot)}
-        by = ""
+        scheduler_name = ""
         if isinstance(snapshot.event, QueueStatusReply):
             facts |= views.overview_values(snapshot.event.data)
-            by = snapshot.event.data.scheduler
-        return self._polled_page("farm.html", request, visitor, snapshot, seen_by=by, **facts)
+            scheduler_name = snapshot.event.data.scheduler
+        return self._polled_page(
+            "farm.html", request, visitor, snapshot, seen_by=scheduler_name, **facts
+        )
 
     def _fleet_page(
         self, request: Request, visitor: access.Visitor, tenant: str | None

@@ -26,8 +26,8 @@ from tinymlaas.web.status.http import Busy
 
 SOURCE = "tinymlaas/web/status"
 LISTED = 50  # jobs of each kind that are asked for
-_FRESH_SECONDS = 1.5
-_PATIENCE_SECONDS = 2.0
+_FRESH_SECONDS = 1.5  # for which an answer is served without asking again
+_PATIENCE_SECONDS = 2.0  # for which a page waits for an answer
 _SILENT_SECONDS = 15.0  # after this, a scheduler that did not answer is waited for again
 _MAX_CACHED_QUERIES = 128
 # Limits on distinct questions: an overview costs the scheduler more, the more jobs are planned.
@@ -114,10 +114,10 @@ class StatusClient:
         """Take a message of the reply queue; a malformed one is logged and skipped."""
         try:
             value = loads(body, MAX_TRUSTED_BYTES)
-            queue = isinstance(value, dict) and value.get("type") == QueueStatusReply.TYPE
+            is_overview = isinstance(value, dict) and value.get("type") == QueueStatusReply.TYPE
             event: StatusEvent = (
                 parse(body, QueueStatusReply, MAX_TRUSTED_BYTES, refuse_unknown=False)
-                if queue
+                if is_overview
                 else parse(body, JobChanged, MAX_TRUSTED_BYTES, refuse_unknown=False)
             )
         except MalformedMessage as error:
@@ -157,9 +157,11 @@ class StatusClient:
         sent = self._send(routing_key, encode_question()) if must_ask else True
         with self._answered:
             # Wait for a pending answer, unless the previous question went unanswered.
-            left = question.asked_at + _PATIENCE_SECONDS - time.monotonic()
-            if sent and not scheduler_is_silent and left > 0:
-                self._answered.wait_for(lambda: question.answered_at >= question.asked_at, left)
+            seconds_left = question.asked_at + _PATIENCE_SECONDS - time.monotonic()
+            if sent and not scheduler_is_silent and seconds_left > 0:
+                self._answered.wait_for(
+                    lambda: question.answered_at >= question.asked_at, seconds_left
+                )
             age = max(0.0, time.monotonic() - question.answered_at)
             return Snapshot(question.event, question.mark, question.at, age)
 

@@ -47,7 +47,7 @@ def overview_values(view: FarmView) -> dict[str, Any]:
 
 def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
     """Return the template values for the page of a job that has not ended."""
-    standing = event.data
+    current_status = event.data
     details = event.data.details
     order = details.order if details else None
     device = order.device.name if order and order.device else None
@@ -57,14 +57,16 @@ def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
         for candidate in candidates
         if candidate.tail
     ]
-    latest = _last_log_lines(details.tail if details else None) or _last_log_lines(standing.line)
+    latest = _last_log_lines(details.tail if details else None) or _last_log_lines(
+        current_status.line
+    )
     return _empty_job_values() | {
-        "standing": standing,
-        "state": standing.state,
+        "standing": current_status,
+        "state": current_status.state,
         "ended": False,
         "order": order,
         "board": (order.board or device) if order else None,
-        "reasons": standing.reasons,
+        "reasons": current_status.reasons,
         "build_logs": logs,
         "log": () if any(lines == latest for _, lines in logs) else latest,
         "trace": _trace_id(event.traceparent),
@@ -86,9 +88,12 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         f"at {format_clock_time(record.time)} on {record.time:%Y-%m-%d}" if record.time else ""
     )
     table = candidate_table_values(result)
-    # Beside a module, the compilers that were left out are a detail of the race, not news.
-    skipped = [note for note in status.notes if code_of(note) == Code.DID_NOT_RACE.code]
-    details = skipped if status.chosen is not None else []
+    # If the job has a module, notes on compilers that were not tried are of little interest. They
+    # are then shown among the explanations of the choice ("why"), and not among the job's notes.
+    skipped_compiler_notes = [
+        note for note in status.notes if code_of(note) == Code.DID_NOT_RACE.code
+    ]
+    explanation_notes = skipped_compiler_notes if status.chosen is not None else []
     return _empty_job_values() | {
         "state": end.state,
         "ended": True,
@@ -96,9 +101,9 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         "order": end.order,
         "board": end.board,
         "reasons": status.reasons,
-        "notes": [note for note in status.notes if note not in details],
+        "notes": [note for note in status.notes if note not in explanation_notes],
         **table,
-        "why": [*table["why"], *details],
+        "why": [*table["why"], *explanation_notes],
         "downloads": end.state is JobState.DONE and status.module is not None,
         "log": _last_log_lines(tail),
         "trace": _trace_id(record.traceparent),
@@ -107,6 +112,13 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
 
 
 def _empty_job_values() -> dict[str, Any]:
+    """Return empty defaults for the template values that only some jobs have.
+
+    An unfinished job has "standing", its current status, and "known_for", its age as text. A
+    finished one has "action", its action digest, and the values of `candidate_table_values`:
+    "judged" says that an accuracy was measured, "changes" is what compression did to the layers,
+    and "fits" shows how candidates fit the board's memory.
+    """
     names = ("standing", "known_for", "action", "ended_at", "downloads", "judged", "changes")
     return dict.fromkeys((*names, "evaluation")) | dict.fromkeys(
         ("rows", "why", "fits", "log", "build_logs", "notes"), ()
