@@ -2,6 +2,11 @@
 
 Both modules run on the same inputs, so any difference comes from the modules. But a few devices may
 see untypical inputs, so the limits are wider when few devices have reported.
+
+A *situation* is an independent input; consecutive inputs are alike, and count as few (see
+`count_situations`). A *row* holds the means, variances and mean squared difference of both modules'
+values, for every fourth element of the output. A difference is *proven* if chance cannot explain
+it.
 """
 
 from __future__ import annotations
@@ -330,9 +335,9 @@ class AnswerPool:
         explained_distance = self._widen(0, explained)
         noticeable = min(self._widen(limit), 1) / 2
         distance = math.sqrt(row.squared_difference)
-        stretch = _measure_stretch(row, resolution) / factor
+        deviation_excess = _measure_stretch(row, resolution) / factor
         if distance <= allowed * unit + explained_distance and not (
-            distance > noticeable * unit and stretch > 1
+            distance > noticeable * unit and deviation_excess > 1
         ):
             return None
         hidden = self._estimate_hidden_spread(row) if yardstick.steady else 0.0
@@ -340,7 +345,7 @@ class AnswerPool:
         wider_unit = max(unit, abs(row.former_mean) / self.situations, 2 * _HIDDEN_SHARE * hidden)
         excess = _measure_distance(row, wider_unit + explained_distance / allowed, hidden) / allowed
         if _measure_distance(row, unit, hidden) > noticeable:
-            excess = max(excess, stretch)
+            excess = max(excess, deviation_excess)
         proven = self.inputs >= MIN_SITUATIONS and is_spread_proven(excess, self.situations)
         return ModuleDifference(Signal.VALUES, self.describe_values(number), proven)
 

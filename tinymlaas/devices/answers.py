@@ -10,6 +10,9 @@ by a factor of 4. Two anomaly scores may differ twice as much if they are correl
 0.03. An output of unknown meaning must differ both as classes and as values.
 
 A class counts as constant only after 12 hours of devices in all, unless its floats never move.
+
+The *pool* sums the devices' comparisons. Its *situations* are the inputs that count as independent.
+A *site* is where one device works. An output is *dead* if it has become constant.
 """
 
 from __future__ import annotations
@@ -117,7 +120,8 @@ def judge_answers(
         few = f"its devices have compared it on {pool.inputs} of {MIN_PAIRS} inputs"
         verdict = replace(verdict, missing=few)
     elif not (worst or findings.missing):
-        # The margins for few sites and for retrained scores spare a module, but do not clear it.
+        # The margins for few sites and for retrained scores keep a module from being blamed. But it
+        # is called no worse only if it also passes without them.
         without_margin = _check_task(
             pool.without_margin(), task, meaning, limits, classes
         ).differences
@@ -186,6 +190,7 @@ def _check_single_score(
     excess = high / (_SCORE_FACTOR * max(low, _SCORE_FACTOR**-2))
     if classes.signals and as_anomaly_score.signals and excess > 1 and not pool.expected.values:
         # A few false alarms make a high mean too. Only the situations that carry the mean count.
+        # This is their effective number: the squared sum of the scores over the sum of squares.
         carrying = pool.situations * high**2 / (high**2 + variance)
         is_proven = carrying >= MIN_SITUATIONS and is_spread_proven(excess, pool.situations)
         mean_change = ModuleDifference(Signal.VALUES, pool.describe_values(0), is_proven)

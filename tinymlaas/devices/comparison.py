@@ -3,6 +3,10 @@
 Sites differ, so each device gets one score for each signal: how much it has changed from its own
 past. The world changes too, so these scores are tested against those of the control over the same
 hours. docs/adr/0066-a-module-is-judged-against-a-control.md has the reasons.
+
+A *site* is where one device works. A *signal* is one measure of a module, such as its errors or its
+classes. In names, `past` and `then` mean the time before the comparison, and `period` and `now` the
+comparison itself.
 """
 
 from __future__ import annotations
@@ -307,13 +311,13 @@ class ControlGroupComparison:
             _pooled_ratio(counts.errors, counts.inferences, new) for counts in (past, period)
         )
         of_controls = self._split_controls(after - before, usable)[1]
-        chance = self._rate_p_value(
+        rate_p_value = self._rate_p_value(
             (past.errors, period.errors), (past.inferences, period.inferences), usable
         )
         return Regression(
             Signal.ERRORS,
             rate_after - rate_before - _mean(of_controls),
-            max(chance, self._per_device_p_value(after - before, usable)),
+            max(rate_p_value, self._per_device_p_value(after - before, usable)),
             f"{rate_after:.1%} of inferences fail, compared with {rate_before:.1%} before",
         )
 
@@ -335,11 +339,13 @@ class ControlGroupComparison:
         )
         if crashing.sum() < min_failed:
             return Regression(Signal.CRASHES, 0, 1, "")
-        chance = self._rate_p_value((past.crashes, period.crashes), seconds, every)
+        rate_p_value = self._rate_p_value((past.crashes, period.crashes), seconds, every)
         return Regression(
             Signal.CRASHES,
             _mean(crashing) - _mean(of_controls),
-            max(chance, self._per_device_p_value(_log_ratio(period.crashes, expected), every)),
+            max(
+                rate_p_value, self._per_device_p_value(_log_ratio(period.crashes, expected), every)
+            ),
             f"{crashing.sum():,.0f} of {len(crashing):,} devices crash",
         )
 
@@ -355,13 +361,13 @@ class ControlGroupComparison:
         if not len(resetting):
             return None
         scores = _log_ratio(period.resets, expected)
-        chance = self._rate_p_value(
+        rate_p_value = self._rate_p_value(
             (past.resets, period.resets), (past.seconds, period.seconds), usable
         )
         return Regression(
             Signal.RESETS,
             _mean(resetting) - _mean(of_controls),
-            max(chance, self._per_device_p_value(scores, usable)),
+            max(rate_p_value, self._per_device_p_value(scores, usable)),
             f"{resetting.sum():,.0f} of {len(resetting):,} devices reset more often",
             self._split_controls(scores, usable) if len(of_controls) else None,
         )
@@ -427,8 +433,8 @@ class ControlGroupComparison:
         shares = self._bin_shares(self._past.classes, self._period.classes, usable)
         if shares is None:
             return None
-        due = explain_shares(shares.then, shares.now, self._expected)
-        return shares._replace(then=np.where(self._updated[:, None], due, shares.then))
+        expected_shares = explain_shares(shares.then, shares.now, self._expected)
+        return shares._replace(then=np.where(self._updated[:, None], expected_shares, shares.then))
 
     def _compare_confidence(self, limit: float) -> Regression | None:
         shares = self._bin_shares(self._past.confidence, self._period.confidence, self._confident)
@@ -452,9 +458,11 @@ class ControlGroupComparison:
         then, now, count_then, count_now, usable = shares
         weight = _safe_ratio(count_then, count_then + count_now)[:, None]
         pooled = weight * then + (1 - weight) * now
-        spread = _safe_ratio(count_then + count_now, count_then * count_now)[:, None]
+        inverse_count_sum = _safe_ratio(count_then + count_now, count_then * count_now)[:, None]
         # The distance that two samples of one distribution would show, by a normal approximation.
-        noise = np.sqrt(np.maximum(pooled * (1 - pooled), 0) * spread / (2 * np.pi)).sum(1)
+        noise = np.sqrt(np.maximum(pooled * (1 - pooled), 0) * inverse_count_sum / (2 * np.pi)).sum(
+            1
+        )
         new, control = self._split_controls(abs(now - then).sum(1) / 2 - noise, usable)
         words = f"{_mean(new):.0%} of inferences have moved to another class"
         if len(control):

@@ -31,6 +31,7 @@ class _RangeEncoder:
 
     def encode_bit(self, context: int, bit: int) -> None:
         chance = self.chances[context]
+        # Split the range by the probability, which has 11 bits. A 0 takes the lower part.
         bound = (self._range >> 11) * chance
         if bit:
             self._low += bound
@@ -78,8 +79,8 @@ def encode(old: bytes, new: bytes, version: int) -> bytes:
     # raw bits.
     coder = _RangeEncoder(10)
     history = 0
-    for place, byte in enumerate(new):
-        difference = byte - (old[place] if place < len(old) else 0) & 0xFF
+    for offset, byte in enumerate(new):
+        difference = byte - (old[offset] if offset < len(old) else 0) & 0xFF
         differs = int(difference != 0)
         coder.encode_bit(history & 7, differs)
         history = history << 1 | differs

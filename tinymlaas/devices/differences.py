@@ -19,6 +19,7 @@ MIN_SITUATIONS = 8
 """The fewest independent inputs that prove a difference: one odd input may last for minutes."""
 FULL_WATCH_SECONDS = 43_200.0
 """After this time, a device is taken to have seen all the inputs that are usual at its site."""
+# See `count_situations`.
 _FIRST_SITUATIONS = 3
 _SITUATION_SECONDS = 30.0
 

@@ -31,6 +31,7 @@ _CIPHERS = b"PSK-AES128-GCM-SHA256:PSK-AES128-CCM:PSK-AES128-CCM8:PSK-AES128-CBC
 _DTLS_1_2 = 0xFEFD
 _MTU = 1232
 _MAX_MESSAGE_BYTES = 1 << 16
+# The content types of DTLS records.
 _HANDSHAKE = 22
 _APPLICATION_DATA = 23
 _RANDOM = slice(27, 59)  # of a ClientHello: after record header, message header and version
@@ -41,11 +42,11 @@ _SEQUENCE = slice(3, 11)  # of a record: its epoch and number
 _DATA_HEADER = b"\x17\xfe\xfd\0\1"
 _HEADER_BYTES = 13
 _TRIED_BYTES = range(25, 4096)
-_SERVER_HELLO = 2
+_SERVER_HELLO = 2  # the type of that handshake message
 _MESSAGE_HEADER_BYTES = 12
-_MAX_FRAGMENT_LENGTH = 1
+_MAX_FRAGMENT_LENGTH = 1  # the number of that extension in RFC 6066, not a length
 _HANDSHAKE_SECONDS = 60.0
-_KEY_SECONDS = 5.0
+_KEY_SECONDS = 5.0  # after this, an unfinished handshake is logged as probably having a wrong key
 _MAX_HANDSHAKES = 2000
 # A record from a new port is tried on at most 32 sessions, chosen from the 1,000 of its host that
 # were last heard from. Anybody can send such records, so the tries per second are limited too.
@@ -90,6 +91,7 @@ class Session(Peer):
             # OpenSSL ends the session if a message exceeds the limit. Block sizes and the limit are
             # powers of two, so half the limit is the largest block with room for the CoAP header.
             self.maximum_payload_size = min(limit // 2, Peer.maximum_payload_size)
+            # A block has 16 << exponent bytes.
             self.maximum_block_size_exp = self.maximum_payload_size.bit_length() - 5
         self.port.transmit(datagram, self)
 
@@ -330,9 +332,10 @@ def _max_fragment_bytes(datagram: bytes) -> int:
     if datagram[0] != _HANDSHAKE or datagram[3:5] != b"\0\0" or message[0] != _SERVER_HELLO:
         return 0
     offset = _MESSAGE_HEADER_BYTES + 2 + 32  # after the version and the random bytes
-    offset += (
-        1 + message[offset] + 2 + 1 + 2
-    )  # session id, cipher suite, compression, extensions' length
+    # Skip the session id with its length, the cipher suite, the compression and the extensions'
+    # length.
+    offset += 1 + message[offset] + 2 + 1 + 2
+    # Each extension has two bytes for its type and two for its length.
     while offset < len(message):
         if int.from_bytes(message[offset : offset + 2]) == _MAX_FRAGMENT_LENGTH:
             return 256 << message[offset + 4]

@@ -191,21 +191,21 @@ def _plan_arena(
     """
     if board is None:
         return {"compares": True, "compares_with_bluetooth": True}
-    least = RamUse(
+    min_ram = RamUse(
         board, manifest.arena.size, manifest.footprint.static_bytes + COMPONENT_RAM_BYTES
     )
-    least.require_room("the component", manifest)
-    if shortage := least.describe_shortage("the component", manifest, arduino=True):
+    min_ram.require_room("the component", manifest)
+    if shortage := min_ram.describe_shortage("the component", manifest, arduino=True):
         warnings.append(shortage)
-    full = replace(least, arena_bytes=comparing_bytes)
-    compares = with_bluetooth = full.fits_psram
+    ram_with_comparison = replace(min_ram, arena_bytes=comparing_bytes)
+    compares = with_bluetooth = ram_with_comparison.fits_psram
     if not board.psram_bytes:
-        compares = full.count_free_bytes(wifi=True) >= 0
-        with_bluetooth = full.count_free_bytes(wifi=True, arduino=True) >= 0
+        compares = ram_with_comparison.count_free_bytes(wifi=True) >= 0
+        with_bluetooth = ram_with_comparison.count_free_bytes(wifi=True, arduino=True) >= 0
     if not with_bluetooth:
         warnings.append(
             f"{'with Arduino or Bluetooth, ' if compares else ''}the RAM has no room for the "
-            f"{comparing_bytes - least.arena_bytes:,} B in which a device compares new weights "
+            f"{comparing_bytes - min_ram.arena_bytes:,} B in which a device compares new weights "
             "with the former ones. Self-test, trial and rollback still work; give rollouts --soak "
             "and labelled --data. If your firmware has that room, define TINYMLAAS_ESP_ARENA_BYTES "
             "as TINYMLAAS_CODE_ARENA_BYTES"

@@ -1,6 +1,9 @@
 """Plans, reads and checks the partition table of an ESP32 that takes weights over the air.
 
 The format is that of ESP-IDF's guide "Partition Tables".
+
+The agent's partition holds two *slots*, each for one image of the weights, and a *journal*, which
+records which of them runs.
 """
 
 from __future__ import annotations
@@ -138,12 +141,12 @@ def plan_partitions(needs: FlashNeeds) -> PartitionTable:
             end = offset + size + _CORE_DUMP_BYTES
             return PartitionTable(text, line, offset, size, (app_bytes,) * apps, end)
     lack = f"a firmware and two images of {needs.image_bytes:,} bytes do not fit"
-    way_on = "quantise the model or make it smaller"
+    advice = "quantise the model or make it smaller"
     is_mappable = needs.can_map(_round_up(needs.min_partition_bytes, _PAGE_BYTES))
     if not is_mappable or needs.flash_bytes >> 20 >= _MAX_MEGABYTES:
-        raise ExportTooLarge(f"{lack} the flash that the chip can map: {way_on}")
+        raise ExportTooLarge(f"{lack} the flash that the chip can map: {advice}")
     raise ExportTooLarge(
-        f"{lack} the board's {needs.flash_bytes >> 20} MB of flash: {way_on}, or give --flash-size "
+        f"{lack} the board's {needs.flash_bytes >> 20} MB of flash: {advice}, or give --flash-size "
         "if the board has more"
     )
 

@@ -6,6 +6,8 @@ events. Those inputs only show whether the module or the environment has caused 
 If the two modules agree on those inputs, nothing is done. If no such input was compared, a module
 with a lower rate is not called no worse. A module that gives a single class for 12 hours, where the
 former one gave others for an eighth of its inputs, is taken back as dead.
+
+A *situation* is an input that counts as independent; see `count_situations`.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from tinymlaas.devices.differences import (
 )
 
 _RARE = 0.02  # a class with a smaller share is an event, if one class is the background
-_BACKGROUND = 1 - LIMITS[Signal.CLASSES]
+_BACKGROUND = 1 - LIMITS[Signal.CLASSES]  # the share from which a class is the background
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,8 @@
-"""Writes the agent's sources into a folder for a firmware."""
+"""Writes the update agent's sources into a folder for a firmware.
+
+The *port* (``port.c``) connects the agent to the board's flash, network and clock. The agent keeps
+downloaded images in two *slots* of the flash, and records in a *journal* which one runs.
+"""
 
 from __future__ import annotations
 
@@ -151,10 +155,10 @@ def flash_layout_notes(
             f"{second + layout.slot_bytes:#x}"
         )
     *vectors, code = _find_firmware_room(device, bin_safe)
-    room = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
+    room_note = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
     if vectors:
-        room += f", and {len(vectors[0]):,} before the journal for its vector table"
-    lines.append(f"{room}: include it in your linker script")
+        room_note += f", and {len(vectors[0]):,} before the journal for its vector table"
+    lines.append(f"{room_note}: include it in your linker script")
     if vectors:
         lines.append(
             "a .bin file of this firmware overwrites the journal: flash HEX files, or for new "

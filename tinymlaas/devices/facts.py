@@ -1,4 +1,9 @@
-"""Reads a device's properties and the module that it runs."""
+"""Reads a device's properties (its *facts*) and the module that it runs, over LwM2M.
+
+"Our object" is the LwM2M object `MODULE`, which our update agent serves. Its *report* is one
+compact resource with the device's state and counters. A *relayed* report has come through a gateway
+instead of LwM2M.
+"""
 
 from __future__ import annotations
 
@@ -123,6 +128,7 @@ async def read_object(server: Server, device: Device, object_id: int) -> None:
         return registry.set_facts(device, _decode_facts(object_id, values))
     device.stale, device.asked = False, time.monotonic()
     before = await _read_report(server, device)
+    # Only the counters have changed, so the other resources need not be read.
     if before is not None and before.standing == device.standing:
         registry.add_reading(device, tally.decode_counters(before.counters, registry.meanings))
         return registry.add_comparison(device, before)

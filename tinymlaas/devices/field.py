@@ -15,7 +15,8 @@ def sum_by_version(
 ) -> tuple[FieldReport, ...]:
     """Sum devices' inference counters by module version, for the `max_versions` newest versions.
 
-    If they are versions `of_weights`, the report on the linked ones is marked.
+    With `of_weights`, the versions are those of an updatable module's weights. The report on the
+    weights that are built into the firmware is then marked as `linked`.
     """
     by_version: dict[int, list[Counters]] = defaultdict(list)
     for device in counters:

@@ -45,9 +45,9 @@ _FAILURE_REASONS = {  # by Update Result
 }
 _FIRST_POLL_SECONDS = 1.0
 _MAX_POLL_SECONDS = 60.0
-_STUCK_SECONDS = 8.0
-_RESTART_SECONDS = 15.0
-_UNFINISHED_INDEX = 1
+_STUCK_SECONDS = 8.0  # once polls are this far apart, a device in Downloading is told to update
+_RESTART_SECONDS = 15.0  # the wait for the new version after a device has reported success
+_UNFINISHED_INDEX = 1  # the firmware's entry in the agent's list of unfinished packages
 _STALL_REASONS = {  # by State
     _IDLE: "it reports a success, but not yet another firmware version",
     _DOWNLOADING: "it was sent the whole firmware, but stays in the state Downloading",
@@ -75,6 +75,7 @@ class FirmwareUpdate(Update):
         attempts = 0
         # Asking for the outcome of an earlier activation takes one more attempt.
         max_attempts = MAX_REFUSALS + activated
+        # `gains` counts the attempts that resumed further on than any before. These are free.
         while attempts - self.transfer.gains < max_attempts:
             attempts += 1
             try:

@@ -1,4 +1,8 @@
-"""Places the agent's two slots and its journal in a board's flash."""
+"""Places the update agent's two slots and its journal in a board's flash.
+
+A *slot* holds one downloaded image. The *journal* is two pages in which the agent records which
+image runs. A *page* is the unit in which the flash is erased.
+"""
 
 from __future__ import annotations
 
@@ -61,9 +65,8 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     if device.flash is None or region is None:
         raise UsageError(f"the profile of {device.name} describes no flash")
     boot_loader_bytes = _LAID_OUT_OVER_BOOT_LOADER.get(device.name)
-    if (
-        boot_loader_bytes is not None and region.origin
-    ):  # a user's own profile may have all of the flash
+    # A region at address 0 is a user's own profile, which has all of the flash already.
+    if boot_loader_bytes is not None and region.origin:
         flash_bytes = region.origin + region.length + boot_loader_bytes
         region = region.model_copy(update={"origin": 0, "length": flash_bytes})
     # The last page size repeats to the end of the flash. Offsets count from the region's origin.
@@ -74,32 +77,39 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
             f"{device.name} writes {write_bytes:,} bytes at once, but the agent at most "
             f"{_MAX_WRITE_BYTES} and at most a page"
         )
-    starts = list(accumulate(first_pages, initial=0))
-    end = region.length - (region.length - starts[-1]) % page
-    slot = max(region.length // 4 // page, 1) * page
-    slots = end - 2 * slot
+    page_offsets = list(accumulate(first_pages, initial=0))
+    end = region.length - (region.length - page_offsets[-1]) % page
+    slot_bytes = max(region.length // 4 // page, 1) * page
+    slots_offset = end - 2 * slot_bytes
     journal_page = max(page, _MIN_JOURNAL_PAGE_BYTES)
-    journal = slots - 2 * journal_page
-    lowest_journal = max(starts[-1], page)
+    journal_offset = slots_offset - 2 * journal_page
+    lowest_journal = max(page_offsets[-1], page)
     if not bin_safe:
         for index in range(1, len(first_pages) - 1):  # the first page has the firmware's vectors
             if first_pages[index] == first_pages[index + 1]:
-                journal = starts[index]
+                journal_offset = page_offsets[index]
                 journal_page = first_pages[index]
                 lowest_journal = 0
-    elif len(first_pages) > 1 and slots - page == starts[-1]:
+    elif len(first_pages) > 1 and slots_offset - page == page_offsets[-1]:
         # One large page is left. The journal has the page before it, and as much of that one.
-        journal = lowest_journal = starts[-2]
+        journal_offset = lowest_journal = page_offsets[-2]
         journal_page = first_pages[-1]
-    if journal < lowest_journal or slots < starts[-1]:
+    if journal_offset < lowest_journal or slots_offset < page_offsets[-1]:
         raise UsageError(
             f"the flash of {device.name} has too few pages for a firmware, two slots and a journal"
         )
     layout = Layout(
-        region.origin + slots, slot, page, region.origin + journal, journal_page, write_bytes
+        region.origin + slots_offset,
+        slot_bytes,
+        page,
+        region.origin + journal_offset,
+        journal_page,
+        write_bytes,
     )
-    if boot_loader_bytes and boot_loader_bytes < slot:
-        return replace(layout, slot_bytes=slot - boot_loader_bytes, former_slot_bytes=slot)
+    if boot_loader_bytes and boot_loader_bytes < slot_bytes:
+        return replace(
+            layout, slot_bytes=slot_bytes - boot_loader_bytes, former_slot_bytes=slot_bytes
+        )
     return layout
 
 

@@ -1,4 +1,10 @@
-"""Decides when a rollout widens to its next group, waits, halts or rolls back."""
+"""Decides when a rollout widens to its next group, waits, halts or rolls back.
+
+Devices are updated in ever larger groups, with a *gate* of checks after each. The *soak* is the
+time for which an updated group is watched. A *hold* is what the rollout currently waits for. The
+*order* is the rollout's plan, and ``members.at[step]`` names the devices at each step. A device is
+*unconfirmed* if it fell silent after it may have activated the update.
+"""
 
 from __future__ import annotations
 
@@ -132,10 +138,14 @@ class Gatekeeper:
         self._halt_if_counters_worse(now)
 
     def _halt_if_counters_worse(self, now: float, *, at_gate: bool = False) -> None:
-        news = self._judgement.aggregate_counters(now, at_gate=at_gate)
+        needs_comparison = self._judgement.aggregate_counters(now, at_gate=at_gate)
         if 0 < self.gates.judged_until <= now:
             self._update_gates(judged_until=0.0)
-        if not news or self.has_stopped() or (self.gates.finished and not self.gates.judged_until):
+        if (
+            not needs_comparison
+            or self.has_stopped()
+            or (self.gates.finished and not self.gates.judged_until)
+        ):
             return
         if not self.gates.finished:
             self._members.grow_control_group(self._group_progress(), now)
@@ -232,8 +242,8 @@ class Gatekeeper:
         """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""
         silent = len(self._members.roster.unconfirmed)
         started = self._members.num_started()
-        alone = silent == 1 and len(self._members.at[Step.DONE]) >= _ENOUGH_UPDATED
-        if alone or silent <= self._order.stop_at * started + 1e-9:
+        is_single_outlier = silent == 1 and len(self._members.at[Step.DONE]) >= _ENOUGH_UPDATED
+        if is_single_outlier or silent <= self._order.stop_at * started + 1e-9:
             return None
         return Hold.DEVICES, f"{silent:,} of {started:,} devices have not confirmed it"
 
@@ -309,16 +319,21 @@ class Gatekeeper:
         done = len(self._members.at[Step.DONE])
         failed = len(self._members.at[Step.FAILED])
         waiting = len(self._members.at[Step.WAITING])
-        able = waiting - len(self._members.blocked & self._members.at[Step.WAITING])
-        if (failed or waiting) and not done and not able:
+        unblocked_count = waiting - len(self._members.blocked & self._members.at[Step.WAITING])
+        if (failed or waiting) and not done and not unblocked_count:
             if failed and not self._members.roster.excluded:
                 self._halt(HaltReason(f"{failed:,} of {failed:,} devices failed"), now)
             elif self._count_new_failures(self._members.at[Step.FAILED]):
                 self._halt(HaltReason(_REFUSED, certain=False), now)
             return None if self.has_stopped() else (Hold.DEVICES, _REFUSED)
-        if (able and not done) or not self.enough_updated(min(sizes[-1], done + able)):
-            away = Hold.DEVICES, f"{able:,} of {done + able:,} devices cannot be reached"
-            return self._hold_for_unconfirmed() or away
+        if (unblocked_count and not done) or not self.enough_updated(
+            min(sizes[-1], done + unblocked_count)
+        ):
+            unreachable_hold = (
+                Hold.DEVICES,
+                f"{unblocked_count:,} of {done + unblocked_count:,} devices cannot be reached",
+            )
+            return self._hold_for_unconfirmed() or unreachable_hold
         hold = self._hold_for_unconfirmed() or self._try_pass_gate(len(sizes), now, last=True)
         if hold is None and not self.has_stopped():
             needs_verdict = done and not self._order.firmware

@@ -122,9 +122,11 @@ def sign(module_image: Image, key: str | None = None) -> tuple[bytes, tuple[str,
         UsageError: its version is out of range, or there is no such key.
         VerificationError: the key is revoked.
     """
-    least = 1 if module_image.code_id is None else 2  # the linked weights count as version 1
-    if not least <= module_image.version <= _MAX_VERSION:
-        raise UsageError(f"an image's version is a whole number from {least} to {_MAX_VERSION:,}")
+    min_version = 1 if module_image.code_id is None else 2  # the linked weights count as version 1
+    if not min_version <= module_image.version <= _MAX_VERSION:
+        raise UsageError(
+            f"an image's version is a whole number from {min_version} to {_MAX_VERSION:,}"
+        )
     remarks: list[str] = []
     signer = ImageKeys(from_environment(), remarks).find_signers(key)[0]
     return image.encode(image_signature.sign(module_image, signer)), tuple(remarks)

@@ -6,6 +6,10 @@ else is judged from counters: `events` has rare classes, and `comparison` the co
 Each group has its own `Watch`: the period in which updated devices are compared with a control.
 Repeated testing would sooner or later halt a good module by chance. So the counts are tested only
 when they have grown, and all these tests ("looks") share one small false-alarm probability.
+
+A *signal* is one measure of a module, such as its errors or its classes. A *straggler* is a device
+whose former module is not the one that most devices had. The *soak* is the time for which a group
+is watched before its *gate*, the checks that let the next group start.
 """
 
 from __future__ import annotations
@@ -303,20 +307,20 @@ class RolloutEvaluator:
             return set()
         rare = {
             class_index
-            for class_index, had in enumerate(answers.pool.former)
-            if had < MIN_SITUATIONS
+            for class_index, former_count in enumerate(answers.pool.former)
+            if former_count < MIN_SITUATIONS
         }
         return rare if self._order.soak else rare & events.confirmed
 
     def _limits_for_counters(
         self, limits: Mapping[Signal, float], gates: Gates, comparison: ControlGroupComparison
     ) -> dict[Signal, float]:
-        off = set[Signal]()
+        disabled_signals = set[Signal]()
         if self.watch.controlled and not comparison.controls:  # an earlier group has settled these
-            off.update(_NEED_A_CONTROL)
+            disabled_signals.update(_NEED_A_CONTROL)
         if gates.finished:  # there is no control, and the world changes within a day
-            off.update(limits.keys() - set(_CERTAIN_SIGNALS))
-        return {name: limit for name, limit in limits.items() if name not in off}
+            disabled_signals.update(limits.keys() - set(_CERTAIN_SIGNALS))
+        return {name: limit for name, limit in limits.items() if name not in disabled_signals}
 
     def _doubt_about_answers(self, answers: AnswerVerdict, events: EventVerdict) -> str:
         """Return why the comparisons on the same inputs do not clear the module, if they do not."""
@@ -401,21 +405,25 @@ class RolloutEvaluator:
     def _active_signal_limits(self, gates: Gates) -> dict[Signal, float]:
         """Return the limit of each signal that neither the plan nor the owner has switched off."""
         order = self._order
-        off = set(gates.waived)
+        disabled_signals = set(gates.waived)
         if self._expected:  # labels say more than confidence
-            off |= {Signal.CONFIDENCE} - order.worse.keys()
+            disabled_signals |= {Signal.CONFIDENCE} - order.worse.keys()
         elif (
             order.change_interface or order.change_answers or order.accept_worse or order.returns_to
         ):
-            off |= {*ANSWER_SIGNALS, Signal.CONFIDENCE} - order.worse.keys()
+            disabled_signals |= {*ANSWER_SIGNALS, Signal.CONFIDENCE} - order.worse.keys()
         if Signal.CLASSES in gates.waived:
-            off.update(ANSWER_SIGNALS)
+            disabled_signals.update(ANSWER_SIGNALS)
         # An owner who has set a limit for a change of the classes must not be stopped by the same
         # change under its other name.
         if Signal.CLASSES in order.worse and Signal.RATES not in order.worse:
-            off.add(Signal.RATES)
+            disabled_signals.add(Signal.RATES)
         limits = (LIMITS | order.worse).items()
-        return {name: limit for name, limit in limits if limit is not None and name not in off}
+        return {
+            name: limit
+            for name, limit in limits
+            if limit is not None and name not in disabled_signals
+        }
 
     def _next_significance_level(self, size: int) -> float:
         """Return the significance level for this test, or 0 if the counts have hardly grown.

@@ -1,4 +1,8 @@
-"""Writes the C with which a firmware hands an updatable module to the agent."""
+"""Writes the C with which a firmware hands an updatable module to the agent.
+
+An *updatable* module keeps its code in the firmware, and takes new weights over the air. Its
+*linked* weights are those that are built into the firmware.
+"""
 
 from __future__ import annotations
 
@@ -156,21 +160,24 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     linked_id = compute_linked_id(linked, constants)
     data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=linked_id))
     lines = (data[offset : offset + _BYTES_A_LINE] for offset in range(0, len(data), _BYTES_A_LINE))
-    room = measure_room(linked, linked.arena_bytes)
+    comparison_arena_bytes = measure_room(linked, linked.arena_bytes)
     without_frame = ""
     if linked.takes_frame:
-        smaller = measure_room_without_frame(linked)
-        without_frame = _WITHOUT_FRAME.format(smaller + -smaller % image.ALIGNMENT)
+        frameless_arena_bytes = measure_room_without_frame(linked)
+        without_frame = _WITHOUT_FRAME.format(
+            frameless_arena_bytes + -frameless_arena_bytes % image.ALIGNMENT
+        )
     values = {
         "without_frame": without_frame,
         "name": name,
         "upper": name.upper(),
-        "arena_bytes": room + -room % image.ALIGNMENT,
+        "arena_bytes": comparison_arena_bytes + -comparison_arena_bytes % image.ALIGNMENT,
         "min_arena_bytes": linked.arena_bytes,
         "size": len(data),
         "rows": "\n".join("    " + " ".join(f"0x{byte:02x}," for byte in line) for line in lines),
     }
     files = {f"{name}_code.h": _HEADER, f"{name}_code.c": _SOURCE, "tinymlaas_code.h": _ALIAS}
+    # A module named "tinymlaas" makes two of these keys equal.
     if len(files) < 3:
         raise UsageError(
             "the module and the agent both have tinymlaas_code.h: compile with another --name"

@@ -17,9 +17,10 @@ from tinymlaas.devices.registry import Device, Registry
 from tinymlaas.devices.resources import Value
 from tinymlaas.devices.transport import Peer
 
+# CoAP content formats.
 TEXT = 0
 TLV = 11542
-_MODULE_OBJECT = 26241
+_MODULE_OBJECT = 26241  # our own LwM2M object; see agent/object.xml
 _ANSWER_SECONDS = 100.0  # CoAP retransmits for up to 93 s; a separate response may never come
 MAX_PAYLOAD_BYTES = 32 << 10  # of a request or an answer that comes in blocks
 # CoAP's size exponents (SZX). A block has 16 << SZX bytes, so these are 1,024 and 64 bytes.
@@ -133,6 +134,7 @@ class Server:
         After a gap in the connection it continues with the same block, for as long as the caller
         waits. Blocks get smaller if the device asks for that, or answers only short requests.
         """
+        # `size` is a size exponent (SZX), not a number of bytes.
         (offset, size) = start or (0, device.block_size)
         silences = 0
         while offset < len(data):
@@ -178,6 +180,7 @@ class Server:
     async def _is_reachable(self, device: Device) -> bool:
         """Return whether the device answers a short request."""
         try:
+            # This resource, the Device object's binding modes, is mandatory and short.
             await self._ask(device, Message(code=Code.GET, accept=TEXT), "3/0/16")
         except NoAnswer:
             return False

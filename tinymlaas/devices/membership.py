@@ -2,6 +2,9 @@
 
 A device that is offline, or has trouble of its own, gives its place in a group to another. One that
 falls silent after activating the module keeps its place, since the module may be the cause.
+
+`at` maps each step to the names of its devices. A device runs a new module *on trial* until it has
+confirmed it. A device's *mark* is its counters at the start of the present comparison period.
 """
 
 from __future__ import annotations
@@ -82,8 +85,8 @@ class Membership:
         self.needing: dict[str, DeviceStatus] = {}  # online devices that can install the module
         self.having: dict[str, bool] = {}  # devices last seen running it; True while on trial
         self.comparisons: dict[str, AnswerComparison] = {}  # stored with the devices, not here
-        self.away: set[str] = set()
-        self.blocked: set[str] = set()
+        self.away: set[str] = set()  # devices of this rollout that are offline
+        self.blocked: set[str] = set()  # devices that cannot install the update
         self.overtaken: set[str] = set()  # devices that a newer rollout or firmware has taken over
         self.revoked: set[str] = set()  # they gave the module up when its key was revoked
         self._firmwares: dict[str, str] = {}  # as its devices last reported them

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from tinymlaas.contract.fleets.devices import HEARTBEAT_SECONDS
 
-_LEASE_SECONDS = 600.0
+_LEASE_SECONDS = 600.0  # see `Pace.lease_seconds`
 
 
 class Wakes(Protocol):
@@ -92,7 +92,10 @@ class Pace:
         """Start with everything due."""
         self._wakes = wakes
         self._activity = Activity(news=True)
+        # When each was last read or written, by the monotonic clock.
         self._inbox = self._reports = self._keys = self._written = -math.inf
+        # `_woken` says that a notification awaits a poll, and `_clients_wake` that the last new
+        # orders came with one.
         self._woken = self._clients_wake = False
         self._leased = 0.0
 

@@ -118,6 +118,7 @@ class Device:
 class Registry:
     """All devices by name. `changed` collects the names of those whose status has changed.
 
+    A *relayed* device reports through a gateway, and its *order* is the answer that it gets.
     `ordered` is set when a relayed device's order has changed, which must be stored at once.
     `heard` collects those that were seen again. `interfaces` are the inputs and outputs of modules
     by their versions, for devices that do not report them, and `scales` their scales by version and

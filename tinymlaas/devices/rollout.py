@@ -3,6 +3,10 @@
 Devices are updated in groups: first the canary, then ever larger shares. `membership` tracks the
 devices, `judgement` decides whether the module is bad, and `gates` lets the next group start. None
 of them does I/O or has a clock: the caller passes the time.
+
+The *order* is a rollout's plan with its images. ``members.at[step]`` names the devices at each
+step. Of the devices, `having` run the module, `needing` are online and can install it, `away` are
+offline, and `overtaken` have been taken over by a newer update.
 """
 
 from __future__ import annotations

@@ -25,8 +25,9 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 
-_NEWEST = 3  # stay in memory, so that their counts stay current
-_STAY_SECONDS = 300.0  # after waking, since devices tend to come back together
+_NEWEST = 3  # this many of the newest rollouts stay in memory, so that their counts stay current
+# A rollout that a device has woken stays loaded this long, as devices tend to come back together.
+_STAY_SECONDS = 300.0
 _log = get_logger(__name__)
 
 
@@ -59,7 +60,10 @@ class RolloutCache:
         self._unreadable: set[int] = set()
 
     async def sync_with_store(self, commands: Mapping[int, int]) -> None:
-        """Take in new rollouts and commands, and drop the rollouts that were deleted."""
+        """Take in new rollouts and commands, and drop the rollouts that were deleted.
+
+        `commands` maps the number of each stored rollout to how many commands it has been given.
+        """
         self._unreadable &= commands.keys()
         for number in self.orders.keys() - commands.keys():
             await asyncio.to_thread(self._store.status_of(number).delete)  # we may have written it

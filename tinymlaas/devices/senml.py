@@ -17,9 +17,12 @@ import cbor2
 
 from tinymlaas.devices.resources import MalformedPayload, Settings
 
+# CoAP content formats.
 JSON = 110
 CBOR = 112
 LWM2M_CBOR = 11544
+# SenML's fields by their names in JSON, with their numbers in CBOR: base name, base time, base
+# value, name, number, string, boolean, time and data.
 _LABELS = {"bn": -2, "bt": -3, "bv": -5, "n": 0, "v": 2, "vs": 3, "vb": 4, "t": 6, "vd": 8}
 _PATH = re.compile(r"(/[0-9]{1,5}){3,4}$")  # an alternate path may come before it
 _MAX_PATH_DEPTH = 4
@@ -37,9 +40,8 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
     try:
         document = json.loads(data) if content_format == JSON else cbor2.loads(data)
         if content_format == LWM2M_CBOR:
-            return dict(
-                itertools.islice(_leaves(document, ()), len(data))
-            )  # CBOR can repeat branches
+            # CBOR can repeat a branch by reference, so the payload's size limits the leaves.
+            return dict(itertools.islice(_leaves(document, ()), len(data)))
         timed = sorted(_iter_senml_records(document), key=lambda record: record[0])
     except (cbor2.CBORError, ValueError, TypeError, ArithmeticError, RecursionError):
         raise MalformedPayload("the payload is not in the format that it names") from None

@@ -1,6 +1,10 @@
 """Runs the device server's loop: reads orders from the store, updates devices, writes the status.
 
 A decision is stored before it is carried out, so the process may be killed at any moment.
+
+A *turn* is one iteration of the loop. An *order* is a rollout's plan with its images. The server
+*lists* a device by writing its status into the stored list of devices, whose date is also the
+server's heartbeat. A *standby* is a second server that waits for that heartbeat to stop.
 """
 
 from __future__ import annotations
@@ -63,8 +67,10 @@ _ASK_SECONDS = 10.0  # between two questions of a standby to a server that is as
 _STATUS_DEVICES_A_SECOND = 5000
 _LISTED_DEVICES_A_SECOND = 200
 _SEEN_DEVICES_A_SECOND = 100
+# For the metrics, the devices' counters are summed at most this often, for this many versions.
 _FIELD_SECONDS = 2.0
 _FIELD_VERSIONS = 5
+# A device that a rollout watches is read four times in its soak time, or without one every 30 s.
 _POLL_SECONDS = 30.0
 _MAX_POLL_SECONDS = 300.0
 _POLLS_A_SOAK = 4
@@ -206,7 +212,8 @@ class DeviceService:
     async def _wait_as_standby(self) -> None:
         """Return once no other server keeps the list of devices up to date.
 
-        One that is asleep has dated the list ahead. It is woken, and has to write the list anew.
+        An idle server gives the list a future date, so that it may stay silent for longer. Such a
+        server is woken, and has to write the list anew.
         """
         written = 0.0
         changed = 0.0
@@ -321,9 +328,8 @@ class DeviceService:
     async def _poll_device(self, device: Device) -> None:
         last_contact = device.seen
         await self._refresh_device(device)
-        if device.seen == last_contact and not device.has(
-            facts.MODULE
-        ):  # there was nothing to read
+        # Without our object there was nothing to read, so ask for another sign of life.
+        if device.seen == last_contact and not device.has(facts.MODULE):
             with contextlib.suppress(NoAnswer):
                 await facts.read_object(self.server, device, facts.DEVICE)
 

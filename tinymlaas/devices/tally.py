@@ -1,4 +1,8 @@
-"""Accumulates a device's inference counters into per-module totals that survive its resets."""
+"""Accumulates a device's inference counters into per-module totals that survive its resets.
+
+A *reading* is the counters as a device reports them. A *series* is a stretch of counting that
+begins at 0; a new number for it shows that the device has started again.
+"""
 
 from __future__ import annotations
 
@@ -108,6 +112,8 @@ def _increase(last: Sequence[int], now: Sequence[int], good: int) -> list[int]:
 
     The device halves all bins when one is full, so the number of halvings is estimated first.
     """
+    # A halving happens when the largest bin is full, and takes `_HALF_A_BIN` from that bin. So the
+    # halvings are the largest bin's share of the missing counts, divided by that.
     missing = sum(last) + good - sum(now)
     halvings = round(missing * max(now) / sum(now) / _HALF_A_BIN) if any(now) else 0
     pairs = zip_longest(last, now, fillvalue=0)

@@ -26,6 +26,7 @@ from tinymlaas.observability.logs import get_logger
 # objects 5 and 9 number these states alike
 IDLE = 0
 DOWNLOADING = 1
+# Resources of our own object: the unfinished packages, and one that takes a delta as plain bytes.
 _UNFINISHED = f"{facts.MODULE}/0/31"
 _OPAQUE_DELTA = f"{facts.MODULE}/0/40"
 # One entry of the unfinished packages: the bytes received, and their CRC-32.

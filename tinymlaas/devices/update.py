@@ -28,15 +28,15 @@ _URI = 3
 _INSTALL = 4
 _UNINSTALL = 6
 _ACTIVATE = 10
-_RETURN = f"{facts.MODULE}/0/20"
+_RETURN = f"{facts.MODULE}/0/20"  # our own object's resource that returns to the former module
 _FOR_UPDATE = b"1"  # the argument of Uninstall that keeps the software running
-# Values of its resource Update Result. Those from 50 on are errors.
+# Values of object 9's resource Update Result. Those from 50 on are errors.
 _FIRST_ERROR = 50
 _CONNECTION_LOST = 52
 _UNTRUSTED = 53
 _UNSUITABLE = 54
 OLDER_VERSION = 57
-_UNFINISHED_INDEX = 0
+_UNFINISHED_INDEX = 0  # the module's entry in the agent's list of unfinished packages
 _FAILURE_REASONS = {  # by Update Result
     50: "it has no room for the image",
     51: "it has too little RAM for the module's arena",
@@ -49,7 +49,7 @@ _FAILURE_REASONS = {  # by Update Result
 }
 _SELF_TEST_FAILED = 58  # the same result, after activation
 _TRANSIENT_RESULTS = (_UNTRUSTED, 58)  # a bit may flip on the way, and a write may fail once
-_DELIVERY_LABEL = "delivery"
+_DELIVERY_LABEL = "delivery"  # a device whose label has the value "pull" downloads its packages
 _MISFITS = {
     Fault.INTERFACE: "the module has other inputs, outputs or scales than its firmware expects",
     Fault.STACK: "the module needs more stack than it has",

@@ -93,7 +93,7 @@ class FloatKerasModel:
         name: str,
         shapes: Shapes,
     ) -> None:
-        """Take the `original`, which is the judge, and the model `in_float32` that is converted.
+        """Take the `original`, which is the reference, and the model `in_float32` to convert.
 
         `types` are the other float types that the original uses.
 
@@ -135,14 +135,17 @@ class FloatKerasModel:
             )
             for tensor in inputs
         ]
-        pairs = [declare_state(state_name) for state_name in self._state.names]
-        for (first, _), variable in zip(pairs, self._state.variables, strict=True):
+        state_names = [declare_state(state_name) for state_name in self._state.names]
+        for (state_input, _), variable in zip(state_names, self._state.variables, strict=True):
             input_specs.append(
-                TensorSpec(name=first, shape=tuple(variable.shape), dtype=DType.FLOAT32)
+                TensorSpec(name=state_input, shape=tuple(variable.shape), dtype=DType.FLOAT32)
             )
         answers = self.run([np.zeros(spec.shape, spec.dtype.value) for spec in input_specs])
         exported = self._name_outputs()
-        names = [*(name for name, _ in exported), *(second for _, second in pairs)]
+        names = [
+            *(name for name, _ in exported),
+            *(state_output for _, state_output in state_names),
+        ]
         outputs = tuple(
             TensorSpec(name=n, shape=tuple(a.shape), dtype=DType(a.dtype.name))
             for n, a in zip(names, answers, strict=True)
@@ -177,8 +180,10 @@ class FloatKerasModel:
         A model with a mask is always unrolled, since released modules of such a model take new
         weights only for the unrolled layers.
         """
-        every = self._model._flatten_layers()
-        unrolled |= any(hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in every)
+        all_layers = self._model._flatten_layers()
+        unrolled |= any(
+            hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in all_layers
+        )
         layers = [part for part in self._model._flatten_layers() if hasattr(part, "unroll")]
         before = [(x.unroll, getattr(x, "_could_use_gpu_kernel", False)) for x in layers]
         for layer in layers if unrolled else ():
@@ -226,13 +231,13 @@ def copy_in_float32(model: Any, saved: Any) -> tuple[Any, list[str]]:
 
 def _find_other_floats(config: Any) -> list[tuple[dict[str, Any], str]]:
     """Return the objects and keys where a configuration names a float type other than float32."""
-    places = []
+    locations = []
     for json_object in _iter_json_objects(config):
         is_policy = str(json_object.get("class_name")).endswith("Policy")
         holder, key = (json_object["config"], "name") if is_policy else (json_object, "dtype")
         if holder.get(key) in _OTHER_FLOATS:
-            places.append((holder, key))
-    return places
+            locations.append((holder, key))
+    return locations
 
 
 @contextmanager
@@ -321,14 +326,14 @@ def reject_custom_code(config: Any, name: str) -> None:
 
 def _iter_json_objects(config: Any) -> Iterator[dict[str, Any]]:
     """Yield all JSON objects in `config`, at any depth."""
-    left = [config]
-    while left:
-        value = left.pop()
+    pending = [config]
+    while pending:
+        value = pending.pop()
         if isinstance(value, dict):
             yield value
-            left += value.values()
+            pending += value.values()
         elif isinstance(value, list | tuple):
-            left += value
+            pending += value
 
 
 def _read_hdf5_attribute(data: bytes, name: str) -> str | None:

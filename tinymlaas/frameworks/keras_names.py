@@ -19,12 +19,14 @@ def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, st
     `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
     """
     is_keras_2 = any(base.__module__.startswith("tf_keras") for base in type(model).__mro__)
-    every = model._flatten_layers(include_self=False)
-    layers = [x for x in every if hasattr(x, "cell") or not hasattr(x, "state_size")]  # no cells
+    all_layers = model._flatten_layers(include_self=False)
+    layers = [
+        x for x in all_layers if hasattr(x, "cell") or not hasattr(x, "state_size")
+    ]  # no cells
     names = {f"{layer.name}_#/": layer.name for layer in layers}
     names |= {f"{layer.name}/": layer.name for layer in layers if is_keras_2}
-    for place, name in enumerate(output_layers):
-        names[f"/output {place}"] = find_layer(name, names, ()) if "/" in name else name
+    for position, name in enumerate(output_layers):
+        names[f"/output {position}"] = find_layer(name, names, ()) if "/" in name else name
     return tuple(names.items())
 
 

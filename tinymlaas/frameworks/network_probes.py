@@ -129,6 +129,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
                 weights[score_output] += _weigh_lead(
                     class_scores, target_class, results[score_output]
                 )
+                # Each element moves by the sign of its gradient, in steps that grow.
                 size = _FIRST_STEP * _STEP_GROWTH**step
                 total_steps = total_steps + 1
                 moved = [
@@ -148,13 +149,13 @@ def _weigh_lead(scores: Array, target_class: int, output: Array) -> Array:
     """Return the gradient of the score of `target_class` minus the best other class's score.
 
     It is taken with respect to the model's `output`, from which `scores` come. Probabilities are
-    compared by their logarithms.
+    compared by their logarithms, whose difference does not saturate.
     """
     weights = np.zeros_like(scores)
     weights[target_class] = 1
     weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1
     if output.size > 1 and _are_probabilities(scores[None]):
-        weights /= np.maximum(scores, _MIN_PROBABILITY)  # the logarithm's lead does not saturate
+        weights /= np.maximum(scores, _MIN_PROBABILITY)  # the derivative of log(p) is 1 / p
     return weights[-output.size :].reshape(output.shape).astype(output.dtype)
 
 

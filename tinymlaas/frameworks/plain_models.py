@@ -88,12 +88,12 @@ class _ExternalWeights:
         if Path(name).name != str(Path(name)) or "\\" in name or "\0" in name or name == "..":
             raise UsageError(f"{says}, and only files in its own folder are read: {_ONE_FILE}")
         try:
-            place = (self._model.parent / name).resolve(strict=True)
+            path = (self._model.parent / name).resolve(strict=True)
             # A cache of downloads may hold links to both files, which then lie side by side.
             folders = (self._model.parent.resolve(), self._model.resolve().parent)
-            if place.parent not in folders:
+            if path.parent not in folders:
                 raise UsageError(f"{says}, a link to another folder: copy the file itself there")
-            file = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
+            file = os.open(path, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
         except FileNotFoundError:
             raise UsageError(
                 f"{says}, which is not beside it: copy it there too, or {_ONE_FILE}"

@@ -114,9 +114,8 @@ def expose_state(
         first = initial[name]
         started = started.reshape([1] * previous_state.dim())
         if name in finite:
-            return previous_state + first * (1 - started).to(
-                first.dtype
-            )  # exact, and can be quantised
+            # The state is zero in the first call, so this sum is exact. It can also be quantised.
+            return previous_state + first * (1 - started).to(first.dtype)
         return torch.where(started > 0, previous_state, first)
 
     def forward(self: Any, *tensors: Any) -> tuple[Any, ...]:
@@ -207,6 +206,7 @@ def _changed_names(before: dict[str, list[Any]], values: dict[str, Any]) -> list
         for name, leaves in now.items()
         if len(leaves) != len(before[name])
         or any(
+            # Each record is the tensor object, its count of writes, and its content.
             old[0] is not new[0] or old[1] != new[1] or not _is_equal(old[2], new[2])
             for old, new in zip(before[name], leaves, strict=True)
         )

@@ -27,13 +27,15 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
             outputs = function(*tensors)
 
         def backward(weights: Sequence[Array]) -> list[Array]:
-            places = [index for index, output in enumerate(outputs) if output.dtype.is_floating]
+            float_outputs = [
+                index for index, output in enumerate(outputs) if output.dtype.is_floating
+            ]
             floats = [tensor for tensor in tensors if tensor.dtype.is_floating]
             slopes = iter(
                 tape.gradient(
-                    [outputs[index] for index in places],
+                    [outputs[index] for index in float_outputs],
                     floats,
-                    [tf.constant(weights[index]) for index in places],
+                    [tf.constant(weights[index]) for index in float_outputs],
                     unconnected_gradients="zero",
                 )
             )
@@ -49,16 +51,16 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
 
 def cut_after_scaling(frozen: Any) -> Callable[..., Sequence[Any]] | None:
     """Return the part of a `frozen` function that only scales its inputs; None if it has none."""
-    left = list(frozen.inputs)
+    pending = list(frozen.inputs)
     visited_names = set()
     ends = []
-    while left:
-        tensor = left.pop()
+    while pending:
+        tensor = pending.pop()
         if tensor.name in visited_names:
             continue
         visited_names.add(tensor.name)
         readers = [op for op in tensor.consumers() if op.type != "Shape"]
-        left += [reader.outputs[0] for reader in readers if reader.type in _SCALING]
+        pending += [reader.outputs[0] for reader in readers if reader.type in _SCALING]
         if tensor.op.type != "Placeholder" and any(
             reader.type not in _SCALING for reader in readers
         ):

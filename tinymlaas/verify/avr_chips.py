@@ -26,7 +26,9 @@ _LARGEST_COMPATIBLE = {
     **dict.fromkeys(("3", "31", "35", "5", "51"), "atmega1280"),
     "6": "atmega2560",
 }
-_LINKS_WITH_STAND_IN = ("5", "51", "6")  # the linker refuses to mix the others
+# Code of these architectures can be linked for the larger chip that stands in for its own. The
+# linker refuses to mix the others, so their programs are built for the board's own chip.
+_LINKS_WITH_STAND_IN = ("5", "51", "6")
 _MIN_RAM_BYTES = 1024  # the harness alone nearly fills 512
 # The numbers are the architecture, the last address of the flash, the first and the last address of
 # the RAM, and 1 if the chip has the register that the harness prints to.

@@ -18,7 +18,7 @@ from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.run import ModuleInterface
 from tinymlaas.verify.run_job import RunResult
 
-_SHOWN = ("include/", "lib/", "src/")
+_SHOWN = ("include/", "lib/", "src/")  # the folders of the archive that the compiler is given
 
 
 @runtime_checkable

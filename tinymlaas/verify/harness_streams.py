@@ -15,6 +15,7 @@ from tinymlaas.contract.tensors import TensorSpec
 Array = npt.NDArray[np.generic]
 Sample = Sequence[Array]
 
+# The fields of `MeasuredCall`.
 _MEASUREMENT = struct.Struct("<iIII")
 _OFFSET = struct.Struct("<i")
 # Flags in the header's number of samples: `Commands` follow, and the arena is saved at the end.
@@ -49,7 +50,10 @@ class Commands:
 
 @dataclass(frozen=True)
 class MeasuredCall:
-    """One measured call: its status, elapsed counter ticks, and stack depth in bytes."""
+    """One measured call: its status, elapsed counter ticks, and stack depth in bytes.
+
+    `fine` and `coarse` are the ticks of two counters, or the low and the high half of one count.
+    """
 
     status: int
     fine: int
@@ -67,7 +71,8 @@ class HarnessOutput:
     """The test harness's decoded output: measurements of each call, and the output tensors.
 
     A script adds the `offsets` of inputs and outputs, and for each sample the offset at which the
-    guard has changed, or 0. `arenas` are those that it has asked to be shown.
+    guard has changed, or 0 (`trespasses`). `arenas` are those that it has asked to be shown.
+    `empty` measures a call that does nothing, which is the overhead of each measurement.
     """
 
     empty: MeasuredCall

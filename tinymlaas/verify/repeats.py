@@ -17,6 +17,7 @@ FIRST = 5
 """Only this many first samples are repeated, and measured for instructions and stack."""
 _BUG = "this is a bug in the compiler, not in the model"
 _UNWRITTEN = "it reads memory that nothing wrote"
+# What the arena is filled with: a key is the byte to repeat, or the seed of random bytes.
 # The first fill, 0xA5, is -3e-16 as a float: as good as zero. A maximum or a ReLU may drop a NaN,
 # and a saturating integer hides nothing but another extreme, so no one kind of garbage is enough.
 _GARBAGE = {
@@ -43,15 +44,15 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
 
     A `brief` plan, for a slow simulator, has one kind of garbage and sequences of two samples.
     """
-    first = min(samples, 2 if brief else FIRST)
-    if first == 0:
+    repeated_count = min(samples, 2 if brief else FIRST)
+    if repeated_count == 0:
         return ()
     # With state, a sample gives the same only after the same predecessors. What a reset or init
     # has left behind may take some inferences to reach an output.
     chained = stateful and sequence
     if stateful:
         fault = "after a reset: the reset does not restore its state, or " + _UNWRITTEN
-        repeats = _make_repeat_sequence(range(first if chained else 1), RESET, fault)
+        repeats = _make_repeat_sequence(range(repeated_count if chained else 1), RESET, fault)
     else:
         fault = f"after other inferences: {_UNWRITTEN}, or keeps state without saying so"
         repeats = _make_repeat_sequence([0], 0, fault)
@@ -59,7 +60,9 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
         fault = f"in an arena that held {_GARBAGE[garbage]} before init: {_UNWRITTEN}"
         # A chained module repeats samples from its start. Any other takes a different one each
         # turn.
-        numbers = range(first if turn == 0 else 1) if chained else [(2 - turn) % first]
+        numbers = (
+            range(repeated_count if turn == 0 else 1) if chained else [(2 - turn) % repeated_count]
+        )
         repeats += _make_repeat_sequence(numbers, FILL | garbage, fault)
     return tuple(repeats)
 

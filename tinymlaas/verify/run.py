@@ -2,6 +2,10 @@
 
 One job of the sandbox links and runs it, however many machines it has to try. From its answer only
 the harness's output, the cycles and the number of the machine are used; all else is known outside.
+
+The *harness* is the C program that feeds the samples to the module and measures each call. A
+*place* is a machine that may run it (`RunTarget`); the closest to the target is tried first. An
+*order* is a command to the harness for one sample, such as a reset, and the *script* lists them.
 """
 
 from __future__ import annotations
@@ -138,8 +142,8 @@ def run_module(
     library = module.library
     header = module.header
     places = tuple(_add_runtime(place, library, cache) for place in places)
-    timed = (trace_all or layers is not None) and places[0].target.core is target.core
-    tracing = _make_trace_request(places[0], layers or (), cache) if timed else None
+    is_traced = (trace_all or layers is not None) and places[0].target.core is target.core
+    tracing = _make_trace_request(places[0], layers or (), cache) if is_traced else None
     if tracing is not None:
         tracing = replace(tracing, slow_arena=slow_arena, calls=len(samples) if trace_all else 1)
     stateful = boundary.stateful
@@ -148,9 +152,11 @@ def run_module(
     if thorough and skip_repeats and not stateful:
         fills = repeats.plan_fills(len(samples))
     elif thorough:
-        slow = target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
+        is_slow_simulator = (
+            target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
+        )
         planned_repeats = repeats.plan(
-            len(samples), stateful=stateful, sequence=sequence, brief=slow
+            len(samples), stateful=stateful, sequence=sequence, brief=is_slow_simulator
         )
     script = None
     if thorough or stateful or arena_samples or arena is not None:
@@ -186,12 +192,12 @@ def run_module(
         what="running the module",
         hears=make_input_counter(_list_output_ends(job, boundary.arena.size)),
     )
-    saved = b""
+    saved_arena = b""
     if arena is not None:
-        job_result, saved = _split_off_arena(job_result, boundary.arena.size)
+        job_result, saved_arena = _split_off_arena(job_result, boundary.arena.size)
     answers = _checked_harness_outputs(job_result, job, boundary.arena.size)
     if not thorough:
-        return replace(_result(job_result, job, answers, len(samples)), arena=saved)
+        return replace(_result(job_result, job, answers, len(samples)), arena=saved_arena)
     result = _result(job_result, job, answers, min(len(samples), repeats.FIRST))
     for answer in answers:
         tensors = (*boundary.inputs, *boundary.outputs)

@@ -38,7 +38,10 @@ def make_size_printer(output: Path) -> Callable[[], int]:
 
 
 def make_input_counter(ends: Sequence[int]) -> Callable[[bytes], None]:
-    """Return a `hears` for the sandbox; `ends` has the output's size after each input."""
+    """Return a callback that reads what a sandbox job prints, and reports the inputs that are done.
+
+    It is for the sandbox's argument `hears`. `ends` has the output's size after each input.
+    """
     listener = get_input_listener()
     due = time.monotonic() + _REPORT_EVERY_SECONDS
     reported = None

@@ -11,8 +11,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_limits import HUGE, has_huge_values
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE, WORST, value_range
 
-_TYPICAL = 75  # percent of the samples, those with the smallest outputs
-_FLOOR = 0.01
+_TYPICAL = 75  # the typical samples are this percentage of all, those with the smallest outputs
+_FLOOR = 0.01  # sets the smallest range that an error is relative to; see `sample_errors`
 
 
 @dataclass(frozen=True)

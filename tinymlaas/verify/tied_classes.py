@@ -22,12 +22,12 @@ def accept_tied_classes(expected: Sequence[Array], actual: Sequence[Array]) -> t
     if kinds != ["i", "f"] or expected[1].shape[:-1] != expected[0].shape:
         return tuple(expected)
     (labels, scores) = expected
-    (own_labels, own_scores) = actual
+    (module_labels, module_scores) = actual
     best = scores.argmax(axis=-1)
-    module_best = own_scores.argmax(axis=-1)
+    module_best = module_scores.argmax(axis=-1)
     gap = scores.max(axis=-1) - np.take_along_axis(scores, module_best[..., None], -1)[..., 0]
     label_of = dict(zip(best.ravel().tolist(), labels.ravel().tolist(), strict=True))
     labels = labels.copy()
     for position in map(tuple, np.argwhere((best != module_best) & (gap <= TIE))):
-        labels[position] = label_of.get(int(module_best[position]), own_labels[position])
+        labels[position] = label_of.get(int(module_best[position]), module_labels[position])
     return labels, scores

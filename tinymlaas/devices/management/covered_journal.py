@@ -1,4 +1,8 @@
-"""Warns of a firmware file that would overwrite the journal of the devices' agent."""
+"""Warns of a firmware file that would overwrite the journal of the devices' agent.
+
+The *journal* is two flash pages in which the update agent records which module runs. On some boards
+it lies between the firmware's vector table and its code, so a plain binary spans it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,8 @@ from tinymlaas.devices.management import firmware_containers
 from tinymlaas.targets import catalog
 
 _MAX_BOARDS = 200
-# A stack pointer in RAM or CCM and a Thumb address in flash, or the magic of MCUboot's image.h.
+# This is how a firmware that is not encrypted begins:
+# a stack pointer in RAM or CCM and a Thumb address in flash, or the magic of MCUboot's image.h.
 _PLAIN_START = re.compile(rb"...[\x10\x20]...\x08|\x3d\xb8\xf3\x96", re.DOTALL)
 
 
@@ -37,13 +42,13 @@ def _covers_journal(firmware: bytes, board: str) -> bool:
         device = catalog.find_by_name(board).profile
         layout = flash_layout.layout_for_board(device)
         origin = next(region.origin for region in device.memory if region.kind is MemoryKind.FLASH)
-        room = flash_layout.find_firmware_room(layout, origin)
-        if len(room) == 1 or firmware_containers.unpack_container(firmware) is not None:
+        firmware_ranges = flash_layout.find_firmware_room(layout, origin)
+        if len(firmware_ranges) == 1 or firmware_containers.unpack_container(firmware) is not None:
             return False
     except TinymlaasError:  # a device may name any board
         return False
     if not _PLAIN_START.match(firmware):  # encryption would hide the gap
-        return len(firmware) > len(room[0])
+        return len(firmware) > len(firmware_ranges[0])
     # Devices do not report their layout, but a firmware that is linked around a journal has a gap.
-    start = firmware[: room[1].start - origin + layout.page_bytes]
+    start = firmware[: firmware_ranges[1].start - origin + layout.page_bytes]
     return any(fill * (2 * layout.page_bytes) in start for fill in (b"\0", b"\xff"))

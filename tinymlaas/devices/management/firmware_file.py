@@ -15,10 +15,10 @@ _MAGIC = struct.pack("<I", 0x96F3B83D)
 # The sizes of header, protected entries and code; flags; major, minor, revision and build number.
 _HEADER = struct.Struct("<8xHHIIBBHI4x")
 _RECORD = struct.Struct("<HH")  # of the trailer as a whole, and of each of its entries
-_TRAILER = 0x6907
-_ENCRYPTED = 0x04 | 0x08
-_HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}
-_MODULE_MAGIC = slice(64, 68)
+_TRAILER = 0x6907  # the magic number with which the trailer begins
+_ENCRYPTED = 0x04 | 0x08  # the header's flags for AES-128 and AES-256
+_HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}  # by the type of a trailer's entry
+_MODULE_MAGIC = slice(64, 68)  # where our own module images have "TMLI"
 # The end of an image that is padded to its slot (`imgtool sign --pad`, with the usual alignment).
 _BOOT_MAGIC = bytes.fromhex("77c295f360d2ef7f3552500f2cb67980")
 _IMAGE_OK = -24  # the offset, from the end, of the flag that marks an image as confirmed

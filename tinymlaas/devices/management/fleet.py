@@ -2,6 +2,9 @@
 
 A rollout's version is higher than the clock, than all rollouts, and than any that a chosen device
 has run, unless that is within 2²⁰ of the highest possible.
+
+A *plan* is what the user asks of a rollout; its `to` has the conditions that select devices. The
+*order* is the plan with the images, as it is stored for the device server to carry out.
 """
 
 from __future__ import annotations
@@ -431,7 +434,7 @@ class Fleet(Devices):
 
     def _store_rollout(self, order: RolloutOrder, files: Sequence[bytes]) -> RolloutOrder | None:
         """Store a rollout that some device can install; return None if its number is taken."""
-        able_count = target_count = 0
+        installable_count = target_count = 0
         running: dict[str, int] = {}
         obstacles = Counter[str]()
         examples = dict[str, str]()
@@ -448,12 +451,12 @@ class Fleet(Devices):
             else:
                 continue
             running[device.facts.name] = device.facts.version
-            able_count = able_count + (not obstacle)
+            installable_count = installable_count + (not obstacle)
             target_count = target_count + needs_update
             if obstacle and (obstacle in examples or len(examples) < _MAX_DEVICE_KINDS):
                 obstacles[obstacle] += needs_update
                 examples.setdefault(obstacle, device.facts.name)
-        if not able_count:
+        if not installable_count:
             if not obstacles:
                 raise _no_matching_device_error(order)
             obstacle = obstacles.most_common(1)[0][0]

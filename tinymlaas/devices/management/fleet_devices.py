@@ -1,4 +1,12 @@
-"""Reads and changes a tenant's device records, at a cost independent of the size of the fleet."""
+"""Reads and changes a tenant's device records, at a cost independent of the size of the fleet.
+
+The store has two tables with a row for each device. The device server writes `listed`, with what
+devices have reported. Clients write `enrolled`, with the keys and labels that the owner has set. A
+table's `tags` are stored counts of its rows, such as of those that are online.
+
+`to` is a list of conditions that select devices, as in the option ``--to``. A fleet is *served*
+while a device server is running for it; otherwise no device counts as online.
+"""
 
 from __future__ import annotations
 
@@ -79,10 +87,10 @@ class Devices:
         Raises:
             UsageError: a condition is malformed, or names neither a fact nor a label.
         """
-        head, every = self._iterate_matching_devices(to, after)
+        head, all_devices = self._iterate_matching_devices(to, after)
         matching: list[DeviceStatus] = []
         last = None
-        for scanned, device in enumerate(every):
+        for scanned, device in enumerate(all_devices):
             if (
                 limit is not None
                 and scanned
@@ -98,8 +106,8 @@ class Devices:
         self, to: Sequence[str] = (), *, after: str | None = None
     ) -> tuple[DeviceList, Iterator[DeviceStatus]]:
         """List devices like `devices`, but as the list's header and a lazy iterator."""
-        head, every = self._iterate_matching_devices(to, after)
-        return head, (device for device in every if device.meets(to))
+        head, all_devices = self._iterate_matching_devices(to, after)
+        return head, (device for device in all_devices if device.meets(to))
 
     def device(self, name: str) -> DeviceStatus:
         """Return the status of the device with this name, or raise UnknownDevice."""
@@ -120,6 +128,7 @@ class Devices:
             enrolled.tags.get(ENROLLED, 0) if enrolled else 0,
         )
         served = self._is_served(device_list.head if device_list else DeviceList())
+        # Without a running server, `served` is False and the count of online devices becomes 0.
         return Census(total, tags.get(ONLINE, 0) * served, running)
 
     def add(
@@ -187,7 +196,7 @@ class Devices:
         Raises:
             UsageError: one is malformed, or has another key or identity and `replace` is not set.
         """
-        done: dict[str, str] = {}
+        outcomes: dict[str, str] = {}
         owners: dict[str, str] = {}
         for name, device in devices.items():
             if not device.key:
@@ -198,11 +207,17 @@ class Devices:
 
         def key_of(name: str, old: Enrolled) -> str:
             new = devices[name]
-            moved = new.identity not in ("", old.identity or name)
-            other = "key" if old.key != new.key else "PSK identity" if moved else ""
-            if old.key and other and not replace:
-                raise UsageError(f"{name} has another {other}: give --replace to replace such keys")
-            done.setdefault(name, "added" if not old.key else "replaced" if other else "unchanged")
+            identity_changes = new.identity not in ("", old.identity or name)
+            changed_credential = (
+                "key" if old.key != new.key else "PSK identity" if identity_changes else ""
+            )
+            if old.key and changed_credential and not replace:
+                raise UsageError(
+                    f"{name} has another {changed_credential}: give --replace to replace such keys"
+                )
+            outcomes.setdefault(
+                name, "added" if not old.key else "replaced" if changed_credential else "unchanged"
+            )
             return new.key
 
         identities = {
@@ -215,7 +230,7 @@ class Devices:
             key_of,
             identities,
         )
-        return ImportedKeys(**Counter(done.values()))
+        return ImportedKeys(**Counter(outcomes.values()))
 
     def label(self, names: Sequence[str], labels: Mapping[str, str]) -> None:
         """Set labels on devices, registered or not. An empty value removes a label.
@@ -236,6 +251,7 @@ class Devices:
             self._store.update_enrolment(names, lambda *_: gone)
 
     def _is_served(self, header: DeviceList) -> bool:
+        """Return whether a device server has recently written the list; if not, add a remark."""
         served = bool(header.server) and time.time() - header.written < ABSENT_SECONDS
         if not served and _NO_SERVER not in self.remarks:
             self.remarks.append(_NO_SERVER)
@@ -259,6 +275,11 @@ class Devices:
     def _iterate_matching_devices(
         self, to: Sequence[str], after: str | None
     ) -> tuple[DeviceList, Iterator[DeviceStatus]]:
+        """Return the list's header, and all devices after the name `after`, from both tables.
+
+        The conditions `to` are only validated here. The caller filters by them, so that it can
+        count the devices that it has scanned.
+        """
         store = self._store
         device_list = store.listed.current()
         enrolled = store.enrolled.current()
@@ -320,10 +341,10 @@ class Devices:
                 new[name] = DeviceEntry(enrolled=enrolled, removed=entry.removed)
             return new
 
-        with contextlib.ExitStack() as index:
+        with contextlib.ExitStack() as identity_tracking:
             if identities is not None:
                 new_identities = {name: identities.get(name) for name in valid_labels}
-                index.enter_context(
+                identity_tracking.enter_context(
                     fleet_identities.track_identity_change(self._store, new_identities)
                 )
             stored_entries = self._store.update_enrolment(valid_labels, change)
@@ -336,7 +357,7 @@ def _derive_device_key(seed: bytes, name: str) -> str:
 
 def _device_list_header(device_list: Any) -> DeviceList:
     head: DeviceList = device_list.head if device_list else DeviceList()
-    # A server that is asleep dates its list ahead.
+    # An idle server writes a future time, so that it counts as running while it stays silent.
     return head.model_copy(update={"written": min(head.written, time.time())})
 
 

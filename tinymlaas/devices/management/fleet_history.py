@@ -46,19 +46,22 @@ def find_earlier_rollout(
     That must have been done, and have reached a device that is now `running` another model.
     Most devices with a module must have had the model: a try on a few proves nothing.
     """
+    # A digest of only zeros identifies no model.
     new_images = [new_image for new_image in new_images if new_image.model_digest.strip("0")]
-    same = [order for order in orders if _has_model(fleet, order, new_images)] if new_images else []
-    versions = {order.version for order in same}
+    orders_with_model = (
+        [order for order in orders if _has_model(fleet, order, new_images)] if new_images else []
+    )
+    versions = {order.version for order in orders_with_model}
     earlier_id = ""
-    had = set[str]()
-    for other in same:
+    devices_with_model = set[str]()
+    for other in orders_with_model:
         status, rows = read_progress(other)
         if status.state is RolloutState.DONE:
             reached = {name for name, row in rows if row.step is Step.DONE} & running.keys()
-            had |= reached
+            devices_with_model |= reached
             if any(running[name] not in versions for name in reached):
                 earlier_id = earlier_id or other.rollout_id
-    return earlier_id if 2 * len(had) > sum(map(bool, running.values())) else ""
+    return earlier_id if 2 * len(devices_with_model) > sum(map(bool, running.values())) else ""
 
 
 def _has_model(fleet: ImageSource, order: RolloutOrder, new_images: Sequence[Image]) -> bool:

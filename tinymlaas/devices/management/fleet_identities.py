@@ -90,12 +90,10 @@ def _prune_identity_index(store: FleetStore, pairs: _Pairs) -> None:
     enrolled_pairs = _read_enrolled(store, names)
     if custom_pairs - enrolled_pairs:
         _update_identity_index(store, custom_pairs - enrolled_pairs, keep=False)
-        enrolled_pairs = _read_enrolled(
-            store, names
-        )  # another writer may just have enrolled one of them
-    _update_identity_index(
-        store, custom_pairs & enrolled_pairs, keep=True
-    )  # or dropped it, before we had enrolled it
+        # Another writer may just have enrolled one of the removed pairs.
+        enrolled_pairs = _read_enrolled(store, names)
+    # This also restores a pair that another writer removed before we had enrolled it.
+    _update_identity_index(store, custom_pairs & enrolled_pairs, keep=True)
 
 
 def _update_identity_index(store: FleetStore, pairs: _Pairs, *, keep: bool) -> None:

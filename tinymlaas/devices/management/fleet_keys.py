@@ -2,6 +2,9 @@
 
 A device that does not report its keys is offered the image under each unrevoked key in turn, the
 newest first. The agent refuses a wrong one at its header, before it erases anything.
+
+A *key list* replaces the keys that a device trusts. The device takes it only if its *root* key has
+signed it. The root signs no images.
 """
 
 from __future__ import annotations
@@ -202,14 +205,14 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         for signed_list in lists
         if signed_list.content.root in (root, authority)
     ]
-    reached = _keys_after_pending_lists(fleet_keys, lists, authority, root)
+    pending_device_keys = _keys_after_pending_lists(fleet_keys, lists, authority, root)
     if keys or former or not own_lists:
         trusted_keys = _select_keys(user_keys, keys or [OWN], now)
     else:
         trusted_keys = _carry_over_valid_keys(user_keys, own_lists[-1], now)
     ids = tuple(key.key_id for key in trusted_keys)
     if not keys and not former:
-        _refuse_to_drop_unknown(user_keys, reached, ids)
+        _refuse_to_drop_unknown(user_keys, pending_device_keys, ids)
     revoked = _revoked_prefixes(user_keys, own_lists, fleet_keys)
     if root in trusted_keys:
         raise UsageError("the root key signs key lists and the keyring, and must not sign images")
@@ -227,7 +230,8 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         revoked,
     )
     if is_unchanged and all(
-        (device_keys.root, device_keys.keys) == (root.key_id, ids) for device_keys in reached
+        (device_keys.root, device_keys.keys) == (root.key_id, ids)
+        for device_keys in pending_device_keys
     ):
         fleet.remarks.append("nothing has changed since the last key list")
         return fleet_keys

@@ -2,6 +2,8 @@
 
 256 samples are run, from all over the file; with labels up to 4,096 or 1 MiB, and 32 of each class
 that is rarer. An image that keeps state gets the first ones, in their order.
+
+If the two modules' classes differ, `places` has the new index of each class of the running module.
 """
 
 from __future__ import annotations
@@ -208,6 +210,7 @@ def match_outputs(
         # Classes whose names have changed are still the same, unless another has taken the place.
         if any(place < len(names) for place in by_name):
             used_places = set(by_name)
+            # A class that is not found by name has an index beyond the new classes.
             renamed = [n for n in places if by_name[n] >= len(names) > n and n not in used_places]
             places = [n if n in renamed else by_name[n] for n in places]
     if sizes[first_output] == former_sizes[first_output] and places == list(

@@ -1,4 +1,9 @@
-"""Takes the report of a device that has its own transport, and says what the device is to do."""
+"""Takes the report of a device that has its own transport, and says what the device is to do.
+
+Such a device does not speak LwM2M; a gateway hands in its signed reports. A report's *stamp* tells
+which of two reports is the later. The *order* is the answer that the device server has left for the
+device, such as to fetch an image or to roll back.
+"""
 
 from __future__ import annotations
 

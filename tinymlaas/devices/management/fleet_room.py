@@ -1,4 +1,8 @@
-"""Warns, before a rollout, of devices that will not be able to compare its module with theirs."""
+"""Warns, before a rollout, of devices that will not be able to compare its module with theirs.
+
+After an update, a device runs both modules on the same inputs for a while. *Room* is the arena that
+this takes.
+"""
 
 from __future__ import annotations
 
@@ -57,14 +61,14 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
     specs = [tensor.spec for tensor in image.decode_tensors(new)]
     inputs = specs[: new.inputs]
     outputs = specs[new.inputs :]
-    copied = sum(spec.nbytes for spec in specs)
+    copied_bytes = sum(spec.nbytes for spec in specs)
     kinds = {(spec.dtype, spec.nbytes) for spec in outputs}
     if len(inputs) > 1 and any((spec.dtype, spec.nbytes) in kinds for spec in inputs):
-        copied += sum(spec.nbytes for spec in outputs)  # the firmware may feed one back
+        copied_bytes += sum(spec.nbytes for spec in outputs)  # the firmware may feed one back
     if new.stateless:
-        return max(new.arena_bytes, former_arena_bytes) + copied
-    step = max(new.arena_alignment, 1)
-    return -(-new.arena_bytes // step) * step + former_arena_bytes + copied
+        return max(new.arena_bytes, former_arena_bytes) + copied_bytes
+    alignment = max(new.arena_alignment, 1)
+    return -(-new.arena_bytes // alignment) * alignment + former_arena_bytes + copied_bytes
 
 
 def measure_room_without_frame(weights: Image) -> int:

@@ -85,6 +85,7 @@ def read(
     )
     if not rows:
         raise UsageError("the key table has no device below its first line")
+    # A row is its line number and its cells. This looks at the first device's first and last cell.
     keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
     key_column = _choose_column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
     name_column = _choose_column(titles, columns.name, _NAMES, "name", fallback=1 - key_column)
@@ -168,8 +169,8 @@ def _score_separator(text: str, separator: str) -> tuple[bool, bool, int]:
     number of cells in the narrowest row.
     """
     widths = [len(cells) for (_, cells), _ in zip(_split(text, separator), range(5), strict=False)]
-    least = min(widths, default=0)
-    return least > 1 and separator != " ", least > 1 and len(set(widths)) == 1, least
+    min_width = min(widths, default=0)
+    return min_width > 1 and separator != " ", min_width > 1 and len(set(widths)) == 1, min_width
 
 
 def _split(text: str, separator: str) -> Iterator[Row]:

@@ -93,10 +93,14 @@ def judge_samples(
         output = evaluation.outputs[0]
         loss = main[0].loss
         if output.task in (TaskName.BINARY, TaskName.MULTI_CLASS) and context.labels is not None:
-            was, moved, now = (_classes_of(outputs[0], output) for outputs in (before, former, new))
-            if not accepts_worse:
-                now = np.where(moved == context.labels.ravel(), moved, now)
-            expected = _expect_classes(was, now, context.labels.ravel())
+            former_answers, renumbered_answers, new_answers = (
+                _classes_of(outputs[0], output) for outputs in (before, former, new)
+            )
+            if not accepts_worse:  # a new mistake is not expected, so keep each right answer
+                new_answers = np.where(
+                    renumbered_answers == context.labels.ravel(), renumbered_answers, new_answers
+                )
+            expected = _expect_classes(former_answers, new_answers, context.labels.ravel())
         is_alike = (
             output.task is TaskName.REGRESSION and loss and loss.value < damage_threshold(main[0])
         )
@@ -201,13 +205,13 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     recall_ratios = np.where(new_recall > 0, former.diagonal() / np.maximum(new_recall, 1e-9), 1)
     # A count of false alarms is uncertain, so a class that the new module is shown to find may lose
     # two standard errors more, and one that is too rare to be among the samples.
-    repaired = (counts[0] - counts[1]).clip(0).sum(0)
-    unseen = (1 + 2 * np.sqrt(repaired)) / np.maximum(len(labels) - samples, 1)
-    unseen *= samples * new_recall >= _MIN_OF_A_CLASS
+    removed_answers = (counts[0] - counts[1]).clip(0).sum(0)
+    uncertainty = (1 + 2 * np.sqrt(removed_answers)) / np.maximum(len(labels) - samples, 1)
+    uncertainty *= samples * new_recall >= _MIN_OF_A_CLASS
     return ExpectedChange(
         changed=float((former_answers != new_answers).mean()),
         known=recall_ratios.clip(0, 1).round(6).tolist(),
-        dropped=((former - new).max(0).clip(0) + unseen).clip(0, 1).round(6).tolist(),
+        dropped=((former - new).max(0).clip(0) + uncertainty).clip(0, 1).round(6).tolist(),
     )
 
 

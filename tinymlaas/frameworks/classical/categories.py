@@ -100,12 +100,12 @@ class NumberedModel:
     def describe_columns(self, names: Sequence[str]) -> list[InputColumn]:
         """Describe the text columns and the unused ones. `names` has all headings, or is empty."""
         columns = []
-        for place in sorted((*self.texts, *self.dropped)):
-            column = self.texts.get(place, TextColumn(takes_unknown=False))
+        for column_index in sorted((*self.texts, *self.dropped)):
+            column = self.texts.get(column_index, TextColumn(takes_unknown=False))
             columns.append(
                 InputColumn(
-                    place=place,
-                    name=_to_text(names[place]) if names else "",
+                    place=column_index,
+                    name=_to_text(names[column_index]) if names else "",
                     categories=tuple(map(_to_text, column.values)),
                     takes_unknown=column.takes_unknown,
                 )

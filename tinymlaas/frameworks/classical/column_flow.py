@@ -27,13 +27,14 @@ def trace_columns(model: Any, count: int) -> list[tuple[Any, Sources]]:
 def list_branches(step: Any) -> Iterator[tuple[str, Any, list[int]]]:
     """Yield the name, transformer and columns of each part of a ColumnTransformer that has any."""
     for name, branch, _ in step.transformers_:
-        places = [int(column) for column in step._transformer_to_input_indices[name]]
-        if places and branch != "drop":
-            yield name, branch, places
+        columns = [int(column) for column in step._transformer_to_input_indices[name]]
+        if columns and branch != "drop":
+            yield name, branch, columns
 
 
 def find_imputed_columns(imputer: Any) -> list[int]:
     """Return the columns that a SimpleImputer keeps; it drops those that were always missing."""
+    # Only NaN differs from itself.
     return [column for column, value in enumerate(imputer.statistics_) if value == value]  # noqa: PLR0124
 
 
@@ -46,9 +47,9 @@ def _trace(model: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sou
 def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
     if hasattr(step, "transformers_"):
         results: list[int | None] = []
-        for name, branch, places in list_branches(step):
+        for name, branch, columns in list_branches(step):
             part = step.output_indices_[name]
-            branch_sources = _trace(branch, _pick(sources, places), uses)
+            branch_sources = _trace(branch, _pick(sources, columns), uses)
             results += _pick(branch_sources, range(part.stop - part.start))
         return results
     if is_kind(step, "FunctionTransformer") and step.func is None:

@@ -2,6 +2,10 @@
 
 Each innermost estimator is exported with all steps before it, as if it were the whole model. Nodes
 that repeat, such as those of a scaler before an ensemble, are kept once.
+
+An exported classifier has two outputs: its label (0), and its probabilities or scores (1). A
+regressor or a transformer has only its values (0). A class's *index*, also called its *place*, is
+its position in the estimator's ``classes_``.
 """
 
 from __future__ import annotations
@@ -31,7 +35,7 @@ from tinymlaas.models.onnx.nodes import Builder
 # in onnx.TensorProto
 _FLOAT = 1
 _INT64 = 7
-_ROUNDING = 1e-6  # of a probability in float32
+_ROUNDING = 1e-6  # the error that float32 may cause in a probability
 # The largest denominator for which a threshold is taken to be a share of votes.
 _MAX_VOTERS = 2000
 
@@ -67,7 +71,9 @@ class Composer:
         """Start a composer that appends its ONNX nodes to `nodes`."""
         self.nodes = nodes
         self.has_threshold = False
+        # The output names of each copied node, by its operator, inputs and attributes.
         self._written: dict[tuple[Any, ...], Sequence[str]] = {}
+        # Each exported pipeline with its output names, by its input, its form and its steps' ids.
         self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
 
     def add_label(self, model: Any, source: EstimatorInput) -> str:
@@ -90,8 +96,8 @@ class Composer:
             class_index = self._add_best_of_rest(last, inner)
         else:
             # In a tie the first class must win, even if float32 rounds the means differently.
-            handicap = nodes.constant(_ROUNDING * np.arange(len(last.classes_)))
-            ranks = nodes.add("Sub", self.add_probabilities(last, inner), handicap)
+            tie_breakers = nodes.constant(_ROUNDING * np.arange(len(last.classes_)))
+            ranks = nodes.add("Sub", self.add_probabilities(last, inner), tie_breakers)
             class_index = nodes.add("ArgMax", ranks, axis=1, keepdims=0)
         numbers = class_numbers(last.classes_)
         if numbers is None or numbers == list(range(len(numbers))):
@@ -132,6 +138,7 @@ class Composer:
             ]
             return (self._concat if is_kind(last, "OneVsRestClassifier") else self._average)(parts)
         if is_kind(last, "LinearClassifierMixin"):
+            # It is exported as a linear regression, whose values are the decisions.
             return self._export(last, inner, "linear")[0]
         scores = self._export(last, inner, "raw")[1]
         if len(last.classes_) > 2:
@@ -164,11 +171,14 @@ class Composer:
         self, model: Any, source: EstimatorInput, threshold: DecisionThreshold
     ) -> str:
         nodes = self.nodes
+        # `positive` is the index, 0 or 1, of the class whose score is compared with the threshold.
+        # A decision function scores class 1, so its sign is flipped for class 0.
         if threshold.method == "predict_proba":
             score = self._add_member(model, source, threshold.method, threshold.positive)
         else:
             score = self.add_decisions(model, source)
             score = score if threshold.positive else nodes.add("Neg", score)
+        # The comparison must be true for class 1, which wins if class 0 stays below its threshold.
         operator = "GreaterOrEqual" if threshold.positive else "Less"
         return self._to_place(
             nodes.add(operator, score, nodes.constant(place_threshold(threshold)))
@@ -176,8 +186,8 @@ class Composer:
 
     def _to_place(self, is_second: str) -> str:
         """Convert the boolean `is_second` to the class index 0 or 1."""
-        place = self.nodes.add("Cast", is_second, to=_INT64)
-        return self.nodes.add("Reshape", place, self.nodes.constant([1], np.int64))
+        class_index = self.nodes.add("Cast", is_second, to=_INT64)
+        return self.nodes.add("Reshape", class_index, self.nodes.constant([1], np.int64))
 
     def _add_member(
         self, model: Any, source: EstimatorInput, method: str, column: int | None = None
@@ -217,16 +227,20 @@ class Composer:
         The row covers all classes of the `ensemble`. It is one-hot if the member only votes.
         """
         nodes = self.nodes
-        places = np.arange(len(ensemble.classes_))
+        class_indices = np.arange(len(ensemble.classes_))
         if getattr(ensemble, "voting", "") == "hard" or not hasattr(member, "predict_proba"):
             label = self._add_member(member, source, "predict")
-            return nodes.add("Cast", nodes.add("Equal", label, nodes.constant(places)), to=_FLOAT)
+            return nodes.add(
+                "Cast", nodes.add("Equal", label, nodes.constant(class_indices)), to=_FLOAT
+            )
         if len(member.classes_) == 1:  # its sample had a single class
-            return nodes.constant([places == member.classes_[0]])
+            return nodes.constant([class_indices == member.classes_[0]])
         shares = self.add_probabilities(member, source)
-        if len(member.classes_) == len(places):
+        if len(member.classes_) == len(class_indices):
             return shares
-        return nodes.add("MatMul", shares, nodes.constant(member.classes_[:, None] == places))
+        return nodes.add(
+            "MatMul", shares, nodes.constant(member.classes_[:, None] == class_indices)
+        )
 
     def _add_stack(self, model: Any, source: EstimatorInput) -> EstimatorInput:
         """Add nodes that compute the input of a stacking model's final estimator."""
@@ -250,6 +264,7 @@ class Composer:
         scores = self._add_member(pair.estimator, source, method)
         if pair.method == "temperature":
             if method == "predict_proba":
+                # Turn probabilities into logits. The small number keeps a 0 finite.
                 scores = nodes.add("Log", nodes.add("Add", scores, nodes.constant(1e-12)))
             elif is_binary:
                 scores = nodes.add("Mul", scores, nodes.constant([-1.0, 1.0]))
@@ -317,7 +332,8 @@ class Composer:
 
         graph = proto.graph
         names = {graph.input[0].name: x, "": ""}
-        # `step_names` finds the steps of a pipeline by skl2onnx's names in the first graph.
+        # The first graph keeps the prefix "sklearn_", by which step_names.py finds the steps of a
+        # pipeline. Later graphs need unique prefixes.
         prefix = f"{self.nodes.fresh_name()}_" if self._written else "sklearn_"
         constants = [
             helper.make_node("Constant", [], [tensor.name], value=tensor)
@@ -346,7 +362,10 @@ def place_threshold(threshold: DecisionThreshold) -> float:
     value = threshold.value
     if threshold.method != "predict_proba":
         return value - _ROUNDING * abs(value)
-    # Shares of votes lie right on a threshold such as 0.3, and float32 rounds them.
+    # Shares of votes lie right on a threshold such as 0.3, and float32 rounds them. `share` is the
+    # nearest such fraction. It must still reach the threshold, which therefore moves down. But if
+    # the threshold exceeds it by a mere rounding error of float64, it must stay below, and the
+    # threshold moves up. A threshold under 0.1 moves proportionally less.
     share = float(Fraction(value).limit_denominator(_MAX_VOTERS))
     is_just_below = 0 < value - share < 1e-12
     return value + _ROUNDING * min(10 * abs(value), 1) * (1 if is_just_below else -1)
@@ -367,10 +386,10 @@ def _open(model: Any, source: EstimatorInput) -> tuple[Unwrapped, EstimatorInput
 def _list_sources(ensemble: Any, source: EstimatorInput) -> list[tuple[Any, EstimatorInput]]:
     """Return each estimator of `ensemble`, with `source` narrowed to the columns that it uses."""
     member_sources = []
-    for member, places in list_members(ensemble):
+    for member, columns in list_members(ensemble):
         steps = source.steps
-        if places is not None and places != list(range(ensemble.n_features_in_)):
-            steps += (("features", select_columns(places, ensemble.n_features_in_)),)
+        if columns is not None and columns != list(range(ensemble.n_features_in_)):
+            steps += (("features", select_columns(columns, ensemble.n_features_in_)),)
         member_sources.append((member, replace(source, steps=steps)))
     return member_sources
 

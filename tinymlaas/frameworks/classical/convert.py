@@ -80,7 +80,7 @@ class _Export:
     base: Any = None  # the ONNX model of skl2onnx, which comes before `nodes`
     classes: Any = None
     meanings: dict[str, str] = field(default_factory=dict)
-    marks: str = ""  # text that travels with the model
+    marks: str = ""  # appended to the ONNX doc_string, to record columns and a decision threshold
 
 
 def convert_model(model: Any, samples: UserSamples) -> Conversion:
@@ -164,8 +164,8 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
         export = _export_composite(numbered.model, column_count, predictor)
     else:
         export = _export_estimator(numbered.model, column_count, predictor)
-    for place, column in numbered.texts.items():
-        export.features[place].categories = column.list_taken_codes()
+    for column_index, column in numbered.texts.items():
+        export.features[column_index].categories = column.list_taken_codes()
     text_and_unused_columns = numbered.describe_columns(columns)
     export.marks += input_columns.encode_columns(text_and_unused_columns)
     input_name = column_names.join_names(columns) or "input"

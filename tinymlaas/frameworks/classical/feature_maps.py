@@ -21,6 +21,7 @@ def to_pca(step: Any) -> Any:
     width = step.n_features_in_
     pca = PCA()
     centre = getattr(step, "xbar_", getattr(step, "mean_", np.zeros(width)))
+    # The centre is mapped to 0, so a unit step from it along each input shows that input's weights.
     pca.components_ = step.transform(centre + np.eye(width)).T
     pca.mean_ = centre
     pca.n_features_in_ = width
@@ -41,19 +42,23 @@ def add_powers(nodes: Builder, step: Any, x: str) -> str:
     if step.standardize:
         mean = step._scaler.mean_
         scale = step._scaler.scale_
-    # The centre is what is transformed into the mean.
+    # Box-Cox is B(x) = (x**power - 1) / power. The centre c is the input with B(c) = mean, so that
+    # c**power = 1 + growth. Then B(x) - mean = (1 + growth) * B(x / c).
     is_centred = (powers * mean > -1) & (is_box_cox | (mean > 0)) & (powers != 0)
     growth = np.where(is_centred, powers * mean, 0)
     centre = np.exp(np.log1p(growth) / np.where(is_centred, powers, 1))
+    # Yeo-Johnson is B(1 + |x|), and for a negative x it is -B(1 + |x|) with the power 2 - power.
     positive = x if is_box_cox else nodes.add("Add", nodes.add("Abs", x), nodes.constant(1.0))
-    above = _add_box_cox(nodes, nodes.add("Div", positive, nodes.constant(centre)), powers)
-    above = nodes.add("Mul", above, nodes.constant((1 + growth) / scale))
-    above = nodes.add("Sub", above, nodes.constant(np.where(is_centred, 0, mean / scale)))
+    for_positive = _add_box_cox(nodes, nodes.add("Div", positive, nodes.constant(centre)), powers)
+    for_positive = nodes.add("Mul", for_positive, nodes.constant((1 + growth) / scale))
+    for_positive = nodes.add(
+        "Sub", for_positive, nodes.constant(np.where(is_centred, 0, mean / scale))
+    )
     if is_box_cox:
-        return above
-    below = nodes.add("Add", _add_box_cox(nodes, positive, 2 - powers), nodes.constant(mean))
-    below = nodes.add("Div", below, nodes.constant(-scale))
-    return nodes.add("Where", nodes.add("Less", x, nodes.constant(0.0)), below, above)
+        return for_positive
+    for_negative = nodes.add("Add", _add_box_cox(nodes, positive, 2 - powers), nodes.constant(mean))
+    for_negative = nodes.add("Div", for_negative, nodes.constant(-scale))
+    return nodes.add("Where", nodes.add("Less", x, nodes.constant(0.0)), for_negative, for_positive)
 
 
 def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
@@ -106,6 +111,7 @@ def add_splines(nodes: Builder, step: Any, column: int, x: str) -> str:
     def look_up(table: Array) -> str:
         return nodes.add("Gather", nodes.constant(table), piece)
 
+    # These are the Taylor coefficients at the start of each piece, the highest power first.
     tables = [
         spline(starts, n)[:, spline_columns] / math.factorial(n) for n in range(degree, -1, -1)
     ]

@@ -1,6 +1,8 @@
 """Moves a pipeline's scalers into the thresholds of its trees.
 
 A module would scale in float32, and so send a reading that lies on a threshold to either side.
+To *take* a scaler is to remove it from the pipeline, and to return the function that it computed.
+The thresholds are then moved to the unscaled values by means of that function.
 """
 
 from __future__ import annotations
@@ -143,9 +145,9 @@ def _take_column_scalers(step: Any) -> Scaling | None:
     functions: list[Scaling] = []
     for index, (name, part, columns) in enumerate(step.transformers_):
         steps = [(name, part)]
-        places = step.output_indices_[name]
-        if places.stop > places.start and (scale := _take_scalers(steps)):
-            functions.append(partial(_scale_slice, scale, places))
+        output_slice = step.output_indices_[name]
+        if output_slice.stop > output_slice.start and (scale := _take_scalers(steps)):
+            functions.append(partial(_scale_slice, scale, output_slice))
             step.transformers_[index] = name, steps[0][1], columns
     return partial(_chain, functions) if functions else None
 
@@ -163,10 +165,14 @@ def _take_polynomial_scalers(steps: list[tuple[str, Any]], index: int) -> Scalin
     linear = np.flatnonzero(powers.sum(axis=1) == 1)
     if len(linear) != count or not (scale := _take_scalers(head)):
         return None
+    # Compute all terms, append the unscaled inputs, and select those in place of the linear terms.
     both = FeatureUnion([("all", Pipeline(steps[: index + 1])), ("unscaled", Pipeline(head))])
-    places = np.arange(total)
-    places[linear] = total + np.arange(count)
-    steps[: index + 1] = [("both", both), ("terms", select_columns(places.tolist(), total + count))]
+    term_columns = np.arange(total)
+    term_columns[linear] = total + np.arange(count)
+    steps[: index + 1] = [
+        ("both", both),
+        ("terms", select_columns(term_columns.tolist(), total + count)),
+    ]
     return partial(_scale_slice, scale, slice(linear[0], linear[-1] + 1))
 
 
@@ -221,10 +227,12 @@ def _find_exact_columns(steps: Sequence[Any], count: int) -> Array:
         if hasattr(step, "steps"):
             step_mask = _find_exact_columns([inner_step for _, inner_step in step.steps], count)
         elif hasattr(step, "transformers_"):
-            places = step.output_indices_
-            step_mask = np.zeros(max(span.stop for span in places.values()), bool)
+            output_slices = step.output_indices_
+            step_mask = np.zeros(max(span.stop for span in output_slices.values()), bool)
             for name, part, _ in step.transformers_:
-                step_mask[places[name]] = _find_exact_columns([part], len(step_mask[places[name]]))
+                step_mask[output_slices[name]] = _find_exact_columns(
+                    [part], len(step_mask[output_slices[name]])
+                )
         else:
             step_mask = np.array([_only_copies(step)])
         # Only the last step's columns are the outputs. An earlier step counts as a whole.

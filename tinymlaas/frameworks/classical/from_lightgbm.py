@@ -114,11 +114,13 @@ def _read_leaf(column: int, node: Any) -> Leaf:
 
 def _read_linear_leaf(model: TreeModel, column: int, node: Any) -> TreeSplit | Leaf:
     """Return a leaf with a linear model, which gives a constant if one of its features is NaN."""
+    # Each prediction has one sum for the constant, and then one for each feature's coefficient.
     first = column * (1 + model.features)
     weights = [node["leaf_const"]] + [0.0] * model.features
     for feature, coefficient in zip(node["leaf_features"], node["leaf_coeff"], strict=True):
         weights[1 + feature] += coefficient
     subtree: TreeSplit | Leaf = Leaf(first, weights)
     for feature in node["leaf_features"]:
+        # Every number goes left at the largest threshold, so only NaN reaches the constant leaf.
         subtree = TreeSplit(feature, False, subtree, _read_leaf(first, node), LARGEST)
     return subtree

@@ -42,7 +42,8 @@ def read_trees(model: Any) -> TreeModel:
                 "trees that classify several outputs are not converted: fit a "
                 "MultiOutputClassifier of them, or one model for each output"
             )
-        first = int(len(model.classes_) == 2)  # the other probability is the rest
+        # Of two classes only the second is stored, since the probabilities add up to 1.
+        first = int(len(model.classes_) == 2)
         width = len(model.classes_) - first
     trees = [estimator.tree_ for estimator in getattr(model, "estimators_", [model])]
     tree_model = TreeModel(model.n_features_in_, width, average=len(trees) > 1)

@@ -49,9 +49,8 @@ def read_trees(model: Any) -> TreeModel:
     if boosting["name"] == "gblinear":  # one leaf; each feature's weights, and then the biases
         rows = np.roll(np.reshape(forest["weights"], (-1, tree_model.width)), 1, axis=0)
         tree_model.linear = True
-        tree_model.base = [tree_model.base[0]] * len(
-            tree_model.base
-        )  # its predict adds the first to all outputs
+        # This booster's predict adds the first base value to all outputs.
+        tree_model.base = [tree_model.base[0]] * len(tree_model.base)
         tree_model.add_tree(Leaf(0, rows.T.ravel().tolist()), lambda leaf: leaf)
         return tree_model
     trees = forest["trees"]

@@ -36,6 +36,8 @@ def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
         factors = np.array([factors] * len(means))
     elif model.covariance_type == "spherical":
         factors = factors[:, None] * np.ones_like(means)
+    # A component's weighted log density is its value at its own mean, minus half the squared
+    # Mahalanobis distance. The components are summed by log-sum-exp, with the largest taken out.
     peaks = np.diagonal(model._estimate_weighted_log_prob(means))
     halved = nodes.add("Mul", _add_distances(nodes, x, means, factors), nodes.constant(-0.5))
     logs = nodes.add("Add", halved, nodes.constant(peaks))
@@ -52,7 +54,8 @@ def write_envelope(nodes: Builder, model: Any, x: str) -> tuple[str, str]:
     Returns the tensor names of ``predict`` (-1 for an outlier, else 1) and ``decision_function``.
     """
     precision = np.asarray(model.get_precision(), float)
-    # Cholesky's factor does not exist if a column is constant or follows from others.
+    # Cholesky's factor does not exist if a column is constant or follows from others. So the square
+    # root comes from the eigenvectors of the precision matrix, after scaling its diagonal to 1.
     units = np.sqrt(np.abs(np.diagonal(precision))).clip(1e-150)
     values, vectors = np.linalg.eigh(precision / np.outer(units, units))
     factor = units[:, None] * vectors * np.sqrt(values.clip(0))

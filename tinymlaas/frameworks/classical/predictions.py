@@ -37,8 +37,10 @@ class Predictor:
         """Return the predicted labels as a module gives them; see `tree_model.add_classes`."""
         if classes is None or class_numbers(classes) is not None:
             return self.call("predict", rows)
-        places = {str(label): place for place, label in enumerate(classes)}
-        return np.array([[places[str(label)]] for label in np.ravel(self._call("predict", rows))])
+        class_indices = {str(label): index for index, label in enumerate(classes)}
+        return np.array(
+            [[class_indices[str(label)]] for label in np.ravel(self._call("predict", rows))]
+        )
 
     def _call(self, method: str, rows: Array) -> Any:
         table: Any = rows

@@ -131,7 +131,7 @@ def _climb(
     All rows that are tried are added to `pool`. The search gives up after 24 generations.
     """
     rows = pool.join()[0]
-    place = labels.index(label)
+    label_index = labels.index(label)
     spreads = np.array([0 if feature.categories else feature.spread for feature in features])
     for _ in range(_GENERATIONS):
         if not pool.find_missing([label]):
@@ -141,9 +141,9 @@ def _climb(
         except Exception:  # as above
             return
         if scores.shape[1] == len(labels):
-            merits = scores[:, place]
+            merits = scores[:, label_index]
         elif len(labels) == 2:
-            merits = scores[:, 0] if place else -scores[:, 0]
+            merits = scores[:, 0] if label_index else -scores[:, 0]
         else:
             return
         best = rows[np.argsort(-merits, kind="stable")[:_PARENTS]]

@@ -5,6 +5,11 @@ lie exactly on a threshold. A module computes that product in float32, and may e
 
 A reading with up to three decimals, times a one-hot column, an indicator or a code from -2 to 7,
 still takes the library's side of a threshold.
+
+For each threshold on a product, each factor in turn is taken as the *reading*, and the others as
+each of those codes. The reading that would hit the threshold is rounded to a few decimals. If the
+product then still lies on the threshold, that is a *tie*, and the threshold moves past it by the
+error of float32, so that the product stays on the side that the library takes.
 """
 
 from __future__ import annotations
@@ -49,24 +54,24 @@ class Products:
         """
         placed = placed.astype(float)
         count = self.powers.shape[1]
-        levels = self.scale(np.repeat(_CODES[:, None], count, axis=1))
+        scaled_codes = self.scale(np.repeat(_CODES[:, None], count, axis=1))
         is_factor = (self.powers == 1) & (self.powers.sum(axis=1, keepdims=True) > 1)
         # One candidate for each threshold, factor that may be the reading, and code of the others.
-        pairs, places = np.unique(np.c_[terms, thresholds], axis=0, return_inverse=True)
+        pairs, pair_of_threshold = np.unique(np.c_[terms, thresholds], axis=0, return_inverse=True)
         pair_indices, columns = np.nonzero(is_factor[pairs[:, 0].astype(int)])
         other_powers = (
             self.powers[pairs[pair_indices, 0].astype(int)] - np.eye(count, dtype=int)[columns]
         )
-        factors = np.concatenate([(level**other_powers).prod(axis=1) for level in levels])
+        factors = np.concatenate([(level**other_powers).prod(axis=1) for level in scaled_codes])
         likely = (factors != 0) & (abs(factors) <= _MAX_FACTOR)
         if not likely.any():
             return placed
         pair_indices, columns = (
-            np.tile(indices, len(levels))[likely] for indices in (pair_indices, columns)
+            np.tile(indices, len(scaled_codes))[likely] for indices in (pair_indices, columns)
         )
         factors = factors[likely]
         targets = pairs[pair_indices, 1]
-        near = self._apply(self._unscale, columns, targets / factors)
+        tie_readings = self._apply(self._unscale, columns, targets / factors)
         # A threshold has the rounding of the two training values beside it, even if it is near 0.
         sizes = abs(targets) + abs(factors) / 10
         tolerance = (_DOUBLE_ROUNDING if double else _ROUNDING) * sizes
@@ -74,19 +79,21 @@ class Products:
         # Bounds on each threshold, which keep a tied product on the side that the library takes.
         low, high = np.full((2, len(pairs)), [[-np.inf], [np.inf]])
         for decimals in range(_MAX_DECIMALS, -1, -1):  # the shortest reading is the likeliest
-            readings = near.round(decimals)
+            readings = tie_readings.round(decimals)
             exact = self._apply(self.scale, columns, readings) * factors
-            off = readings + _ROUNDING * (abs(readings) + origins)
-            error = abs(self._apply(self.scale, columns, off) * factors - exact)
+            nudged_readings = readings + _ROUNDING * (abs(readings) + origins)
+            error = abs(self._apply(self.scale, columns, nudged_readings) * factors - exact)
             error += 2 * _ROUNDING * abs(exact)
-            left = (exact if double else exact.astype(np.float32)) <= targets
-            moved = np.where(left, exact + error, exact - error)
+            goes_left = (exact if double else exact.astype(np.float32)) <= targets
+            moved = np.where(goes_left, exact + error, exact - error)
             # The many products that are 0 keep their side, and so do training values.
             tie = (abs(exact - targets) <= tolerance) & ((moved >= 0) == (targets >= 0))
-            tie &= np.isfinite(moved) & ~(left & (data_side > 0))
-            low[pair_indices[tie]] = np.where(left, moved, -np.inf)[tie]
-            high[pair_indices[tie]] = np.where(left, np.inf, moved)[tie]
-        return np.asarray(np.clip(placed, low[places.ravel()], high[places.ravel()]))
+            tie &= np.isfinite(moved) & ~(goes_left & (data_side > 0))
+            low[pair_indices[tie]] = np.where(goes_left, moved, -np.inf)[tie]
+            high[pair_indices[tie]] = np.where(goes_left, np.inf, moved)[tie]
+        return np.asarray(
+            np.clip(placed, low[pair_of_threshold.ravel()], high[pair_of_threshold.ravel()])
+        )
 
     def _unscale(self, values: Array) -> Array:
         return place_thresholds(values, self.scale, double=False, data_side=0).astype(float)

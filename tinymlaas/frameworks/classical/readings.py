@@ -19,7 +19,7 @@ _WITHIN_ROUNDING = 0.49
 # What float64 loses in computing a threshold, as a share of the gap between two float32.
 _FLOAT64_ERROR_SHARE = 1e-5
 _SIGN_BIT = 1 << 31
-_LARGEST_BITS = 0x7F7FFFFF
+_LARGEST_BITS = 0x7F7FFFFF  # the bit pattern of the largest float32
 _MAX_WRITTEN_DIGITS = 6
 
 Scaling = Callable[[Array], Array]
@@ -35,14 +35,16 @@ def round_down(values: Any) -> Any:
 
 def as_written(values: Array) -> Array:
     """Return the shortest decimal numbers that round to the float32 `values`."""
-    distinct, places = np.unique(values, return_inverse=True)
-    return distinct.astype(str).astype(float)[places].reshape(values.shape)
+    distinct, inverse = np.unique(values, return_inverse=True)
+    return distinct.astype(str).astype(float)[inverse].reshape(values.shape)
 
 
 def list_origins(rows: Array) -> Iterator[Array]:
     """Yield guesses of the user's original data, before it was rounded to the float32 `rows`."""
     yield (written := as_written(rows))
     yield rows
+    # A column counts as rounded if most of its values have at most six digits. The other columns
+    # are moved to either end of the interval that rounds to their float32 values.
     short = np.char.mod(f"%.{_MAX_WRITTEN_DIGITS}g", written).astype(float) == written
     rounded = (short | np.isnan(rows)).mean(axis=0) > 0.5
     for side in (-1, 1):
@@ -69,6 +71,7 @@ def place_thresholds(
     def goes_left(values: Array) -> Array:
         return seen(values) <= thresholds
 
+    # `last` is the largest float32 that goes left, and `before` and `after` are its neighbours.
     if scale is None:
         last = in_float32 = round_down(thresholds)
     else:
@@ -79,6 +82,7 @@ def place_thresholds(
     if data_side > 0:  # whatever may be the training value goes right
         last = np.where(goes_left(_lean(last, 1)), last, before)
         return np.asarray(np.minimum(last, in_float32))
+    # `written` is the threshold if each float32 stands for its shortest decimal number.
     low, high = seen(as_written(last)), seen(as_written(after))
     written = np.where(high <= thresholds, after, np.where(low <= thresholds, last, before))
     if not double:

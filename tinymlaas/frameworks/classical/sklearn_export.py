@@ -54,8 +54,8 @@ def import_skl2onnx() -> None:
 def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> Any:
     """Return the ONNX model of an estimator for one row of float32 `features`.
 
-    Classes that are text become their places in ``classes_``. With `raw_scores`, a classifier gives
-    its decisions in place of probabilities.
+    Classes that are text become their indices in ``classes_``. With `raw_scores`, a classifier
+    gives its decisions in place of probabilities.
 
     Raises:
         UnsupportedModel: a step has no converter.
@@ -146,8 +146,8 @@ def _simplify_step(step: Any, *, is_last: bool) -> Any:
         step = select_columns(step.get_support(indices=True).tolist(), step.n_features_in_)
     if hasattr(step, "transformers_"):  # its columns may be given by name, mask or function
         branches = list(list_branches(step))
-        for _, branch, places in branches:
-            _name_inputs(branch, step, places)
+        for _, branch, input_columns in branches:
+            _name_inputs(branch, step, input_columns)
         step.transformers_ = [
             (n, _simplify(part, is_last=False), columns) for n, part, columns in branches
         ]
@@ -203,19 +203,19 @@ def _remove_dictionaries(graph: Any) -> None:
 
 
 def _number_text_classes(graph: Any, classes: Any) -> None:
-    """Replace each text in the graph, which is one of the `classes`, by its place among them."""
+    """Replace each text in the graph, which is one of the `classes`, by its index among them."""
     from onnx import helper, numpy_helper
 
-    places = {str(label).encode(): place for place, label in enumerate(classes)}
+    class_indices = {str(label).encode(): index for index, label in enumerate(classes)}
     tensors = [*graph.initializer, *(attr.t for node in graph.node for attr in node.attribute)]
     for tensor in (candidate for candidate in tensors if candidate.data_type == _TEXT):
-        numbers = np.array([places[text] for text in tensor.string_data], np.int64)
+        numbers = np.array([class_indices[text] for text in tensor.string_data], np.int64)
         tensor.CopyFrom(numpy_helper.from_array(numbers.reshape(tensor.dims), tensor.name))
     for node in graph.node:
         for attribute in node.attribute:
             if attribute.name == "classlabels_strings":
                 name = "int64s" if node.op_type.startswith("Tree") else "ints"
-                numbered = [places[text] for text in attribute.strings]
+                numbered = [class_indices[text] for text in attribute.strings]
                 attribute.CopyFrom(helper.make_attribute(f"classlabels_{name}", numbered))
             elif (node.op_type, attribute.name, attribute.i) == ("Cast", "to", _TEXT):
                 attribute.i = _INT64

@@ -75,9 +75,8 @@ def register_own_transformers(parts: list[Any]) -> None:
     names = (*ENCODERS, "SimpleImputer", "FunctionTransformer", *_FEATURE_MAPS)
     kinds = {type(part) for part in parts if is_kind(part, *names)}
     user_kinds = {type(part) for part in parts if is_users_transformer(part)}
-    kinds |= (
-        user_kinds - sklearn_operator_name_map.keys()
-    )  # the user may have registered a converter
+    # A class for which the user has registered a converter keeps that one.
+    kinds |= user_kinds - sklearn_operator_name_map.keys()
     for kind in kinds:
         update_registered_converter(kind, _ALIAS, _declare_shape, _convert)
     for splitter in {type(part) for part in parts if hasattr(part, "transformers_")}:
@@ -152,14 +151,16 @@ def _add_quantile(nodes: Builder, step: Any, row: str, column: int) -> str:
     """Add ONNX nodes that invert a QuantileTransformer for `column`, by interpolation."""
     values = step.quantiles_[:, column]
     share = nodes.add("Clip", add_columns(nodes, row, [column]), *map(nodes.constant, (0.0, 1.0)))
-    place = _add_line(nodes, share, len(values) - 1, 0)
-    lower_place = nodes.add("Floor", place)
-    index = nodes.add("Cast", lower_place, to=_INT64)
+    position = _add_line(nodes, share, len(values) - 1, 0)
+    lower_position = nodes.add("Floor", position)
+    index = nodes.add("Cast", lower_position, to=_INT64)
     start, rise = (
         nodes.add("Gather", nodes.constant(table), index)
         for table in (values, np.diff(values, append=values[-1]))
     )
-    return nodes.add("Add", start, nodes.add("Mul", rise, nodes.add("Sub", place, lower_place)))
+    return nodes.add(
+        "Add", start, nodes.add("Mul", rise, nodes.add("Sub", position, lower_position))
+    )
 
 
 def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str) -> str:
@@ -182,7 +183,9 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
             slope = (expected_values[1] - expected_values[0]) / (values[1] - values[0])
             offset = expected_values[0] - slope * values[0]
             same = np.isclose(slope * values + offset, expected_values, 1e-7, 1e-9, equal_nan=True)
-            same[len(points) :] |= np.isinf(values[len(points) :])  # a multiple overflows later
+            # At the special values, ignore where the function overflows, since a multiple of it may
+            # still be finite there.
+            same[len(points) :] |= np.isinf(values[len(points) :])
             if same.all():
                 slope, offset = slope.astype(np.float32), offset.round(12)
                 return _add_line(nodes, write(nodes, x), slope, offset)

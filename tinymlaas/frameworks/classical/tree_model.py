@@ -1,4 +1,8 @@
-"""Holds the trees of any library in one form, and writes them as ONNX nodes."""
+"""Holds the trees of any library in one form, and writes them as ONNX nodes.
+
+The nodes of all trees are kept in the parallel lists of ONNX's TreeEnsembleRegressor. A node's
+*position* is its index in those lists, and its *number* is its index within its own tree.
+"""
 
 from __future__ import annotations
 
@@ -95,7 +99,7 @@ class TreeModel:
         missing_margin: How far a value may lie from that, and still be missing.
         zero_is_missing: Whether 0 also means that a feature is missing.
         categories: The values of each categorical feature.
-        texts: The texts of each feature that has them. The feature is a text's place among these.
+        texts: The texts of each feature that has them. The feature is a text's index among these.
         from_pandas: Whether the categorical features are columns of that type in a DataFrame.
         data_side: +1 if training values may lie just above a threshold, and -1 if on it.
         double: Whether the library compares in float64.
@@ -134,7 +138,7 @@ class TreeModel:
         """Add the tree at `root`; `read` translates one node of the library's."""
         lists = self._lists
         start = len(lists["nodes_modes"])
-        # Each pending node comes with the list, and the places in it, that get its number.
+        # Each pending node comes with the list, and the positions in it, that get its number.
         pending: list[tuple[Any, str, Sequence[int]]] = [(root, "nodes_truenodeids", ())]
         while pending:
             library_node, side, parents = pending.pop()
@@ -142,8 +146,8 @@ class TreeModel:
                 library_node if isinstance(library_node, TreeSplit | Leaf) else read(library_node)
             )
             first = len(lists["nodes_modes"])
-            for place in parents:
-                lists[side][place] = first - start
+            for position in parents:
+                lists[side][position] = first - start
             if isinstance(node, Leaf):
                 self._add_leaf(node, start)
                 continue
@@ -198,37 +202,37 @@ class TreeModel:
         """
         names = ("nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
         nodes = list(zip(*(self._lists[f"nodes_{name}"] for name in names), strict=True))
-        parents = {}  # by place in `nodes`
-        for place, (number, mode, _, _, left, right) in enumerate(nodes):
+        parents = {}  # by position in `nodes`
+        for position, (number, mode, _, _, left, right) in enumerate(nodes):
             if mode != "LEAF":
-                # Nodes are numbered within their tree, which begins at `place - number`.
-                parents[place - number + right] = place
-                parents[place - number + left] = place
+                # Nodes are numbered within their tree, which begins at `position - number`.
+                parents[position - number + right] = position
+                parents[position - number + left] = position
         leaves = self._choose_leaves(limit)
         bounds = np.full((len(leaves), 2, self.features), [[-np.inf], [np.inf]])
         for (low, high), leaf in zip(bounds, leaves, strict=True):
             child = leaf
             while child in parents:
-                place = parents[child]
-                number, mode, feature, value, left, _ = nodes[place]
+                position = parents[child]
+                number, mode, feature, value, left, _ = nodes[position]
                 if mode == "BRANCH_LEQ" and abs(value) < LARGEST:
-                    if child == place - number + left:
+                    if child == position - number + left:
                         high[feature] = min(high[feature], value)
                     else:
                         low[feature] = max(low[feature], value)
-                child = place
+                child = position
         return bounds
 
     def _choose_leaves(self, limit: int) -> list[int]:
         names = ("treeids", "nodeids", "ids", "weights")
         trees, numbers, scores, weights = (np.array(self._lists[f"target_{n}"]) for n in names)
-        places = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
+        positions = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
         count = max(limit // (4 * len(set(scores))), 1)
         extreme_leaves = []
         for score in np.unique(scores):
-            ranked = places[scores == score][np.argsort(weights[scores == score], kind="stable")]
+            ranked = positions[scores == score][np.argsort(weights[scores == score], kind="stable")]
             extreme_leaves += [*ranked[-count:], *ranked[:count]]
-        random_leaves = np.random.default_rng(0).permutation(np.unique(places))[:limit]
+        random_leaves = np.random.default_rng(0).permutation(np.unique(positions))[:limit]
         return list(dict.fromkeys((*extreme_leaves, *random_leaves)))[:limit]
 
     def _place_thresholds(self, inputs: TreeInputs) -> Array:
@@ -240,7 +244,8 @@ class TreeModel:
         placed = move_thresholds(
             features, values[has_threshold], self.features, inputs.scale, **comparison
         )
-        # Thresholds on which training values lie move away by more than a computed one's error.
+        # Training values may lie right at a threshold. If the module computes the feature, the
+        # threshold is moved away from them by more than that computation's error.
         largest = np.zeros(self.features)
         np.maximum.at(largest, features, np.where(np.abs(placed) < LARGEST, np.abs(placed), 0))
         margins = np.where(inputs.exact, 0, _ROUNDING * largest)
@@ -322,14 +327,14 @@ def move_thresholds(
     if not len(values):
         return values
     # One column for each feature, with each of its thresholds once.
-    pairs, places = np.unique(np.c_[features, values], axis=0, return_inverse=True)
+    pairs, pair_of_value = np.unique(np.c_[features, values], axis=0, return_inverse=True)
     columns = pairs[:, 0].astype(int)
     rows = np.arange(len(pairs)) - np.searchsorted(columns, columns)
     matrix = np.zeros((rows.max() + 1, count))
     matrix[rows, columns] = pairs[:, 1]
     placed = place_thresholds(matrix, scale, double=double, data_side=data_side)
-    # The largest one only parts missing values from all others.
-    return np.where(values >= LARGEST, LARGEST, placed[rows, columns][places.ravel()])
+    # A threshold at the largest float only separates missing values from numbers, so it stays.
+    return np.where(values >= LARGEST, LARGEST, placed[rows, columns][pair_of_value.ravel()])
 
 
 def add_link(nodes: Builder, scores: str, link: Link) -> str:
@@ -347,7 +352,7 @@ def add_classes(nodes: Builder, scores: str, width: int, classes: Any) -> tuple[
     """Add a classifier's label and its probabilities, given `width` predictions.
 
     One prediction is the probability of the second class. Labels that are not whole numbers are
-    given as their place among `classes`. Without `classes`, each prediction is a label of its own.
+    given as their index among `classes`. Without `classes`, each prediction is a label of its own.
     """
     if classes is None:
         above = nodes.add("Greater", scores, nodes.constant(0.5))

@@ -17,7 +17,7 @@ _DELEGATES = {
     "RANSACRegressor": "estimator_",
     "SelfTrainingClassifier": "estimator_",
 }
-_KEPT = "kept by tinymlaas"
+_KEPT = "kept by tinymlaas"  # the name by which `find_selection` recognises `select_columns`
 _ENSEMBLES = ("_BaseVoting", "_BaseStacking", "OneVsRestClassifier", "_MultiOutputEstimator")
 
 
@@ -103,7 +103,7 @@ def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
     """
     if is_kind(step, "BaseBagging") and not is_kind(step, "IsolationForest"):
         pairs = zip(step.estimators_, step.estimators_features_, strict=True)
-        return [(member, places.tolist()) for member, places in pairs]
+        return [(member, columns.tolist()) for member, columns in pairs]
     if is_kind(step, "CalibratedClassifierCV"):
         return [(pair.estimator, None) for pair in step.calibrated_classifiers_]
     if is_kind(step, "FeatureUnion"):
@@ -122,8 +122,8 @@ def find_selection(step: Any) -> list[int] | None:
     """Return the indices of the columns that a feature selector keeps; None for any other step."""
     if hasattr(step, "get_support"):
         return list(step.get_support(indices=True))
-    places = getattr(step, "_transformer_to_input_indices", {}).get(_KEPT)
-    return places if places and len(set(places)) == len(places) else None
+    columns = getattr(step, "_transformer_to_input_indices", {}).get(_KEPT)
+    return columns if columns and len(set(columns)) == len(columns) else None
 
 
 def _unwrap_pipeline(model: Any, *, is_last: bool) -> Unwrapped:

@@ -145,7 +145,8 @@ def project_files(
         "timer": layout.timer,
         "units": [name for name in harness if name.endswith(".c")],
         "request_bytes": largest_input + _FRAMING_BYTES,
-        # Another compiler may need twice the stack that ours did.
+        # Another compiler may need twice the stack that ours did. This is the doubled size, rounded
+        # down to whole KiB, plus 2 KiB.
         "stack_bytes": ((manifest.footprint.stack_bytes or 1024) // 512 + 2) * 1024,
         "platformio": PLATFORMIO_BOARDS.get(board.name) if board else None,
         "idf_target": _idf_target(board),
@@ -174,8 +175,8 @@ def _place_arena_in_psram(
         external = EXTERNAL_RAM_SECTION.encode()
         return {name: text.replace(section, external) for name, text in harness.items()}
     footprint = archive.manifest.footprint
-    inside = replace(board, psram_bytes=0)
-    use = esp32_memory.RamUse(inside, footprint.arena_bytes, footprint.static_bytes)
+    board_without_psram = replace(board, psram_bytes=0)
+    use = esp32_memory.RamUse(board_without_psram, footprint.arena_bytes, footprint.static_bytes)
     if use.count_free_bytes(arduino=system.uses_esp_idf) < 0:
         raise UsageError(f"--as {system.name} cannot put the arena into PSRAM: use --as esp-idf")
     return harness

@@ -21,7 +21,9 @@ _ANSWER = b"TMLA"
 _REQUEST_HEAD = struct.Struct("<BBHI")
 _ANSWER_HEAD = struct.Struct("<BBHI")
 _CHECKSUM = struct.Struct("<I")
+# The answer to hello: the protocol's version, then the fields of `HarnessInfo`.
 _HELLO = struct.Struct("<IIII64s")
+# The answer to init and invoke: a status, the low and the high half of a count, and the stack use.
 _MEASUREMENT = struct.Struct("<iIII")
 _BATCH_TIMING = struct.Struct("<III")
 _INDEX_MODULUS = 1 << 16
@@ -214,9 +216,8 @@ class HarnessClient:
         Wait at most `wait` seconds after the last byte, or after `sent`.
         """
         deadline = sent + wait
-        final_deadline = (
-            deadline + self._patience + size / _MIN_BYTES_PER_SECOND
-        )  # even if other data keeps coming
+        # Arriving bytes extend the deadline, but only this far, since they may be other data.
+        final_deadline = deadline + self._patience + size / _MIN_BYTES_PER_SECOND
         while True:
             answer = self._parse_next_answer(size)
             if answer is not None:

@@ -22,10 +22,12 @@ from tinymlaas.verify.simulators import host
 
 _DESTINATION = re.compile(r"(ssh://)?(\w[\w.@-]*@)?[\w:\[][\w.:%\[\]-]*", re.ASCII)
 _WITH_PORT = re.compile(r"([^:]+|.*\]):\d+")
-_MICROSECONDS = 500_000  # long enough for a governor to raise the clock
+# The time for measuring all samples. It is long enough for Linux's frequency governor to raise the
+# clock.
+_MICROSECONDS = 500_000
 _SSH_FAILED = 255
 _NOT_EXECUTABLE = 126
-_ILLEGAL_INSTRUCTION = 128 + 4
+_ILLEGAL_INSTRUCTION = 128 + 4  # a shell's status for a program that SIGILL has ended
 _BEGIN = "tinymlaas-outputs"  # a login script may print something before
 # One line for any POSIX shell. The home folder comes first, as /tmp is often mounted noexec.
 _SCRIPT = (
@@ -118,6 +120,7 @@ def _parse_run_result(
         machine=f"the board at {place}",
         simulator="",
         level=Level.MEASURED,
+        # In this run the harness counts nanoseconds.
         milliseconds=max(min(measurement.count for measurement in answer.samples), 1) / 1e6,
     )
 

@@ -2,6 +2,11 @@
 
 The time of an instruction follows from its first word alone, even that of a jump.
 RETI is not priced, since a module has no interrupt handler.
+
+With two operands, that word has the opcode in bits 12-15, the source register in bits 8-11, the
+source's addressing mode in bits 4-5 and the destination register in bits 0-3. Bit 7 says that the
+destination is in memory. With one operand, it has the opcode in bits 7-9, the addressing mode in
+bits 4-5 and the register in bits 0-3.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Finds the mean and the worst work of a module whose time depends on its input."""
+"""Finds the mean and the worst work of a module whose time depends on its input.
+
+*Work* is what a trace counts: cycles, instructions and reads that miss a cache (see `Work`). A
+board's time is later estimated from it.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ def measure_sample_work(
     first_cost = first.instructions or first.cycles
     mean_cost = fmean(costs)
     max_cost = max(costs)
-    facts: dict[str, object] = {"samples": len(costs), "given": is_user_data}
+    sample_fields: dict[str, object] = {"samples": len(costs), "given": is_user_data}
     if tracer and first.flash and len(samples) > 1:
         sample_numbers = choose_traced_samples(len(samples), max_cost)
         if len(sample_numbers) > 1 and (
@@ -50,9 +54,13 @@ def measure_sample_work(
         ):
             # The factors scale the traced calls to all samples. The first traced call is never
             # among the slowest, since it alone finds the caches empty.
-            facts["mean_factor"] = mean_cost / sum(costs[number] for number in sample_numbers)
-            facts["worst_factor"] = max_cost / max(costs[number] for number in sample_numbers[1:])
-            return traced.model_copy(update=facts)
+            sample_fields["mean_factor"] = mean_cost / sum(
+                costs[number] for number in sample_numbers
+            )
+            sample_fields["worst_factor"] = max_cost / max(
+                costs[number] for number in sample_numbers[1:]
+            )
+            return traced.model_copy(update=sample_fields)
     if (
         max(max_cost, first_cost) - min(*costs, first_cost)
         <= _STEADY * mean_cost + _CALL_INSTRUCTIONS
@@ -62,7 +70,7 @@ def measure_sample_work(
         "mean_factor": mean_cost / max(first_cost, 1),
         "worst_factor": max_cost / max(first_cost, 1),
     }
-    return SampleWork(total=first, slowest=(first,)).model_copy(update=facts | factors)
+    return SampleWork(total=first, slowest=(first,)).model_copy(update=sample_fields | factors)
 
 
 def summarise_costs(

@@ -71,9 +71,11 @@ class Trace:
         self._entry = (static or self.listing.function_addresses(function)).start
         self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
         # The plugin begins a new part at this function as at a layer's, which separates the steps.
-        plain = f"{function.removesuffix('_invoke')}_run_step"
+        step_function = f"{function.removesuffix('_invoke')}_run_step"
         find = self.listing.function_addresses
-        step = find(f"{plain}_with") or find(plain)  # an updatable module calls only the first
+        step = find(f"{step_function}_with") or find(
+            step_function
+        )  # an updatable module calls only the first
         self._step = step.start if step and tracing.calls == 1 else None
 
     def settings(self) -> tuple[int, ...]:
@@ -137,6 +139,7 @@ class Trace:
         """
         if len(traced := self._read_parts()) < 2:
             return None
+        # Each part is a whole call here. `head` is its first line; see `_read_parts`.
         calls = [[*self._count_cycles(lines, head[1]), *head[2:]] for head, *lines in traced]
         lines = [line for _, *call_lines in traced for line in call_lines]
         # Only all calls together show how often a branch is mispredicted.
@@ -195,6 +198,8 @@ def _slowest_steps(steps: Iterable[Iterable[Sequence[int]]]) -> tuple[Work, ...]
     works = [*map(_sum_work, steps)]
     measures: tuple[Callable[[Work], int], ...] = (
         lambda work: work.cycles,
+        # Counts of misses are indexed by cache size: 0 is no cache, and -1 the largest.
+        # `lines` is first indexed by the flash's width, from the narrowest to the widest.
         lambda work: work.flash.code_bytes[0] if work.flash else 0,
         lambda work: work.flash.lines[0][0] if work.flash else 0,
         lambda work: work.flash.lines[-1][-1] if work.flash else 0,

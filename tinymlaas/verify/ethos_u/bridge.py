@@ -65,14 +65,18 @@ def _raise_emulation_error(error: BaseException | None, accelerator: str) -> Non
 
 
 def _serve_driver_calls(accelerator: str, folder: Path, calls: BinaryIO, answers: BinaryIO) -> None:
-    decoded = cache(decode)
+    """Run a command stream for each byte from the pipe `calls`, until that is closed.
+
+    The driver passes its memory in `_FILES`. It is answered with one byte, which is 1 on failure.
+    """
+    cached_decode = cache(decode)
     with calls, answers:
         while calls.read(1):
             failed = True
             try:
-                payload, weights, before = ((folder / name).read_bytes() for name in _FILES)
-                arena = bytearray(before)
-                execute(decoded(payload, accelerator), (weights, arena))
+                payload, weights, initial_arena = ((folder / name).read_bytes() for name in _FILES)
+                arena = bytearray(initial_arena)
+                execute(cached_decode(payload, accelerator), (weights, arena))
                 (folder / _FILES[-1]).write_bytes(arena)
                 failed = False
             finally:

@@ -21,9 +21,9 @@ def _names_by_code(rows: Mapping[int, str]) -> dict[int, str]:
     A row lists the names of consecutive codes, from its key on. A "-" skips a code.
     """
     return {
-        first + place: name
+        first + offset: name
         for first, names in rows.items()
-        for place, name in enumerate(names.split())
+        for offset, name in enumerate(names.split())
         if name != "-"
     }
 
@@ -93,6 +93,7 @@ class Npu:
     @property
     def lookup_table_address(self) -> int:
         """The address of the NPU's 2 KiB of lookup tables: before the U85, its RAM's end."""
+        # The RAM has 16, 24 or 48 KiB, depending on the number of MACs.
         return 0 if self.is_u85 else ({32: 16, 64: 16, 128: 24}.get(self.macs, 48) - 2) * 1024
 
 
@@ -137,6 +138,8 @@ class Operation:
     @property
     def stride(self) -> tuple[int, int]:
         """The kernel's vertical and horizontal stride."""
+        # KERNEL_STRIDE holds each stride minus one in two pieces. The lowest bit is at bit 1 for y
+        # and at bit 0 for x. Three more bits begin at bit 9 for y and at bit 6 for x.
         y, x = (
             1 + self.bits("KERNEL_STRIDE", low, 1) + 2 * self.bits("KERNEL_STRIDE", high, 3)
             for low, high in ((1, 9), (0, 6))

@@ -1,4 +1,9 @@
-"""Interprets the operations of an Ethos-U NPU command stream, one after the other."""
+"""Interprets the operations of an Ethos-U NPU command stream, one after the other.
+
+Registers have Arm's names. IFM and IFM2 are the input feature maps, and OFM is the output one. OPA
+and OPB are the two operands of an elementwise operation. ``op.bits(register, first, count)`` reads
+a field of a register.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +24,7 @@ from tinymlaas.verify.ethos_u.output import (
 )
 from tinymlaas.verify.ethos_u.weights import decode_biases_and_scales, decode_weights
 
+# The kinds of pooling and of elementwise operation, indexed by the operation's `mode`.
 _POOLS = ("max", "average", "reduce sum", "sum", "none")
 _ELEMENTWISE = ("mul", "add", "sub", "min", "max", "leaky relu", "abs", "clz", "shr", "shl")
 _BINARY: dict[str, np.ufunc] = {
@@ -64,6 +70,7 @@ def _convolve_or_pool(op: Operation, memory: Memory) -> Array | None:
     """Return the scaled result of a convolution or a pool; None if it stays in the accumulators."""
     sums = _pool(op, memory) if op.kind == "POOL" else _convolution(op, memory)
     if op.npu.is_u85:
+        # This field says what the sums begin with: zero, the previous sums (`_KEEP`), or IFM2.
         accumulator_source = op.bits("ACC_FORMAT", 4, 2)
         if accumulator_source:
             earlier_sums = (
@@ -78,6 +85,7 @@ def _convolve_or_pool(op: Operation, memory: Memory) -> Array | None:
             is_max_pool = op.kind == "POOL" and _mode_name(op, _POOLS) == "max"
             sums = np.maximum(sums, earlier_sums) if is_max_pool else sums + earlier_sums
         memory.accumulators = sums
+        # This bit says that the sums stay in the accumulators, and nothing is written.
         if op.bits("ACC_FORMAT", 6, 1):
             return None
     elif op.bits("ACC_FORMAT") > 1:
@@ -173,6 +181,7 @@ def _elementwise(op: Operation, memory: Memory) -> Array:
     mode = _mode_name(op, _ELEMENTWISE)
     a = _read_operand(op, memory, "IFM")
     if mode == "clz":
+        # Count the leading zeros of 32 bits. The exponent from `frexp` is a number's bit length.
         return np.asarray(32 - np.frexp(a & 0xFFFFFFFF)[1], np.int64)
     if mode == "abs":
         return requantise(op, np.abs(requantise(op, a, "OPA") if op.npu.is_u85 else a))
@@ -195,12 +204,12 @@ def _binary_elementwise(op: Operation, mode: str, a: Array, b: Array) -> Array:
     elif mode in ("add", "sub"):
         a, b = _rescale_add_operands(op, a, b)
     result: Array = _BINARY[mode](a, b)
+    # Bit 8 says that the result is scaled by OFM_SCALE.
     if mode == "shl" or not op.bits("OFM_PRECISION", 8, 1):
         return result
     if element_dtype(op, "IFM").itemsize == 4 and (mode == "mul" or not op.npu.is_u85):
-        return scale_and_shift(
-            result, 1, op.bits("OFM_SCALE", 32, 6), rounding_of(op)
-        )  # only shifted
+        # With these 32-bit operands only the shift of OFM_SCALE applies, and not its multiplier.
+        return scale_and_shift(result, 1, op.bits("OFM_SCALE", 32, 6), rounding_of(op))
     return requantise(op, result)
 
 
@@ -209,12 +218,14 @@ def _rescale_add_operands(op: Operation, a: Array, b: Array) -> tuple[Array, Arr
 
     Either both get a 16-bit factor, or one gets a 32-bit factor and the other TFLite's fixed shift.
     """
+    # Mode 0 gives both a 16-bit factor. Mode 1 gives `a` the 32-bit factor, and any other `b`.
     mode = op.bits("IFM_PRECISION", 8, 2)
     size = element_dtype(op, "IFM").itemsize
     if size == 4:
         return a, b
     if mode == 0:
         return a * op.bits("OPA_SCALE", 0, 16), b * op.bits("OPB_SCALE", 0, 16)
+    # TFLite's ADD shifts its operands left by 20 bits for int8, and by 15 for int16.
     shift = 20 if size == 1 else 15
     if mode == 1:
         return requantise(op, a, "OPA", shift), b << shift - 1

@@ -1,4 +1,10 @@
-"""The memory that an NPU sees: regions, lookup tables, and feature maps in tiles and bricks."""
+"""The memory that an NPU sees: regions, lookup tables, and feature maps in tiles and bricks.
+
+A *region* is a buffer that the driver passes, such as the weights or the arena. A feature map
+consists of up to four rectangular *tiles*, each with its own base address. In the format NHCWB16
+its channels are stored in *bricks* of 16. IFM and IFM2 are the input feature maps, and OFM is the
+output one.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +65,7 @@ class Memory:
 
     def run_dma(self, op: Operation) -> None:
         """Execute a DMA operation."""
+        # Bits 0 to 2 of these registers are the region. Higher bits select other modes of transfer.
         if op.bits("DMA_SRC_REGION", 8) or op.bits("DMA_DST_REGION", 9):
             raise UnsupportedCommand("a DMA with strides or indices on the NPU")
         length = op.bits("DMA_LEN")
@@ -89,8 +96,8 @@ class Memory:
             if feature_map is None or feature_map.shape != tuple(shape):
                 raise BadStream(f"no operation has left its {name} in the chain of fused NPU steps")
         else:
-            view, places = self._locate(op, name, shape)
-            feature_map = view[places].astype(np.int64)
+            view, element_indices = self._locate(op, name, shape)
+            feature_map = view[element_indices].astype(np.int64)
         return (
             feature_map - zero_point(op, name)
             if element_dtype(op, name).itemsize < 4
@@ -108,18 +115,18 @@ class Memory:
             if mirrored or order not in _AXES:
                 raise UnsupportedCommand("a reversed output feature map of the NPU")
             values = values.transpose(_AXES[order])
-        view, places = self._locate(op, "OFM", values.shape)
-        view[places] = values
+        view, element_indices = self._locate(op, "OFM", values.shape)
+        view[element_indices] = values
 
     def _locate(self, op: Operation, name: str, shape: Sequence[int]) -> tuple[Array, Array]:
         """Return a typed view of NPU memory, and the index in it of each feature map element."""
         dtype = element_dtype(op, name)
-        places = _element_addresses(op, name, shape, dtype.itemsize)
-        if dtype.itemsize > 1 and (places % dtype.itemsize).any():
+        addresses = _element_addresses(op, name, shape, dtype.itemsize)
+        if dtype.itemsize > 1 and (addresses % dtype.itemsize).any():
             raise BadStream(f"its {name} is not aligned in the NPU's memory")
-        low, high = int(places.min()), int(places.max()) + dtype.itemsize
+        low, high = int(addresses.min()), int(addresses.max()) + dtype.itemsize
         view = self.region_view(op.bits(f"{name}_REGION"), low, high - low, write=name == "OFM")
-        return view.view(dtype), (places - low) // dtype.itemsize
+        return view.view(dtype), (addresses - low) // dtype.itemsize
 
 
 def _is_chained(op: Operation, name: str) -> bool:

@@ -1,4 +1,8 @@
-"""The NPU's output unit: scaling with its ways to round, zero point, limits and lookup tables."""
+"""The NPU's output unit: scaling with its ways to round, zero point, limits and lookup tables.
+
+A register ``<name>_SCALE`` has its multiplier in bits 0-31 and its shift in bits 32-37. On a U85,
+bits 38-42 move the first of two roundings (`early`), and bits 45-47 are the rounding mode.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,15 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.verify.ethos_u.commands import Operation, UnsupportedCommand
 from tinymlaas.verify.ethos_u.memory import Memory, element_dtype, zero_point
 
+# The rounding modes, indexed by their number in a register. "natural" rounds halves up, and
+# "symmetric" away from zero.
 _ROUNDINGS = ("double", "to zero", "natural")
 _U85_ROUNDINGS = ("double", "natural", "double up", "symmetric", "to zero", "down")
-_FIRST_TABLE = 16
-_FORCED = {2: "u1", 3: "i1", 5: "i2"}  # types that a result is limited to before its table
-_U85_TABLES = {1: "u1", 4: "i1", 5: "i1", 7: "i1", 8: "i2", 9: "i2"}  # types of their indices
+_FIRST_TABLE = 16  # before the U85, the activation function 16 + n is the lookup table n
+# The NumPy type that a result is limited to before its table, by bits 12-15 of ACTIVATION.
+_FORCED = {2: "u1", 3: "i1", 5: "i2"}
+# The U85's activation functions that are lookup tables, each with the NumPy type of its index.
+_U85_TABLES = {1: "u1", 4: "i1", 5: "i1", 7: "i1", 8: "i2", 9: "i2"}
 
 
 def rounding_of(op: Operation, name: str = "OFM") -> str:
@@ -72,6 +80,7 @@ def apply_activation(op: Operation, values: Array, memory: Memory) -> Array:
     clamped_type = np.dtype(index_type or output_type)
     if clamped_type.itemsize < 4:
         values = values + zero_point(op, "OFM")
+    # On a U85, bit 12 switches the clamping off.
     is_clamped = not op.bits("ACTIVATION", 12, 1) if op.npu.is_u85 else clamped_type.itemsize < 4
     if is_clamped:
         signed = clamped_type.kind == "i"
@@ -80,16 +89,18 @@ def apply_activation(op: Operation, values: Array, memory: Memory) -> Array:
     values = np.clip(values, np.iinfo(clamped_type).min, np.iinfo(clamped_type).max)
     if index_type is None:
         return values
-    places = values - np.iinfo(clamped_type).min
+    table_indices = values - np.iinfo(clamped_type).min
     if clamped_type.itemsize == 1:
-        return np.asarray(memory.read_table(table_start, 256, output_type)[places])
+        return np.asarray(memory.read_table(table_start, 256, output_type)[table_indices])
     # A table for 16 bits has 512 pairs of base and slope. The upper 9 bits of a value choose the
     # pair, and the lower 7 interpolate.
     base, slope = (
-        memory.read_table(table_start, 1024, np.dtype("<i2")).reshape(-1, 2).T[:, places >> 7]
+        memory.read_table(table_start, 1024, np.dtype("<i2"))
+        .reshape(-1, 2)
+        .T[:, table_indices >> 7]
     )
-    fine = (base << 7) + slope * (places & 127)
-    return np.asarray(fine if output_type.itemsize == 4 else fine + 64 >> 7)
+    interpolated = (base << 7) + slope * (table_indices & 127)
+    return np.asarray(interpolated if output_type.itemsize == 4 else interpolated + 64 >> 7)
 
 
 def _lookup_table_settings(op: Operation) -> tuple[str | None, int]:

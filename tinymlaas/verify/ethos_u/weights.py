@@ -1,4 +1,12 @@
-"""Reads an operation's weights, biases and scales in the order in which the NPU consumes them."""
+"""Reads an operation's weights, biases and scales in the order in which the NPU consumes them.
+
+A weight stream is compressed, and ordered for the hardware. It is ordered by *blocks* of output
+channels, which consist of *microblocks*, and by *subkernels*, the pieces of a large kernel. A *tap*
+is one position in the kernel. Incomplete groups are padded with zeros.
+
+To undo that, the functions `_u55_weight_order` and `_u85_weight_order` list where each weight of a
+stream belongs in the order OHWI: output channel, kernel row, kernel column, input channel.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +23,8 @@ from tinymlaas.verify.ethos_u.memory import Memory, element_dtype
 
 _RECORD = 10  # bytes of one channel's bias, scale and shift
 _SUBKERNEL = 8  # larger kernels are taken in pieces
-_MICROBLOCK_PIXELS = (1, 2, 4, 4, 8, 16)
-_FAST_HEADER = 32
+_MICROBLOCK_PIXELS = (1, 2, 4, 4, 8, 16)  # on a U85, indexed by bits 8-10 of ACC_FORMAT
+_FAST_HEADER = 32  # bytes before the weights in the U85's fast format
 _NONE = -1  # in place of a tap or a weight's number: padding
 
 
@@ -36,10 +44,10 @@ class _WeightLayout:
     block: int
     microblock: int
     depthwise: bool
-    kernel_first: bool
+    kernel_first: bool  # the order that goes through all taps for a few input channels at a time
     wide: bool  # inputs of 16 bits
     sparse: bool
-    fast: bool
+    fast: bool  # the U85's simpler compression; see `_decode_fast_format`
 
     def subkernels(self, axis: int) -> list[range]:
         """Return the rows or columns of each subkernel that the NPU splits a large kernel into."""
@@ -112,6 +120,7 @@ def decode_biases_and_scales(op: Operation, memory: Memory) -> tuple[Array, Arra
         (part << 8 * np.arange(part.shape[1])).sum(axis=1)
         for part in (records[:, :bias_end], records[:, bias_end:scale_end])
     )
+    # The subtraction extends the bias's sign. The shift has 6 bits.
     return bias - (bias >> 8 * bias_end - 1 << 8 * bias_end), scale, records[:, scale_end] & 63
 
 
@@ -129,17 +138,19 @@ def _streams_to_ohwi(layout: _WeightLayout, streams: tuple[bytes, ...]) -> Array
     ]
     if layout.fast:  # one stream, in which the decoders take turns
         _, depth, taps = _u85_block_sizes(layout)
-        turn = layout.microblock * depth * taps // len(orders)
+        weights_per_turn = layout.microblock * depth * taps // len(orders)
         orders = [
-            np.stack([decoder_order.reshape(-1, turn) for decoder_order in orders], axis=1).ravel()
+            np.stack(
+                [decoder_order.reshape(-1, weights_per_turn) for decoder_order in orders], axis=1
+            ).ravel()
         ]
     weights = np.zeros((layout.outputs, *layout.kernel, layout.inputs), np.int16)
-    for places, stream in zip(orders, streams, strict=True):
+    for ohwi_indices, stream in zip(orders, streams, strict=True):
         values = _decode_fast_format(stream) if layout.fast else _decompress_weights(stream)
-        real = places != _NONE
-        if len(values) < len(places) or values[: len(places)][~real].any():
+        is_weight = ohwi_indices != _NONE
+        if len(values) < len(ohwi_indices) or values[: len(ohwi_indices)][~is_weight].any():
             raise BadStream("its weights are not those of its kernel's shape")
-        weights.reshape(-1)[places[real]] = values[: len(places)][real]
+        weights.reshape(-1)[ohwi_indices[is_weight]] = values[: len(ohwi_indices)][is_weight]
     return weights
 
 
@@ -153,6 +164,7 @@ def _decode_fast_format(stream: bytes) -> Array:
     """Decode the U85's fast format: bytes with an offset, or 2 or 4 bits that index a palette."""
     header = int.from_bytes(stream[:_FAST_HEADER], "little")
     data = np.frombuffer(stream[_FAST_HEADER:], np.uint8)
+    # Bit 0 selects plain bytes, whose offset is byte 13. Otherwise bit 1 selects indices of 2 bits.
     if header & 1:
         return data.view(np.int8).astype(np.int16) - int.from_bytes(stream[13:14], signed=True)
     # The palette has 16 entries of 9 bits, from bit 112 on. The lowest bit of each is its sign.
@@ -183,19 +195,21 @@ def _u55_weight_order(layout: _WeightLayout, core: int) -> Iterator[Array]:
         layout.subkernels(0),
         layout.subkernels(1),
     )
-    for first, begin, rows, columns in product(*blocks):
+    for first_output, first_input, rows, columns in product(*blocks):
         outputs = (
-            _index_rows(first, min(block, own_outputs - first), layout.microblock) * cores + core
+            _index_rows(first_output, min(block, own_outputs - first_output), layout.microblock)
+            * cores
+            + core
         )
         taps = [y * layout.kernel[1] + x for y in rows for x in columns]
         taps += [_NONE] * (-len(taps) % taps_per_step)
         if layout.depthwise:
             yield layout.weight_indices(outputs, taps, _index_rows(0, 1, 1))
         elif layout.kernel_first:
-            for inputs in _index_rows(begin, min(depth, layout.inputs - begin), 8):
+            for inputs in _index_rows(first_input, min(depth, layout.inputs - first_input), 8):
                 yield layout.weight_indices(outputs, taps, inputs[None])
         else:
-            yield layout.weight_indices(outputs, taps, _index_rows(begin, depth, 8))
+            yield layout.weight_indices(outputs, taps, _index_rows(first_input, depth, 8))
 
 
 def _u85_block_sizes(layout: _WeightLayout) -> tuple[int, int, int]:
@@ -223,15 +237,19 @@ def _u85_weight_order(layout: _WeightLayout, decoder: int) -> Iterator[Array]:
     depth, microblock_depth, taps_per_step = _u85_block_sizes(layout)
     group = 1 if layout.depthwise else 16 if layout.sparse else 8
     decoder_mask = np.arange(layout.microblock) // 4 % layout.npu.weight_decoder_count == decoder
-    for number, first in enumerate(range(0, layout.outputs, layout.block)):
-        outputs = _index_rows(first, min(layout.block, layout.outputs - first), layout.microblock)[
-            :, decoder_mask
-        ]
+    for number, first_output in enumerate(range(0, layout.outputs, layout.block)):
+        outputs = _index_rows(
+            first_output, min(layout.block, layout.outputs - first_output), layout.microblock
+        )[:, decoder_mask]
         # Every other block of outputs takes the input channels in reverse order.
-        begins = range(0, layout.inputs, depth)[:: -1 if number % 2 else 1]
-        for begin, columns, rows in product(begins, layout.subkernels(1), layout.subkernels(0)):
+        first_inputs = range(0, layout.inputs, depth)[:: -1 if number % 2 else 1]
+        for first_input, columns, rows in product(
+            first_inputs, layout.subkernels(1), layout.subkernels(0)
+        ):
             taps = _u85_tap_order(layout, rows, columns, taps_per_step)
-            for start in range(begin, min(begin + depth, layout.inputs), microblock_depth):
+            for start in range(
+                first_input, min(first_input + depth, layout.inputs), microblock_depth
+            ):
                 yield layout.weight_indices(
                     outputs, taps, _index_rows(start, microblock_depth, group)
                 )
@@ -249,11 +267,11 @@ def _u85_tap_order(
         for x in columns[left::across][:: -1 if line % 2 else 1]
     ]
     taps += [_NONE] * (-len(taps) % taps_per_step)
-    gap = 0
+    padding_taps = 0
     if layout.depthwise and (layout.wide or layout.npu.macs > 256):
-        gap = 2 if layout.npu.macs <= 512 else 6
+        padding_taps = 2 if layout.npu.macs <= 512 else 6
     runs = (
-        taps[start : start + taps_per_step] + [_NONE] * gap
+        taps[start : start + taps_per_step] + [_NONE] * padding_taps
         for start in range(0, len(taps), taps_per_step)
     )
     return [tap for run in runs for tap in run]

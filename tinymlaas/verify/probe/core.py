@@ -2,6 +2,10 @@
 
 The core counts as *borrowed* from the moment its state is saved until it is restored.
 `cortex_m` and `riscv` add what is particular to each architecture.
+
+The *stub* is a few assembly routines (``stub_arm.S``, ``stub_riscv.S``) that are copied into the
+board's RAM. Each takes its arguments from a buffer called the *box*, leaves its results there, and
+ends at the label ``done``, where a breakpoint waits.
 """
 
 from __future__ import annotations
@@ -298,6 +302,7 @@ class HaltedCore(ABC):
 
     def _set_breakpoint(self, address: int) -> None:
         kind = _SOFTWARE if address in self._ram else _HARDWARE
+        # In GDB's protocol, Z inserts a breakpoint and z removes it. The last number is its length.
         self.remote.request(f"Z{kind},{address:x},2")
         self._breakpoints[address] = kind
 

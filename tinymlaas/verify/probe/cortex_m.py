@@ -41,17 +41,17 @@ _DCCIMVAC = 0xE000EF70
 _THUMB = 1 << 24
 _EXCEPTION_NUMBER = 0x1FF
 _UNPRIVILEGED = 1  # in CONTROL
-_TRCENA = 1 << 24
-_DWT_KEY = 0xC5ACCE55
-_SYSTICK_ON_CORE_CLOCK = 0b101
-_FPU_ACCESS = 0xF << 20
+_TRCENA = 1 << 24  # in DEMCR; it enables the DWT, the unit with the cycle counter
+_DWT_KEY = 0xC5ACCE55  # written to DWT_LAR, it unlocks the DWT
+_SYSTICK_ON_CORE_CLOCK = 0b101  # ENABLE and CLKSOURCE in SYST_CSR
+_FPU_ACCESS = 0xF << 20  # in CPACR, full access to the coprocessors 10 and 11
 _AUTOMATIC_FPU_STACKING = 0xC000_0001  # ASPEN, LSPEN and LSPACT
 _DEFAULT_FPSCR = 4 << 16  # round to nearest; LTPSIZE is 4 outside Helium's loops
-_FPU_BYTES = 4 * 33
-_CACHES_ON = 0b11 << 16
+_FPU_BYTES = 4 * 33  # s0 to s31, and FPSCR
+_CACHES_ON = 0b11 << 16  # in CCR, the data cache and the instruction cache
 _CACHE_LINE = 32
-_NMI = 2
-_HALTS_FOR_THREAD_MODE = 5
+_NMI = 2  # its exception number
+_HALTS_FOR_THREAD_MODE = 5  # attempts to halt the firmware outside an interrupt handler
 
 # The encodings of `mrs r0, REGISTER` and `msr REGISTER, r0`.
 _SPECIAL = {
@@ -74,6 +74,7 @@ class HaltedCortexM(HaltedCore):
         super().__init__(remote, target)
         self._xpsr = "xpsr" if "xpsr" in remote.registers else "cpsr"
         self._record = record_of(target.core)
+        # Cores with all of Thumb-2 have fault status registers, and may have a cycle counter.
         self._mainline = self._record.thumb == 2
         self._exception = 0
         self._cached = self._own_vectors = False

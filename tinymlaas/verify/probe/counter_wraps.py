@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-_STEP = 1 << 17
+_STEP = 1 << 17  # the cycles by which each period is shorter than the one before
 SYSTICK_PERIODS = tuple((1 << 24) - n * _STEP for n in range(3))
 """The periods with which a run is repeated if SysTick has wrapped."""
 _JITTER = _STEP // 8  # how much equal runs may differ

@@ -1,7 +1,8 @@
 """Chooses the flash sectors that a run may borrow.
 
-Erased is not the same as unused: a wear-levelled store keeps erased sectors in reserve, and one
-that finds foreign bytes there may discard its data.
+Erased is not the same as unused. Firmware may have a *store* in flash, for settings or files. A
+wear-levelled store keeps erased sectors in reserve, and one that finds foreign bytes there may
+discard its data.
 """
 
 from __future__ import annotations
@@ -70,8 +71,8 @@ class FreeFlash:
                 "--flash-range, or leave --flash out to run from RAM"
             )
         if self.given is None and self.firmware is None:  # the middle is farthest from any store
-            latest = run[0].start + (_bytes_of(run) - size) // 2
-            run = [sector for sector in run if sector.stop > latest]
+            centred_start = run[0].start + (_bytes_of(run) - size) // 2
+            run = [sector for sector in run if sector.stop > centred_start]
         return [sector for sector in run if sector.start < run[0].start + size]
 
 

@@ -84,10 +84,12 @@ def ram_ranges(target: CapabilityClass, size: int, free: FreeRam, hint: str) -> 
     regions.sort(key=lambda region: region.start in _COUPLED_TO_DATA_BUS)
     spans = subtract(regions, free.shared)
     if free.firmware is None:
-        candidates = [place for span in spans for place in _ranges_at_region_ends(span, size)]
+        candidates = [
+            candidate for span in spans for candidate in _ranges_at_region_ends(span, size)
+        ]
     else:
         spans = free.firmware.find_gaps(spans)
-        candidates = [place for span in spans for place in _range_in_middle(span, size)]
+        candidates = [candidate for span in spans for candidate in _range_in_middle(span, size)]
     if candidates:
         return candidates
     needs = f"this run needs {size:,} bytes of RAM in one piece"
@@ -126,18 +128,18 @@ def find_idle_ram_range(
         BoardUnavailable: there is none.
     """
     problem = ""
-    for place in places:
+    for span in places:
         try:
-            content = read(place.start, len(place))
-            if read(place.start, len(place)) == content:
-                return place, content
+            content = read(span.start, len(span))
+            if read(span.start, len(span)) == content:
+                return span, content
             problem = problem or (
-                f"the RAM at {place.start:#x} changes while the core is halted, so DMA or another "
+                f"the RAM at {span.start:#x} changes while the core is halted, so DMA or another "
                 "core is using it: choose another place with --ram-address"
             )
         except GdbError:
             problem = problem or (
-                f"the RAM at {place.start:#x} cannot be read: check that the module is for this "
+                f"the RAM at {span.start:#x} cannot be read: check that the module is for this "
                 "board and that the chip is not read-protected"
             )
     raise BoardUnavailable(problem)

@@ -103,6 +103,7 @@ class RiscV(HaltedCore):
             self._save_registers(self._register_names("ft0", 32))
             former = self.call_stub("swap_fcsr", 0).result0  # 0 rounds to nearest
             self._undo.append(partial(self.call_stub, "swap_fcsr", former))
+        # Bit 0 of mcountinhibit stops the cycle counter.
         if (inhibited := self._read_optional_register("mcountinhibit")) & 1:
             self._save_registers(["mcountinhibit"])
             self.remote.write_register("mcountinhibit", inhibited & ~1)
@@ -125,4 +126,5 @@ class RiscV(HaltedCore):
         return False
 
     def _fault_name(self, number: int) -> str:
+        # The stub records mcause + 1, because 0 means that there was no fault.
         return _CAUSES.get(number - 1, f"the trap {number - 1:#x}")

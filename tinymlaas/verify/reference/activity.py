@@ -2,6 +2,8 @@
 
 A wrong weight shows only while its channel is active, and a wrong clamp only while it saturates.
 The logits show how near a class is to winning, where its score is still rounded to 0.
+
+A tensor's *place* is the index of the operator that computes it, and the index of that output.
 """
 
 from __future__ import annotations
@@ -59,9 +61,9 @@ class WatchedTensors:
             place for place, size in numeric if place[0] < last_squashing_layer and size == classes
         ][-1:]
         stride = max(len(numeric) // _MAX_TENSORS, sum(n for _, n in numeric) // _MAX_ELEMENTS) + 1
-        spread = [place for place, size in numeric[::stride] if size <= _MAX_ELEMENTS]
+        sampled_places = [place for place, size in numeric[::stride] if size <= _MAX_ELEMENTS]
         axis = 1 if summary.format is ModelFormat.ONNX else -1
-        return WatchedTensors((*logits, *spread), 0 if logits else None, axis)
+        return WatchedTensors((*logits, *sampled_places), 0 if logits else None, axis)
 
     def only_logits(self) -> WatchedTensors:
         """Return a copy that observes only the logits, which is cheap enough for long sequences."""
@@ -82,6 +84,9 @@ class WatchedTensors:
             rows = np.moveaxis(tensor, self.channel_axis, -1) if tensor.ndim > 2 else tensor
             rows = rows.reshape(-1, rows.shape[-1] if rows.ndim else 1)[:, :_MAX_CHANNELS]
             high, low = rows.max(axis=0), rows.min(axis=0)
+            # `states` has conditions for each channel, and `ends` for the whole tensor. A float
+            # channel can be positive or not. An integer channel can be active, rise above a quarter
+            # of its range, and saturate at either end.
             if tensor.dtype.kind == "f":
                 states = [high > 0, low <= 0]
                 ends = []

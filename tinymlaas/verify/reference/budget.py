@@ -1,6 +1,10 @@
 """Decides how many test inputs a module is verified on.
 
 The budget counts operations and not time, so that builds are reproducible.
+
+The *golden* inputs ship in the module, and the *extra* ones are only run when it is built. A stream
+takes one *hop* of new time steps in each call. An *episode* is a run of consecutive calls of a
+model with state. Each constant that ends in ``_OPS`` is the budget for one kind of input.
 """
 
 from __future__ import annotations
@@ -32,11 +36,12 @@ _RECORDING_OPS = 60 * _BASE_OPS
 _MAX_RECORDING_CALLS = 10_000
 # A fast interpreter takes a tenth of QEMU's time for an operation.
 _SEARCH_OPS = 120 * _BASE_OPS
+# The limits on the steps of the hill climbing in `search`.
 _MIN_STEPS = 32
 _MAX_STEPS = 400
 _MAX_SEQUENCE_TRIES = 40_000
 _CLASSES_OPS = 8 * _BASE_OPS
-_BORDER_INPUTS = 4
+_BORDER_INPUTS = 4  # for the boundaries between classes, beside one input for each class
 _MAX_GENERATED_BYTES = 8 << 20
 _MAX_USER_BYTES = 32 << 20
 _SEARCH_ELEMENTS = 16 << 20  # in all the inputs that a search keeps, as float64
@@ -58,6 +63,7 @@ def count_ops(summary: ModelSummary) -> int:
     macs = summary.macs + (summary.front_end.work if summary.front_end else 0)
     if summary.trees is not None:
         macs += _MACS_PER_BRANCH * summary.trees.count * summary.trees.depth
+    # Each operator is charged for a pass over an eighth of the model's RAM, and a fixed overhead.
     return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _io_bytes(summary)
 
 
@@ -160,6 +166,7 @@ def user_count(task: CompileTask) -> int:
     """Return how many of a user's samples to verify the module of a compile `task` on."""
     summary = task.summary
     total = _USER_SAMPLE_OPS
+    # Packed weights are unpacked in every inference, so the budget allows fewer samples.
     if PACKED.items() <= task.options.items():
         total = (
             total
@@ -187,9 +194,9 @@ def _inputs_within(
 
 
 def _simulator_slowdown(summary: ModelSummary, target: CapabilityClass) -> int:
-    real = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
-    soft = real and not target.core.hosted and target.fpu is Fpu.NONE
-    return record_of(target.core).slowness * (_SOFT_FLOAT_SLOWDOWN if soft else 1)
+    uses_floats = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
+    emulates_floats = uses_floats and not target.core.hosted and target.fpu is Fpu.NONE
+    return record_of(target.core).slowness * (_SOFT_FLOAT_SLOWDOWN if emulates_floats else 1)
 
 
 def _io_bytes(summary: ModelSummary) -> int:

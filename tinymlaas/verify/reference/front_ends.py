@@ -14,7 +14,7 @@ from tinymlaas.models.reference import Reference
 # The range of a sound's amplitude, as powers of two. The loudest sounds are clipped to int16.
 _QUIETEST = 1.0
 _LOUDEST = 16.0
-_PARTIALS = 4
+_PARTIALS = 4  # tones in one test sound
 _MAX_SHAPES = 24
 
 
@@ -81,18 +81,18 @@ def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState
     """Return the bytes of a frame with ellipses of all sizes and colours, and some noise."""
     from tinymlaas.samples.features.image import encode_camera_frame
 
-    keys = front_end.features
-    down = np.linspace(0, 1, keys.height)[:, None]
-    across = np.linspace(0, 1, keys.width)
-    scene = np.full((keys.height, keys.width, 3), random.randint(256, size=3))
+    camera = front_end.features
+    down = np.linspace(0, 1, camera.height)[:, None]
+    across = np.linspace(0, 1, camera.width)
+    scene = np.full((camera.height, camera.width, 3), random.randint(256, size=3))
     for _ in range(random.randint(1, _MAX_SHAPES)):
         (y, x) = random.rand(2)
-        (high, wide) = 2.0 ** random.uniform(-5, -1, 2)
-        inside = ((down - y) / high) ** 2 + ((across - x) / wide) ** 2 < 1
+        (radius_y, radius_x) = 2.0 ** random.uniform(-5, -1, 2)
+        inside = ((down - y) / radius_y) ** 2 + ((across - x) / radius_x) ** 2 < 1
         scene[inside] = random.randint(256, size=3)
     noise = 1 << random.randint(1, 7)
     scene += random.randint(-noise, noise + 1, scene.shape)
-    return encode_camera_frame(keys, scene.clip(0, 255))[None]
+    return encode_camera_frame(camera, scene.clip(0, 255))[None]
 
 
 def _generate_test_sound(random: np.random.RandomState, length: int) -> Array:

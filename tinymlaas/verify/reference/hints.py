@@ -2,6 +2,9 @@
 
 A scaler says where a feature lies, a comparison where it matters, a quantiser how far it reaches,
 and a table which indices exist. `onnx_hints` and `tflite_hints` tell a `Tracer` their operators.
+
+Here an element's *place* is its index when all inputs are flattened and joined. A tensor is
+*traced* while each of its elements is a known multiple of one input element, plus a constant.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ PartialInput = tuple[Array, Array]
 
 _MAX_TRACED = 1 << 23  # elements of all traced tensors together
 _MAX_PARTLY_TRACED = 1 << 14  # elements of one tensor: a table's row, not a feature map
-_MAX_SOLVED = 1 << 15  # weights of a layer whose middle is solved for
+_MAX_SOLVED = 1 << 15  # weights of a dense layer for which `Hints.middle` is computed
 _MAX_VALUE = 1e12
 
 
@@ -100,9 +103,11 @@ class Tracer:
     def __init__(self, specs: Sequence[TensorSpec], names: Sequence[Name]) -> None:
         """Start tracing at the model inputs `specs`, which the graph calls `names`."""
         size = sum(spec.size for spec in specs)
-        nothing = np.full(size, np.nan)
-        no = np.zeros(size, bool)
-        self.hints = Hints(np.zeros(size), np.ones(size), nothing, nothing.copy(), no, no.copy())
+        all_nan = np.full(size, np.nan)
+        all_false = np.zeros(size, bool)
+        self.hints = Hints(
+            np.zeros(size), np.ones(size), all_nan, all_nan.copy(), all_false, all_false.copy()
+        )
         self.traced: dict[Name, AffineTensor] = {}
         self._elements_left = _MAX_TRACED
         start = 0

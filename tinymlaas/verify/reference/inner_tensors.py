@@ -1,6 +1,7 @@
 """The reference's intermediate tensors and state, with which a module's arena is compared.
 
 A saturated score hides most faults of the layers before it, and so does a pooling layer.
+A tensor's *place* is the index of the operator that computes it, and the index of that output.
 """
 
 from __future__ import annotations
@@ -79,6 +80,7 @@ def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list
             continue
         tensor = graph.tensors[written[output]]
         nbytes = prod(tensor.shape) * _ITEM_BYTES.get(tensor.type, 0)
+        # One sample gets at most an eighth of the bytes, so that eight samples always fit.
         if nbytes and size + nbytes <= MAX_BYTES // 8 and len(places) < MAX_PLACES:
             places.append((layer, output))
             size += nbytes

@@ -1,4 +1,10 @@
-"""Sandboxed jobs that choose test inputs and compute their expected outputs and tolerances."""
+"""Sandboxed jobs that choose test inputs and compute their expected outputs and tolerances.
+
+A *reference* is an interpreter that runs the model on this machine. Modules must match the first
+one, and a second one cross-checks it on a few samples (see `runners`). The *golden* inputs ship in
+the module. The *watch* is the set of intermediate tensors that guides the search for inputs, and a
+tensor's *place* is the index of its operator and of that operator's output.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +60,11 @@ _ONLY_USUAL_INPUTS = (
 
 
 class Effort(StrEnum):
-    """How much reference checking to attempt. It is lowered after an interpreter crashes."""
+    """How much reference checking to attempt. It is lowered after an interpreter crashes.
+
+    `BOTH` uses two references. `ONE_REFERENCE` uses only the first, on the model's static form.
+    `PLAIN` also skips the search for unusual inputs.
+    """
 
     BOTH = "both"
     ONE_REFERENCE = "one"
@@ -132,7 +142,7 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         fast_reference = runner.open_fastest(watch.only_logits().places)
         episodes = SequenceSearch(summary, generator, fast_reference.run)
         calls = episodes.choose(budget.extra_count(summary) - len(selection.further))
-        # The first episode is the most telling. It ships with the golden inputs, for self-tests.
+        # The first episode shows faults best. It ships with the golden inputs, for self-tests.
         first = calls[: budget.EPISODE_CALLS]
         rest = calls[budget.EPISODE_CALLS :]
         samples = [*selection.golden, *first, *selection.further, *rest]
@@ -445,6 +455,7 @@ class _ReferenceRunner:
         files = self._files
         expected = first.head(len(samples)).outputs
         errors = sample_errors(expected, second.outputs, first.outputs, stepped=files.quantised)
+        # An error above `notable` gets a remark. One above `gross` counts towards "by much".
         notable = gross = np.array(float_tolerances(files.summary.outputs)) * _FLOAT_MARGIN
         steps = np.zeros(len(expected))
         if files.quantised:
@@ -456,11 +467,13 @@ class _ReferenceRunner:
             notable, gross = (np.logical_or(is_float, is_quantised) * n for n in _STEP_BOUNDS)
         if not errors.exceeding(notable, steps).any():
             return "", False
-        leeway = steps + self.rounding_margin(self.openers[0], samples)
-        if not (wrong := errors.exceeding(notable, leeway)).any():
+        allowed_error = steps + self.rounding_margin(self.openers[0], samples)
+        if not (wrong := errors.exceeding(notable, allowed_error)).any():
             return "", False
-        often = errors.exceeding(gross, leeway).any(axis=1).mean() >= _MIN_GROSS_SHARE
-        return _describe_mismatch(first, second, errors, wrong), bool(often)
+        is_often_gross = (
+            errors.exceeding(gross, allowed_error).any(axis=1).mean() >= _MIN_GROSS_SHARE
+        )
+        return _describe_mismatch(first, second, errors, wrong), bool(is_often_gross)
 
 
 def _can_open(opener: Opener) -> bool:

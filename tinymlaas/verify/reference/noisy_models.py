@@ -21,8 +21,9 @@ from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
 
 _NOISE = 2.0**-15
-"""A share of each value, and at most 1/256 of a step. It also covers a value of half a step whose
-error is one last place of the tensor's largest."""
+"""The relative noise before a layer that rounds its input to 8 bits. It moves a value by at most
+1/256 of a quantisation step. It moves a value of half a step by at least one ULP of the tensor's
+largest value."""
 _PRODUCTS = ("BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
 _TFLITE_SUMS = (*_PRODUCTS, "AVERAGE_POOL_2D", "MEAN", "SUM")
 _ONNX_SUMS = (
@@ -39,14 +40,15 @@ _ONNX_SUMS = (
     "ReduceSum",
 )
 _FLOAT_NOISE = 4 * float(np.finfo(np.float32).eps)
-_FLAT_FACTOR = 16
+_FLAT_FACTOR = 16  # widens the margin for a constant input; see `choose_noise_margins`
 _INT16_NOISE = 2.0**-14
 """A share of each weight. It moves a sum as far as rounding the inputs to 16 bits does, if their
 peak is seven times their root mean square."""
 
 NOISE_PATTERNS = 6
 NOISE_MARGIN = 4.0
-"""A right module may be this many times as far from the reference as the noise moves that."""
+"""A correct module's error may be this many times the change that the noise causes in the
+reference."""
 
 
 def is_flat(sample: Sequence[Array]) -> bool:
@@ -120,10 +122,12 @@ def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -
             is_selected = not operators or node.op_type in operators or name in results
             if is_selected and kind is not None and kind.elem_type == onnx.TensorProto.FLOAT:
                 shape = tuple(dimension.dim_value or 1 for dimension in kind.shape.dim)
-                place = len(nodes.kept)
-                values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, place))
-                factor = nodes.add("Constant", output=f"tinymlaas_noise_{place}", value=values)
-                product = nodes.add("Mul", name, factor, output=f"tinymlaas_noisy_{place}")
+                node_number = len(nodes.kept)
+                values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, node_number))
+                factor = nodes.add(
+                    "Constant", output=f"tinymlaas_noise_{node_number}", value=values
+                )
+                product = nodes.add("Mul", name, factor, output=f"tinymlaas_noisy_{node_number}")
                 node.input[operand] = product
         nodes.append(node)
         return True

@@ -18,6 +18,7 @@ from tinymlaas.verify.reference.hints import Hints, Tracer
 from tinymlaas.verify.reference.tree_leaves import trace_trees
 
 _RESHAPES = ("Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze")
+# These operators move elements in a way that is not followed, so only their values stay known.
 _MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
 _COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
 _INDEXED = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
@@ -31,7 +32,7 @@ def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
     graph = _Graph(parse_onnx(static), tracer)
     with np.errstate(all="ignore"):
         for node in graph.nodes:
-            with contextlib.suppress(*_UNUSABLE):  # a hint is only a help
+            with contextlib.suppress(*_UNUSABLE):  # hints are optional, so skip this node
                 graph.trace(node)
         if summary.trees is not None:
             _trace_ensembles(graph.nodes, tracer, summary, summary.trees.missing_values)
@@ -143,9 +144,9 @@ class _Graph:
         elif kind == "Transpose":
             tracer.rearrange(result, source, lambda x: x.transpose(attributes.get("perm")))
         elif kind == "Gather" and node.input[1] in self._constants:
-            places = self._constant(node.input[1])
+            indices = self._constant(node.input[1])
             tracer.rearrange(
-                result, source, lambda x: np.asarray(x.take(places, attributes.get("axis", 0)))
+                result, source, lambda x: np.asarray(x.take(indices, attributes.get("axis", 0)))
             )
         elif kind == "Where" and node.input[1] in self._constants:  # replaces missing values
             tracer.rearrange(result, node.input[2], lambda x: x.reshape(self._shapes[result]))
@@ -179,21 +180,23 @@ class _Graph:
         source = node.input[0]
         if kind not in ("BatchNormalization", "Gemm", "MatMul", "QuantizeLinear"):
             return
-        first, *rest = (self._constant(name) for name in node.input[1:] if name)
+        first_constant, *other_constants = (self._constant(name) for name in node.input[1:] if name)
         if kind == "QuantizeLinear":
-            zero = rest[0] if rest else np.zeros((), np.uint8)
+            zero = other_constants[0] if other_constants else np.zeros((), np.uint8)
             limits = np.iinfo(zero.dtype)
-            step = float(first.min())
+            step = float(first_constant.min())
             tracer.set_range(source, *((n - zero.mean()) * step for n in (limits.min, limits.max)))
         elif kind == "BatchNormalization":
             channel_shape = (-1, *[1] * (len(self._shapes[source]) - 2))
-            mean = rest[1].reshape(channel_shape)
-            deviation = np.sqrt(rest[2].reshape(channel_shape) + 1e-5)
+            mean = other_constants[1].reshape(channel_shape)
+            deviation = np.sqrt(other_constants[2].reshape(channel_shape) + 1e-5)
             tracer.scale((source, "normalised"), source, 1 / deviation, -mean / deviation)
         else:
-            weights = first.T if attributes.get("transB") else first
+            weights = first_constant.T if attributes.get("transB") else first_constant
             bias = (
-                rest[0] * attributes.get("beta", 1.0) if rest else self._added_bias(node.output[0])
+                other_constants[0] * attributes.get("beta", 1.0)
+                if other_constants
+                else self._added_bias(node.output[0])
             )
             tracer.trace_dense(source, weights * np.float64(attributes.get("alpha", 1.0)), bias)
 

@@ -1,6 +1,8 @@
 """Generates random test inputs for a model, in the ranges that its first operators suggest.
 
 An input is drawn as a *point*: one row of real numbers for all elements of all input tensors.
+An element's *place* is its index in that row. A *sample* is a point as valid, typed tensors. An
+element is *discrete* if it is an index, a count or a flag; it is drawn uniformly from its values.
 """
 
 from __future__ import annotations
@@ -70,18 +72,18 @@ class InputGenerator:
         )
         # A wide integer is taken for an index or a count, unless the model reads it as a real
         # number or compares it with a threshold. A narrow one is a quantised value.
-        counts = self._expand([spec.dtype in _WIDE_INTEGERS for spec in summary.inputs])
-        narrow = self._is_integer & ~counts & ~hints.index
-        counts &= ~hints.real & ~hints.index
-        counts[self._threshold_places] = False
-        self._min_valid[counts] = 0
-        self._max_valid[counts] = INDEX_LIMIT - 1
+        is_count = self._expand([spec.dtype in _WIDE_INTEGERS for spec in summary.inputs])
+        is_quantised = self._is_integer & ~is_count & ~hints.index
+        is_count &= ~hints.real & ~hints.index
+        is_count[self._threshold_places] = False
+        self._min_valid[is_count] = 0
+        self._max_valid[is_count] = INDEX_LIMIT - 1
         self._min_valid[hints.index] = np.fmax(self._min_valid, np.ceil(hints.low))[hints.index]
         self._max_valid[hints.index] = np.fmin(self._max_valid, np.floor(hints.high))[hints.index]
-        self._discrete = counts | hints.index | (self._max_valid - self._min_valid == 1)
+        self._discrete = is_count | hints.index | (self._max_valid - self._min_valid == 1)
         # This is the range that the model can tell apart; both ends are NaN if it is not known.
-        self._low = np.where(narrow, self._min_valid, hints.low)
-        self._high = np.where(narrow, self._max_valid, hints.high)
+        self._low = np.where(is_quantised, self._min_valid, hints.low)
+        self._high = np.where(is_quantised, self._max_valid, hints.high)
         self._has_range = (self._low < self._high) & ~self._discrete
         self._distributions = self._find_input_distributions()
 
@@ -97,17 +99,22 @@ class InputGenerator:
         spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
         distributions = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
         if self._threshold_places.size:
-            number = np.bincount(self._threshold_places, minlength=size)
+            # An element that is compared with thresholds probably has their mean and deviation.
+            threshold_counts = np.bincount(self._threshold_places, minlength=size)
             mean = np.bincount(self._threshold_places, self._threshold_values, size) / np.maximum(
-                number, 1
+                threshold_counts, 1
             )
             squares = np.bincount(
                 self._threshold_places,
                 (self._threshold_values - mean[self._threshold_places]) ** 2,
                 size,
             )
-            wide = np.maximum(np.sqrt(squares / np.maximum(number, 1)), spread)
-            distributions.insert(0, (np.where(number > 0, mean, distributions[0][0]), wide))
+            threshold_spread = np.maximum(
+                np.sqrt(squares / np.maximum(threshold_counts, 1)), spread
+            )
+            distributions.insert(
+                0, (np.where(threshold_counts > 0, mean, distributions[0][0]), threshold_spread)
+            )
         if hints.middle is not None:
             distributions.append(hints.middle)
         zeros = [s.quantization.zero_point if s.quantization else 0 for s in self._summary.inputs]
@@ -167,6 +174,7 @@ class InputGenerator:
         random = self.random
         centre, spread = self._distributions[random.randint(len(self._distributions))]
         pattern = np.concatenate([self._draw_pattern(spec.shape) for spec in self._summary.inputs])
+        # Half of the inputs get a common offset. The pattern's gain is from 1/4 to 4.
         level = random.randint(2) * random.standard_normal()
         point = centre + spread * (level + 2.0 ** random.randint(-2, 3) * pattern)
         if self._threshold_places.size and random.randint(2):
@@ -229,16 +237,18 @@ class InputGenerator:
         rows = (self._max_valid - self._min_valid + 1)[index]
         # Indices with the same range, as the words of a sentence, probably share a table.
         # Each turn gives the indices that share a table its next rows, until all were read.
-        _, kinds, sharing = np.unique(rows, return_inverse=True, return_counts=True)
+        _, table_numbers, indices_per_table = np.unique(
+            rows, return_inverse=True, return_counts=True
+        )
         rank = np.empty(rows.size)
-        rank[np.argsort(kinds, kind="stable")] = np.arange(rows.size)
+        rank[np.argsort(table_numbers, kind="stable")] = np.arange(rows.size)
         for turn in count():
-            if not (turn * sharing[kinds] < rows).any():
+            if not (turn * indices_per_table[table_numbers] < rows).any():
                 return
             point = self.generate_typical_input()
-            point[index] = self._min_valid[index] + (rank + turn * sharing[kinds]) % np.maximum(
-                rows, 1
-            )
+            point[index] = self._min_valid[index] + (
+                rank + turn * indices_per_table[table_numbers]
+            ) % np.maximum(rows, 1)
             yield point
 
     def generate_border_inputs(self) -> Iterator[Array]:
@@ -266,8 +276,8 @@ class InputGenerator:
         With `outwards`, all values of one input move away from 0, and all of the other towards it.
         """
         point = flatten_sample(sample)
-        last_place = self._expand([_machine_epsilon(spec) for spec in self._summary.inputs])
-        size = np.abs(point) * last_place * self.random.uniform(ulps / 2, ulps, point.size)
+        epsilon = self._expand([_machine_epsilon(spec) for spec in self._summary.inputs])
+        size = np.abs(point) * epsilon * self.random.uniform(ulps / 2, ulps, point.size)
         if steps:
             step = np.where(self._is_integer, 1.0, (self._high - self._low) / 255)
             size = np.where(self._has_range, step, size)

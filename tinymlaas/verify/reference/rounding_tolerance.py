@@ -37,8 +37,9 @@ from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
-_PERTURBATIONS = 4
-_ULPS = 4
+_PERTURBATIONS = 4  # random changes that are tried for each sample
+_ULPS = 4  # the largest change of a float input, in units in the last place
+# A margin is the factor between the measured change of an output and the error that is allowed.
 _QUANTISED_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
 # Two scores are tied if they differ by at most this share of the largest magnitude.
@@ -62,6 +63,7 @@ def measure_rounding_error(
     expected = run(samples)
 
     def moved(turns: int, *, outwards: bool) -> Array:
+        """Return the largest change of each output over `turns` perturbations of the samples."""
         errors = np.zeros((len(samples), len(expected)))
         for _ in range(turns):
             pairs = [
@@ -109,9 +111,9 @@ def measure_summation_error(files: ModelFiles, samples: Sequence[Sample]) -> Arr
         runtimes = RuntimeFactory(replace(files, static=model, source=None), samples[0])
         return stack([*map(open_runtime(runtimes).run, samples)])
 
-    nothing = np.zeros((len(samples), len(files.summary.outputs)))
+    no_error = np.zeros((len(samples), len(files.summary.outputs)))
     if has_dynamic_range(files):  # `measure_rounding_error` has added noise inside it
-        return nothing
+        return no_error
     form = files.summary.format
     margins = choose_noise_margins(samples, linked=files.summary.stateful)[:, None]
     # In float32, the noise would also measure the errors of the reference's own functions.
@@ -121,7 +123,7 @@ def measure_summation_error(files: ModelFiles, samples: Sequence[Sample]) -> Arr
             models = (add_noise_to_sums(files.static, form, n) for n in range(NOISE_PATTERNS))
             moved = [max_differences(expected, run(model, open_runtime)) for model in models]
             return np.asarray(margins * np.max(moved, axis=0))
-    return nothing
+    return no_error
 
 
 def has_dynamic_range(files: ModelFiles) -> bool:

@@ -2,6 +2,10 @@
 
 Compilers get a static, rewritten form of the model. A reference that ran this form would repeat
 any mistake of the rewriting.
+
+The *standard* runtime is onnxruntime or LiteRT. The *second* is ONNX's own evaluator or TFLM,
+although modules with integer layers must match that one. `keep` names intermediate tensors, by
+operator and output index, that a runtime returns after the outputs.
 """
 
 from __future__ import annotations

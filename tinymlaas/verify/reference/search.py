@@ -4,6 +4,9 @@
 2. Stochastic hill climbing on a class's margin seeks each class that wins nowhere in the pool.
 3. Bisection between two inputs of different classes finds inputs near their boundary.
 4. The greedy heuristic for maximum coverage picks from the pool; see `pick_by_coverage`.
+
+A class's *margin* is how far its logit is above all others, so it is negative until the class wins.
+A *point* is an input as one flat vector of reals. A *detector* is a model with a single score.
 """
 
 from __future__ import annotations
@@ -38,8 +41,8 @@ Run = Callable[[Sample], list[Array]]
 NEVER = 2 * budget.MAX_EXTRA_INPUTS
 """A count of test inputs that is never reached; it means that coverage is incomplete."""
 MAX_SOUGHT_CLASSES = 64
-_SATURATING_STEPS = 160
-_MAX_SWEPT = 256
+_SATURATING_STEPS = 160  # further tries, once all classes have won, to drive a score to its maximum
+_MAX_SWEPT = 256  # the values of an 8-bit logit; see `_sweep_logit`
 _FEW_CLASSES = 16  # a longer output without a softmax is seldom a row of logits
 _OUTPUT_WEIGHT = 2  # of new outputs, beside 1 for the channels of a tensor
 _NOTHING_WATCHED = WatchedTensors()
@@ -103,6 +106,7 @@ class InputSearch:
         """Choose test inputs, the most informative first, as a slow simulator runs only a few."""
         summary = self._summary
         random_count = budget.random_count(summary)
+        # A third of the random inputs are extreme. The others are picked from the pool.
         pool = self._candidates(budget.trial_count(summary))
         extreme = self._try_points(
             islice(self._drawing.generate_extreme_inputs(), (random_count + 2) // 3)
@@ -120,6 +124,8 @@ class InputSearch:
             )
         )
         needed = min(len(further), _LEADING_INPUTS) + len(coverage_trials) if coverage_trials else 0
+        # The order is: a few varied inputs, those for leaves and rows, the other varied ones, those
+        # beside the thresholds of trees, and a sweep of the logit.
         further[_LEADING_INPUTS:_LEADING_INPUTS] = coverage_trials
         room = max(budget.extra_count(summary) - len(further), 0)
         further += self._try_points(islice(self._drawing.generate_border_inputs(), room))
@@ -209,6 +215,7 @@ class InputSearch:
 
         Near a border no score is saturated, so that a small error in any layer shows.
         """
+        # Half of the tries are random. A quarter each goes to unseen classes and to boundaries.
         pool = self._try_points(self._drawing.generate_typical_input() for _ in range(tries // 2))
         if not pool or not self._summary.outputs[self._scored].size:
             return pool
@@ -344,14 +351,14 @@ class InputSearch:
         """Return the `golden` inputs, replacing those with near-equal outputs by `novel` ones."""
         outputs = [self._try_sample(sample) for sample in golden]
         spare = iter(pool)
-        for place, sample_outputs in enumerate(outputs):
+        for position, sample_outputs in enumerate(outputs):
             if (
                 sample_outputs is None
-                and self._is_refused(golden[place])
+                and self._is_refused(golden[position])
                 and (trial := next(spare, None))
             ):
-                golden[place] = trial.sample
-                outputs[place] = trial.outputs
+                golden[position] = trial.sample
+                outputs[position] = trial.outputs
         golden_outputs = [answer for answer in outputs if answer is not None]
         if len(golden_outputs) < len(golden):  # where a model gives NaN, so must its module
             return golden
@@ -360,16 +367,15 @@ class InputSearch:
             for n in range(len(golden_outputs))
             if self._matches_any(golden_outputs[n], golden_outputs[:n], golden_outputs)
         ]
-        if _has_tiny_output_range(
-            golden_outputs
-        ):  # the first input is traced for the cycles, and stays
+        if _has_tiny_output_range(golden_outputs):
+            # Replace inputs 1 and 2 to widen the range. Input 0 stays, as its cycles are traced.
             duplicates = sorted({*duplicates, 1, 2})
         elif len(golden_outputs) - len(duplicates) >= _MIN_DISTINCT_OUTPUTS:
             return golden
         for trial in novel:
             everything = [*golden_outputs, trial.outputs]
             if duplicates and not self._matches_any(trial.outputs, golden_outputs, everything):
-                place = duplicates[0]
+                position = duplicates[0]
                 perturbed = self._drawing.perturb(trial.sample, 1, steps=True)
                 perturbed_outputs = [self._try_sample(neighbour) for neighbour in perturbed]
                 # Firmware must repeat a golden output, so rounding must not move it.
@@ -377,7 +383,7 @@ class InputSearch:
                     e and self._matches_any(e, [trial.outputs], everything, 4)
                     for e in perturbed_outputs
                 ):
-                    golden[place] = trial.sample
+                    golden[position] = trial.sample
                     golden_outputs[duplicates.pop(0)] = trial.outputs
         return golden
 
@@ -411,7 +417,10 @@ def _has_tiny_output_range(samples: list[list[Array]]) -> bool:
 
 
 def class_margins(logits: Array) -> Array:
-    """Return for each sample and class how far its logit is above all others; one logit is two."""
+    """Return for each sample and class how far its logit is above all others.
+
+    A single logit x stands for two classes, whose margins are -x and x.
+    """
     rows = np.nan_to_num(logits.reshape(len(logits), -1).astype(np.float64))
     if rows.shape[1] == 1:
         return np.hstack([-rows, rows])

@@ -98,8 +98,10 @@ class SequenceSearch:
         steps = list[_Episode]()
         best = [max(pool, key=lambda episode: episode.margins[n]) for n in classes]
         winners = set().union(*(episode.classes for episode in pool))
+        # A turn tries up to two episodes: a random change, and its opposite.
         for turn in range(budget.sequence_trial_count(self._summary) // _CALLS // 2):
             unseen = [n for n in classes if n not in winners]
+            # Once all classes have won, keep climbing on the last one until its score saturates.
             if not unseen and not best[-1].saturated:
                 unseen = [classes[-1]]
             if not unseen:
@@ -162,13 +164,13 @@ class SequenceSearch:
         """
         self.calls += len(points)
         responses = [self._try_call(sample) for sample in self._drawing.to_samples(points)]
-        late = [response for response in responses[_CALLS // 2 :] if response is not None]
+        late_responses = [response for response in responses[_CALLS // 2 :] if response is not None]
         spec = self._summary.outputs[self._scored]
         if any(response is None for response in responses) or not spec.size:
             return None
-        scores = np.stack([response[self._scored] for response in late])
-        has_logits = len(late[0]) > len(self._summary.outputs)
-        logits = np.stack([response[-1] for response in late]) if has_logits else scores
+        scores = np.stack([response[self._scored] for response in late_responses])
+        has_logits = len(late_responses[0]) > len(self._summary.outputs)
+        logits = np.stack([response[-1] for response in late_responses]) if has_logits else scores
         classes = frozenset(classify(scores, spec).tolist())
         return _Episode(
             points,

@@ -1,6 +1,10 @@
 """The reference for streaming modules: runs the whole model on each window, feeding back state.
 
 Nothing here knows how a module streams, so agreeing with it proves that streaming changes nothing.
+
+A *hop* is the new time steps of one call. `Stream.given` lists the model's inputs that the caller
+supplies, and `Stream.shown` the outputs that it gets. `Stream.state` pairs each other input with
+the output that feeds it.
 """
 
 from __future__ import annotations
@@ -83,11 +87,11 @@ class StreamReference:
         if self._has_variables or (np.abs(state) < self._limit).all():
             return False
         inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
-        first = [
+        inputs_with_zero_state = [
             x if position in self._stream.given else np.zeros_like(x)
             for position, x in enumerate(inputs)
         ]
-        if (np.abs(self._model.run(first)[computed]) >= self._limit).any():
+        if (np.abs(self._model.run(inputs_with_zero_state)[computed]) >= self._limit).any():
             return False  # it starts at infinity
         results = []
         for probe in (0.25, 0.5):

@@ -13,6 +13,7 @@ from tinymlaas.models.tflite.model import TfliteOperator, read_tflite
 from tinymlaas.verify.reference.hints import Hints, Tracer
 
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
+# These operators move elements in a way that is not followed, so only their values stay known.
 _MOVES = ("PAD", "PADV2", "TILE", "UNPACK")
 _UNUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 _COMPARISONS = (
@@ -28,12 +29,15 @@ def tflite_hints(static: bytes, summary: ModelSummary) -> Hints:
         for place, operator in enumerate(graph.graph.operators):
             if any(index in graph.tracer.traced for index in operator.inputs):
                 with contextlib.suppress(*_UNUSABLE):
-                    graph.trace(place, operator)  # a hint is only a help
+                    graph.trace(place, operator)  # hints are optional, so errors are ignored
     return graph.tracer.hints
 
 
 class _Graph:
-    """A TFLite model's main subgraph, for tracing the model's inputs through it."""
+    """A TFLite model's main subgraph, for tracing the model's inputs through it.
+
+    An operator's `place` is its index in that subgraph.
+    """
 
     def __init__(self, data: bytes, summary: ModelSummary) -> None:
         import tflite
@@ -132,11 +136,12 @@ class _Graph:
             tracer.rearrange(result, source, lambda x: x[parts].reshape(tensor.shape))
         elif kind in ("SPLIT", "SPLIT_V"):
             shapes = [self.graph.tensors[index].shape for index in operator.outputs]
+            # The data is input 1 of SPLIT, but input 0 of SPLIT_V.
             tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
         elif kind == "GATHER":
-            places = self._constant(operator.inputs[1])
+            indices = self._constant(operator.inputs[1])
             axis = self._axis(place, "GatherOptions")
-            tracer.rearrange(result, source, lambda x: np.asarray(x.take(places, axis)))
+            tracer.rearrange(result, source, lambda x: np.asarray(x.take(indices, axis)))
         elif kind in _MOVES:
             for output in operator.outputs:
                 tracer.rearrange(output, source, None)

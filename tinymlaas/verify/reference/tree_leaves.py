@@ -3,6 +3,10 @@
 Each feature has a list of the values that are worth trying, and a set of them is a bit mask.
 An input starts with all values allowed and is narrowed tree by tree, towards what has not been
 tried yet. So one input serves many trees.
+
+A *box* holds the values that each feature may still take. `narrowed` holds the further limits along
+one path of a tree, which are merged into the box if the path is chosen. A leaf or a value is *open*
+until an input has reached it.
 """
 
 from __future__ import annotations
@@ -88,7 +92,7 @@ def _choose_values(
     tracer: Tracer, row: AffineTensor, feature: int, branches: Sequence[Branch], integer_mask: Array
 ) -> list[float]:
     """Return the nearest values on both sides of a feature's thresholds, and its sets' members."""
-    place = row.places[feature]
+    input_index = row.places[feature]
     gain = row.gain[feature]
     offset = row.offset[feature]
     limits = np.array([branch.threshold for branch in branches if branch.members is None])
@@ -97,18 +101,17 @@ def _choose_values(
     recorded = (np.r_[limits, members] - offset) / gain
     if np.isnan(gain):  # such as an encoded category; `_pick_input` leaves it to chance
         neighbours = _neighbouring_floats(limits)
-    elif integer_mask[place]:
+    elif integer_mask[input_index]:
         below = np.floor((limits - offset) / gain)
         neighbours = np.r_[below, below + 1] * gain + offset
     elif gain == 1 and not offset:
         neighbours = _neighbouring_floats(limits)
-        recorded = np.r_[
-            neighbours, members
-        ]  # the measurement of rounding errors leaves these alone
+        # `InputGenerator.perturb` does not move recorded values, so they stay on their side.
+        recorded = np.r_[neighbours, members]
     else:
         margin = _MARGIN * (np.abs(limits) + abs(offset)) + _FLOAT.tiny
         neighbours = np.r_[limits - margin, limits + margin]
-    tracer.record_thresholds(np.full(recorded.size, place), recorded)
+    tracer.record_thresholds(np.full(recorded.size, input_index), recorded)
     candidates = np.unique(np.r_[neighbours, members, non_members])
     return candidates[np.abs(candidates) < _FLOAT.max].tolist() or [0.0]
 
@@ -184,6 +187,7 @@ class _TreeSearch:
         """Return the mask of the values that `branch` sends to its left child."""
         values = self._values[branch.feature]
         if branch.members is None:  # not stored: the masks of a large forest would fill the memory
+            # These are bits 1 to n, for the n values up to the threshold.
             numbers = (2 << bisect_right(values, branch.threshold)) - 2
         elif (numbers := self._sets.get(branch, -1)) < 0:
             finite = (member for member in branch.members if abs(member) < _FLOAT.max)

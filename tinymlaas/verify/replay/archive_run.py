@@ -241,12 +241,12 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
         VerificationError: the module was never run, or its outputs are beyond the tolerance.
     """
     _reject_source_only_module(archive)
-    before = archive.manifest.verification
-    if before is None:
+    certificate = archive.manifest.verification
+    if certificate is None:
         raise VerificationError("the module was built but never run: there is nothing to repeat")
-    if before.level is Level.HOST and not archive.manifest.target.accelerator:
+    if certificate.level is Level.HOST and not archive.manifest.target.accelerator:
         raise VerificationError(
-            f"the module itself was never run (its numbers are those of {before.simulator}): "
+            f"the module itself was never run (its numbers are those of {certificate.simulator}): "
             "there is nothing to repeat"
         )
     golden = decode_golden(archive.members)
@@ -332,13 +332,13 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
     from tinymlaas.verify.board.ssh import run_over_ssh
 
     core = archive.manifest.target.core
-    before = archive.manifest.verification
+    certificate = archive.manifest.verification
     if (chip := archive.manifest.chip) is not None and chip.run_by:
         raise UsageError(f"--ssh cannot reach the {chip.name} that this module needs: use --rerun")
     if family_of(core) is not CoreFamily.LINUX:
         other = "--rerun" if core.hosted else "--serial"
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
-    if before is None or before.level is Level.HOST:
+    if certificate is None or certificate.level is Level.HOST:
         raise UsageError("--ssh needs a module that was linked and run; this one was only built")
     run = run_over_ssh(make_golden_run_job(archive, cache), place, patience)
     return verify_golden(archive, decode_golden(archive.members), run)
@@ -381,7 +381,7 @@ def verify_golden(archive: Archive, golden: Vectors, run: RunResult) -> Verifica
     Raises:
         VerificationError: the outputs are beyond the tolerance.
     """
-    before = archive.manifest.verification
+    certificate = archive.manifest.verification
     expected = split_samples(golden.outputs, golden.samples)
     numerics = compare(expected, run.outputs, _tolerances(archive, expected))
     decisive = numerics
@@ -397,7 +397,7 @@ def verify_golden(archive: Archive, golden: Vectors, run: RunResult) -> Verifica
         level=run.level,
         machine=run.machine,
         simulator=run.simulator,
-        reference=before.reference if before else "the archive's golden outputs",
+        reference=certificate.reference if certificate else "the archive's golden outputs",
         samples=golden.samples,
         instructions=run.instructions,
         stack_bytes=run.stack_bytes,
@@ -419,6 +419,8 @@ def _tolerances(archive: Archive, expected: Sequence[Sequence[Array]]) -> list[f
         return [certificate.numerics.tolerance] * len(outputs)
     certified_tolerance = certificate.numerics.tolerance if certificate is not None else 0.0
     reference = certificate.reference if certificate is not None else ""
+    # An output is `stepped` if it comes from quantised layers, and so may be off by whole steps.
+    # The certificate shows that only by its tolerance and by the name of its reference.
     mixed = reference.endswith((IN_STRETCHES, PARTLY_IN_STRETCHES, BY_OUTPUTS))
     rounds = mixed or reference.startswith("onnxruntime")
     stepped = certified_tolerance >= QUANTIZED_TOLERANCE and (

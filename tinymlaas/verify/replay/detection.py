@@ -1,4 +1,8 @@
-"""Finds the hits in a stream's scores, as ``<name>_detect`` of its header does on a device."""
+"""Finds the hits in a stream's scores, as ``<name>_detect`` of its header does on a device.
+
+A stream gives one row of scores for each *hop*, which is one call. A *hit* is a detected event: a
+hop at which a class's smoothed score reaches the threshold.
+"""
 
 from __future__ import annotations
 

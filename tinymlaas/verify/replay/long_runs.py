@@ -59,6 +59,7 @@ class PieceRunner:
         # This reads the current `piece`, `resets`, `done` and `arena`, which the loop rebinds.
         def run_held(*, last: bool) -> RunResult:
             announce(done, done + len(piece))
+            # Passing `arena` makes the run return its final arena. An empty one starts afresh.
             if not carries or (last and arena is None):
                 return self.run(piece, resets=resets)
             return self.run(piece, resets=resets, arena=b"" if 0 in resets else arena or b"")

@@ -38,10 +38,14 @@ def read_unquantised(
     Rounding them to the module's input is a part of what quantising costs, so the original must
     not get them rounded.
     """
-    plain = {"dtype": DType.FLOAT32, "quantization": None}
-    sensors = 0 if tensors.front_end is None else 1  # both models take the sensor's own integers
+    as_float32 = {"dtype": DType.FLOAT32, "quantization": None}
+    sensor_input_count = (
+        0 if tensors.front_end is None else 1
+    )  # both models take the sensor's own integers
     specs = [
-        spec.model_copy(update=plain) if spec.quantization and position >= sensors else spec
+        spec.model_copy(update=as_float32)
+        if spec.quantization and position >= sensor_input_count
+        else spec
         for position, spec in enumerate(tensors.inputs)
     ]
     if specs != list(tensors.inputs):

@@ -1,4 +1,8 @@
-"""Runs a module on a simulated machine, in QEMU or Unicorn, with semihosting for its data."""
+"""Runs a module on a simulated machine, in QEMU or Unicorn, with semihosting for its data.
+
+A job's `places` are the machines that may run it, the most similar to the target first. `bench` is
+the folder in which the module is linked and run for one of them.
+"""
 
 from __future__ import annotations
 

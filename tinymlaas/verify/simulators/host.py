@@ -22,6 +22,7 @@ HOST = "host"
 SOURCES = ("harness_streams.c", "port_host.c")
 STOPWATCH = "stopwatch"
 """The file that has the harness repeat and time each inference."""
+# In `time_interleaved`, each module gets this many turns of this length.
 _ROUNDS = 4
 _TURN_MICROSECONDS = 2000
 _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples

@@ -26,6 +26,9 @@ SOURCES = ("harness_streams.c", "measure.c", "port_mspdebug.c")
 _PIECE_BYTES = 256  # bytes of input at a time, as in harness/port_mspdebug.c
 _RAM = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0x200, length=0x3000)
 _FLASH = MemoryRegion(name="flash", kind=MemoryKind.FLASH, origin=0x3200, length=0xCE00)
+# mspdebug's commands before each run. They add a console, a hardware multiplier and a counter of
+# instructions, load the program, set the program counter (register 0), and set the breakpoint at
+# which the harness stops for input or for a reading of the counter.
 _START = (
     "simio add console out",
     "simio add hwmult multiplier",
@@ -35,7 +38,7 @@ _START = (
     "setbreak port_stop",
 )
 _CLOCK = "simio info clock"
-_CALL = ("run", _CLOCK) * 2  # the clock is read before and after it
+_CALL = ("run", _CLOCK) * 2  # one measured call, with the counter read before and after it
 _FIRST_INFERENCE = 3  # among the calls: after two empty ones, and init
 _SAMPLED_INSTRUCTIONS = 4096  # this many give the mean cycles of an instruction to about 1%
 # After a step, mspdebug prints the registers, a label, and the next instructions.
@@ -70,9 +73,9 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
     placement = linker_scripts.Placement(_FLASH, _FLASH, _RAM, _RAM)
     # mspdebug has its multiplier only at the classic address; see nn_msp430.h of the kernels.
     offset = CLASSIC_ADDRESS - (multiplier_address(job.target.cpu) or CLASSIC_ADDRESS)
-    moved = (f"--defsym=tinymlaas_multiplier_offset={offset}",)
+    linker_flags = (f"--defsym=tinymlaas_multiplier_offset={offset}",)
     try:
-        bench.link(linker_scripts.render(placement, job.name, stack_bytes=2048), moved)
+        bench.link(linker_scripts.render(placement, job.name, stack_bytes=2048), linker_flags)
     except CannotLink as error:
         raise CannotSimulate(*error.reasons) from None
     except LinkOverflow:
@@ -113,16 +116,18 @@ def _estimate_cycles(bench: RunFolder, instructions: int) -> ModuleWork | None:
     begin = [index for index, command in enumerate(commands) if command == _CLOCK][
         2 * _FIRST_INFERENCE
     ]
-    repeatable = random.Random(0)  # noqa: S311 - no secret
+    generator = random.Random(0)  # noqa: S311 - no secret
     points = sorted(
-        repeatable.sample(range(1, instructions + 1), min(instructions, _SAMPLED_INSTRUCTIONS))
+        generator.sample(range(1, instructions + 1), min(instructions, _SAMPLED_INSTRUCTIONS))
     )
     steps = (f"step {after - before}" for before, after in pairwise((0, *points)))
     text = _simulate(bench, (*commands[: begin + 1], *steps)).rpartition("Instruction count")[2]
-    prices = [msp430.count_cycles(int(high + low, 16)) for low, high in _NEXT_WORD.findall(text)]
-    if len(prices) != len(points):
+    sampled_cycles = [
+        msp430.count_cycles(int(high + low, 16)) for low, high in _NEXT_WORD.findall(text)
+    ]
+    if len(sampled_cycles) != len(points):
         return None
-    cycles = round(instructions * fmean(prices))
+    cycles = round(instructions * fmean(sampled_cycles))
     return ModuleWork(total=Work(cycles=cycles, instructions=instructions))
 
 

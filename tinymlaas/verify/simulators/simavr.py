@@ -36,9 +36,11 @@ STAND_IN_REGISTERS = ("CONSOLE=_SFR_MEM8(0x3e)", "MARK=_SFR_MEM8(0x4a)")
 """GPIOR0 and GPIOR1 of the ATmega88 and 1280, for a harness that is built for another chip."""
 _FREQUENCY = "1000000"  # a cycle is a microsecond, which every version's trace resolves
 _MARKS = "marks.vcd"  # as in harness/ticks_simavr.c
+# The harness writes to a register before and after each call. simavr logs each such *mark*, with
+# its time and value, in the format VCD (Value Change Dump).
 _TIMESCALE = re.compile(r"\$timescale (\d+)([nu])s")
 _MARK = re.compile(r"^#(\d+)\nb([01]{8}) ", re.MULTILINE)
-# The bytes that the linker keeps free; the run measures whether they are enough. That can miss a
+# The stack that the linker keeps free; the run measures whether it is enough. That can miss a
 # frame which leaves bytes unwritten, so only the largest chips are tried with so little.
 _MIN_STACK = 128
 _SAFE_STACK = 256
@@ -137,6 +139,7 @@ def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Comma
     compile_source(toolchain, flags, str(source), inputs, bench.folder)
     stack = _MIN_STACK if chip.ram >= _LARGE_RAM else _SAFE_STACK
     extra = (
+        # The section .mmcu has settings for simavr. It is kept, and put outside the chip's memory.
         "-Wl,--undefined=_mmcu,--undefined=tinymlaas_marks,--section-start=.mmcu=0x910000",
         "-Wl,--defsym=tinymlaas_stack_limit=__heap_start",
         f"-Wl,--defsym=__TEXT_REGION_LENGTH__={chip.flash}",

@@ -41,6 +41,7 @@ PAGE = 4096
 TRANSLATION_BYTES = 64 << 20  # the default is 1 GiB
 NOWHERE = 0xFFFFFFFF  # Unicorn wants an address to stop at
 # Arm's "Semihosting for AArch32 and AArch64", which RISC-V has adopted.
+# The operations, then the file handles that we give out, and the number of fopen's mode "rb".
 OPEN = 0x01
 CLOSE = 0x02
 WRITE0 = 0x04
@@ -247,13 +248,13 @@ class EmulatedCortexM(EmulatedCore):
     HARD_FAULT = 3
     THUMB_STATE = 1 << 24
     STATUS = {  # the bits of CFSR
-        **dict.fromkeys(BAD_FETCH, 0x100),
-        **dict.fromkeys((*BAD_READ, *BAD_WRITE), 0x8200),
-        uc.UC_ERR_INSN_INVALID: 0x10000,
-        ABSENT_INSTRUCTION: 0x80000,
-        UNALIGNED_ACCESS: 0x1000000,
+        **dict.fromkeys(BAD_FETCH, 0x100),  # IBUSERR
+        **dict.fromkeys((*BAD_READ, *BAD_WRITE), 0x8200),  # PRECISERR and BFARVALID
+        uc.UC_ERR_INSN_INVALID: 0x10000,  # UNDEFINSTR
+        ABSENT_INSTRUCTION: 0x80000,  # NOCP
+        UNALIGNED_ACCESS: 0x1000000,  # UNALIGNED
     }
-    INVALID_STATE = 0x20000
+    INVALID_STATE = 0x20000  # INVSTATE
 
     def reset(self) -> int:
         """Take the stack and the first address from the vector table."""
@@ -265,11 +266,13 @@ class EmulatedCortexM(EmulatedCore):
     def enter_fault_handler(self, error: int, pc: int) -> int:
         """Push the frame and set CFSR, as for a HardFault."""
         engine = self.engine
+        # The frame has eight words, aligned to 8 bytes. Only LR and PC, at byte 20, are filled in.
         frame = (engine.reg_read(arm.UC_ARM_REG_SP) - 32) & 0xFFFFFFF8
         for address in (frame - PAGE, frame, frame + 31):  # the stack may have left the RAM
             page = address & 0xFFFFFFFF & -PAGE
             with contextlib.suppress(uc.UcError):
                 engine.mem_map(page, PAGE)
+        # Bit 5 of CPSR is the Thumb state.
         in_thumb = engine.reg_read(arm.UC_ARM_REG_CPSR) & 0x20
         status = self.STATUS.get(error, 0) if in_thumb else self.INVALID_STATE
         engine.mem_write(frame + 20, struct.pack("<2I", engine.reg_read(arm.UC_ARM_REG_LR), pc))

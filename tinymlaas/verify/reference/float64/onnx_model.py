@@ -70,8 +70,8 @@ class _Node:
         """Compute the ONNX node's outputs from `values`, the tensors computed so far."""
         node = self._node
         attributes = self._given
-        written_out = attributes.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
-        if node.op_type in _IN_NUMPY and written_out and not attributes.get("ceil_mode"):
+        has_explicit_padding = attributes.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
+        if node.op_type in _IN_NUMPY and has_explicit_padding and not attributes.get("ceil_mode"):
             operands = (values[name] for name in node.input if name)
             return [np.asarray(_IN_NUMPY[node.op_type](attributes, *operands))]
         feeds = {name: values[name] for name in sorted(self.reads) if name in values}
@@ -90,13 +90,13 @@ class _Node:
                 for name, x in feeds.items()
             ]
             outputs = [*map(helper.make_empty_tensor_value_info, self.outputs)]
-            alone = helper.make_model(
+            one_node_model = helper.make_model(
                 helper.make_graph([self._node], "node", inputs, outputs),
                 opset_imports=self._model.opset_import,
                 ir_version=self._model.ir_version,
                 functions=self._model.functions,
             )
-            self._session = OnnxReference(alone.SerializeToString())
+            self._session = OnnxReference(one_node_model.SerializeToString())
         return self._session.run([*feeds.values()])
 
 

@@ -25,8 +25,8 @@ _SATURATING = {
     *("ADD", "AVERAGE_POOL_2D", "CONV_2D", "DEPTHWISE_CONV_2D", "DIV", "FULLY_CONNECTED"),
     *("MAX_POOL_2D", "MUL", "SUB"),
 }
-_SAME = 0
-_MIN_NORM = 1e-6
+_SAME = 0  # Padding.SAME in schema.fbs
+_MIN_NORM = 1e-6  # the smallest divisor of L2_NORMALIZATION
 
 
 @dataclass(frozen=True)
@@ -94,9 +94,13 @@ def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.PaddedWi
     dilations = getattr(options, "dilationHFactor", 1), getattr(options, "dilationWFactor", 1)
     pads = []
     for axis in range(2):
-        reach = (node.shape[1 + axis] - 1) * strides[axis] + (size[axis] - 1) * dilations[axis] + 1
-        total = max(reach - x.shape[1 + axis], 0) if options.padding == _SAME else 0
-        pads.append((total // 2, total - total // 2))
+        covered_length = (
+            (node.shape[1 + axis] - 1) * strides[axis] + (size[axis] - 1) * dilations[axis] + 1
+        )
+        total_padding = (
+            max(covered_length - x.shape[1 + axis], 0) if options.padding == _SAME else 0
+        )
+        pads.append((total_padding // 2, total_padding - total_padding // 2))
     return windows.PaddedWindow(size, strides, dilations, pads)
 
 

@@ -1,4 +1,10 @@
-"""Compares a module's outputs and intermediate tensors (taps) with the reference's."""
+"""Compares a module's outputs and intermediate tensors (taps) with the reference's.
+
+The reference runs in *stretches*: each continues from a quantised tensor of the module, so that
+rounding errors do not accumulate. A tensor's *position* is its index among the module's outputs
+followed by its taps. A rounding is *hidden* if the module has no tap for its result. A value is at
+a *tie* if it lies halfway between two quantisation steps.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +34,9 @@ from tinymlaas.verify.reference.stepwise.rules import Expected, Precision, Sampl
 from tinymlaas.verify.reference.stepwise.tflite_stretches import Promises, TfliteStretches
 from tinymlaas.verify.sample_errors import max_differences, sample_errors
 
-_MIN_TIE_STEPS = 2e-4  # a few last places of the largest 8-bit value
+# A value within this many steps of a tie always counts as tied. That is a few ULPs of the largest
+# 8-bit value in float32.
+_MIN_TIE_STEPS = 2e-4
 
 
 @dataclass(frozen=True)

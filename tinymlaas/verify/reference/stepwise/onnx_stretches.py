@@ -1,6 +1,10 @@
 """Splits a quantised ONNX model at the tensors that its module exposes, and derives tolerances.
 
 ONNX defines its quantised layers in floats, so there are no exact bits for an integer kernel.
+
+A *tap* is an intermediate tensor that the module exposes. A quantised tap is *fed* into the
+reference in place of its own result. The part of the model between such taps is a *stretch*. A
+tensor is *loose* if it depends on a rounding whose result the module does not expose.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Defines each tensor's tolerance (its rule) and expected values, for both ONNX and TFLite."""
+"""Defines each tensor's tolerance (its rule) and expected values, for both ONNX and TFLite.
+
+A *tap* is an intermediate tensor that a module exposes for comparison. A layer is *unseen* if its
+result has no tap. A *tie* is a value halfway between two quantisation steps.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Splits a TFLite model at the tensors that its module exposes, and derives their tolerances."""
+"""Splits a TFLite model at the tensors that its module exposes, and derives their tolerances.
+
+A *tap* is an intermediate tensor that the module exposes. A quantised tap is *fed* into the
+reference in place of its own result. The part of the model between such taps is a *stretch*. A
+result without a tap is *hidden*, and later layers inherit its imprecision. A larger `Precision` is
+a looser one.
+"""
 
 from __future__ import annotations
 
@@ -107,24 +113,25 @@ class TfliteStretches:
         """
         graph = self._graph
         pairs = self._summary.stream.state if self._summary.stream else ()
+        # This is each tensor's precision as later layers read it. A fed tensor is exact again.
         as_read = {graph.inputs[state_input]: state for state_input, _ in pairs}
         rules: dict[int, ToleranceRule] = {}
-        stored = [state]
+        state_precisions = [state]
         for layer, operator in enumerate(graph.operators):
-            read = [as_read.get(index, Precision.EXACT) for index in operator.inputs]
-            before = max(read, default=Precision.EXACT)
+            input_precisions = [as_read.get(index, Precision.EXACT) for index in operator.inputs]
+            before = max(input_precisions, default=Precision.EXACT)
             if operator.name == "READ_VARIABLE":
                 before = state
             if operator.name == "ASSIGN_VARIABLE" or _keeps_state(operator, graph):
-                stored.append(before)
+                state_precisions.append(before)
             rule, if_hidden = self._rate_layer(layer, before)
             for index in operator.outputs:
                 rules[index] = rule
                 as_read[index] = Precision.EXACT if index in self._fed else if_hidden
                 if index in self._quantisers and as_read[index] is Precision.UNLESS_TIED:
                     self._hidden.add(index)
-        stored += [as_read.get(graph.outputs[computed], state) for _, computed in pairs]
-        return rules, max(stored)
+        state_precisions += [as_read.get(graph.outputs[computed], state) for _, computed in pairs]
+        return rules, max(state_precisions)
 
     def _rate_layer(self, layer: int, before: Precision) -> tuple[ToleranceRule, Precision]:
         """Return the tolerance for a layer's outputs, and the precision that later layers inherit.
@@ -194,6 +201,7 @@ class TfliteStretches:
         expectations = []
         for sample, tensors in zip(inputs, module_tensors, strict=True):
             self._shown = tensors
+            # A tensor's index seeds its noise, so the inputs get seeds beyond all indices.
             seeds = enumerate(sample, len(self._graph.tensors))
             reference.run([self._add_noise(seed, values) for seed, values in seeds])
             expectations.append(self._collect_tensors())
