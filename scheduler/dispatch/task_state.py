@@ -113,10 +113,11 @@ class Action:
 
     def suspect(self, now: float) -> None:
         """Go from sent to suspected, because the task was delivered too often."""
+        if self.state is not TaskState.SUSPECTED:  # a report may be repeated, or be of a copy
+            self.suspicions += 1
+            self.deliveries += self.patience
         self.state = TaskState.SUSPECTED
         self.suspected_at = now
-        self.suspicions += 1
-        self.deliveries += self.patience
 
     def requeue(self) -> None:
         """Go back to queued: the task is lost or was returned, or the wait is over."""

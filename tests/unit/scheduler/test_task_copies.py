@@ -37,8 +37,7 @@ def test_the_later_of_two_copies_is_stopped(world: World) -> None:
     assert world.meter.counts["doubled"] == 1
 
 
-def test_the_later_copy_is_stopped_while_their_task_is_suspect(world: World) -> None:
-    deliver_again(world)
+def report_third_delivery(world: World) -> None:
     task = world.workers[0].task
     third_delivery = TaskEnd(
         task_id=task.task_id,
@@ -48,6 +47,19 @@ def test_the_later_copy_is_stopped_while_their_task_is_suspect(world: World) -> 
         status=TaskStatus.SUSPECT,
     )
     world.core.on_task_ended(third_delivery)
+
+
+def test_repeated_reports_of_one_suspect_task_do_not_quarantine_it(world: World) -> None:
+    for _ in range(10):
+        report_third_delivery(world)
+    wait(world, 60)
+    assert not world.events
+    assert list_busy(world) == ["cc-0"]
+
+
+def test_the_later_copy_is_stopped_while_their_task_is_suspect(world: World) -> None:
+    deliver_again(world)
+    report_third_delivery(world)
     world.now += 2
     wait(world, 5)
     assert list_busy(world) == ["cc-0"]
