@@ -182,8 +182,10 @@ class TopologyDeclarer:
                 declare_all(self._url, self._wanted)
             elif is_waiting:
                 # This brings back the lock's message, if that was lost. A standby always waits,
-                # and each binding would be a write to the metadata store.
-                declare_all(self._url, replace(self._wanted, bindings=()))
+                # and each binding would be a write to the metadata store. No other queue may be
+                # declared without its bindings: if it was just deleted, nobody would miss them.
+                lock_queues = tuple(queue for queue in self._wanted.queues if queue.first)
+                declare_all(self._url, Topology(exchanges=(), queues=lock_queues, bindings=()))
         except TinymlaasError as error:
             _log.warning("queues not declared", reasons=error.reasons)
             self._epoch = 0  # try again

@@ -10,6 +10,9 @@ import pytest
 
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
+from tests.unit.scheduler.simulation.threads import current_process
+from tinymlaas.broker.topology import Topology
+from tinymlaas.farm import connections
 
 LONG_JOB = Job(at=5, tenant="a", job_id="long", model="m0", seconds=60)
 SHORT_JOB = replace(LONG_JOB, job_id="short", seconds=1)
@@ -179,6 +182,26 @@ def test_jobs_name_the_store_and_an_early_cancellation_outlasts_its_outage() -> 
     world = play([waiting_job, cancelled_job], [Fault(6, 60, Kind.NO_ANSWERS, EVERYBODY, "store")])
     assert list_states(world, waiting_job) == ["done"]
     assert list_states(world, cancelled_job) == ["cancelled"]
+
+
+def test_a_queue_that_is_deleted_right_after_its_check_gets_its_binding_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    is_declared = connections.is_declared
+
+    def check_and_delete_once(url: str, topology: Topology) -> bool:
+        was_declared = is_declared(url, topology)
+        host = current_process().world.broker.host
+        if not host.has_lost_queue:
+            host.delete_queue("scheduler.heartbeats")
+        return was_declared
+
+    monkeypatch.setattr(connections, "is_declared", check_and_delete_once)
+    excuse = Fault(15, 10, Kind.QUEUE_DELETED, EVERYBODY, folder="none")
+    job = replace(SHORT_JOB, at=50)
+    world = play([job], [excuse])
+    assert world.broker.host.has_lost_queue
+    assert list_states(world, job) == ["done"]
 
 
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
