@@ -1,4 +1,10 @@
-"""Turns an optimised program into a module: chooses kernels and plans the arena."""
+"""Turns an optimised program into a module: chooses kernels and plans the arena.
+
+The arena is the one block of RAM that holds a module's tensors and its kernels' scratch. If it is
+too large, chains of layers are computed in *strips* of a few rows, so that the images between them
+are never stored whole. A *small* core has 16-bit pointers: an AVR or an MSP430. An *updatable*
+module has C that does not depend on its trained values, so it can take new weights.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +51,13 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
 _STACK = 256  # bytes that a module needs beside its arena on a small core, at most
-# on other microcontrollers, and under Linux
+# The same on other microcontrollers, and under Linux.
 _LARGE_STACK = 512
 _HOSTED_STACK = 4096
-_STRIPS_STACK = 128  # what strips and fast kernels may add
-_WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
+_STRIPS_STACK = 128  # bytes of stack that strips and fast kernels may add
+# Outputs are copied into place only if that saves more than this many bytes of RAM. The copy takes
+# about as many bytes of flash.
+_WORTH_A_COPY = 64
 _FLAG_BYTES = 4  # a whole word, since arenas are copied and filled by words
 _MAX_PRODUCT_BYTES = 64 << 10  # for the products that leave a loop
 _ADDRESSES = 1 << 16  # of an MSP430
@@ -111,14 +119,19 @@ def _assemble_with_shorter_loops(
 ) -> BuiltModule:
     """Build a module with the products of a loop's input before that loop, if there is RAM.
 
-    As with long tiles, they may take a quarter of the RAM that would be free without them.
+    A product that needs no earlier turn of the loop can be computed for all turns at once, but its
+    results must then be stored. As with `ScratchBudget.long_tiles`, they may take a quarter of the
+    RAM that would be free without them.
     """
     is_worth = partial(is_worth_leaving_loop, context=KernelContext(target, switches))
     moved = move_products_out_of_loops(program, is_worth)
-    extra = max((_count_new_input_bytes(program, moved, step) for step in moved.steps), default=0)
-    if 0 < extra <= min(_MAX_PRODUCT_BYTES, switches.fast_ram // 4 or sys.maxsize):
+    product_bytes = max(
+        (_count_new_input_bytes(program, moved, step) for step in moved.steps), default=0
+    )
+    if 0 < product_bytes <= min(_MAX_PRODUCT_BYTES, switches.fast_ram // 4 or sys.maxsize):
         built = _assemble_with_bands(moved, entry, target, switches, tapped=tapped)
-        if _has_ram_for(built.layout.size + 3 * extra, target, switches):
+        # The arena holds the products already; the other three quarters must stay free.
+        if _has_ram_for(built.layout.size + 3 * product_bytes, target, switches):
             return built
     return _assemble_with_bands(program, entry, target, switches, tapped=tapped)
 
@@ -137,7 +150,8 @@ def _assemble_with_bands(
 ) -> BuiltModule:
     """Build a module without the zeros of banded matrices, unless that needs RAM which is short.
 
-    A banded layer runs neither in place nor in strips.
+    A matrix is banded if each row is zero outside one run of columns. A banded layer runs neither
+    in place nor in strips.
     """
     context = KernelContext(choose_kernel_target(target, switches), switches)
     banded = with_banded_layers(program, context)
@@ -264,12 +278,13 @@ def _lay_out_arena(
     direct = copying(
         position for position, number in enumerate(program.outputs) if number in inputs
     )
-    enough = direct[2].size - _WORTH_A_COPY
-    tight = replace(switches, off=switches.off | {"separate-io"})
-    if max(live_bytes(program, codes, tight), default=enough) >= enough:
+    size_to_beat = direct[2].size - _WORTH_A_COPY
+    # No layout is smaller than the bytes that are live at once, even if outputs overlap inputs.
+    with_overlap = replace(switches, off=switches.off | {"separate-io"})
+    if max(live_bytes(program, codes, with_overlap), default=size_to_beat) >= size_to_beat:
         return direct
     copied = copying(range(len(program.outputs)))
-    return copied if copied[2].size < enough else direct
+    return copied if copied[2].size < size_to_beat else direct
 
 
 def _ram_budget(target: CapabilityClass, switches: Switches) -> int | None:
@@ -340,11 +355,11 @@ def _min_ram_variant(
     is_avr = family_of(target.core) is CoreFamily.AVR
     best = (program, codes)
     if is_avr:
-        fetched = [
+        codes_with_ram_copies = [
             with_ram_copy(program, step, code)
             for step, code in zip(program.steps, codes, strict=True)
         ]
-        best = min(best, (program, fetched), key=ram)
+        best = min(best, (program, codes_with_ram_copies), key=ram)
     room = 0 if switches.least_ram else (_ram_budget(target, switches) or _ADDRESSES) - _STACK
     if not codes or ram(best) <= room or not switches.is_on("in-place") or switches.stepwise:
         return best

@@ -49,6 +49,7 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
 MODEL_FILE = "model.c"
+# With these optimisations, gcc computes values early and then keeps them on the stack.
 _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
 # gcc would turn loops into calls of the C library's memcpy, which accesses unaligned words.
 _ALIGNED_ONLY = (ALIGNED_ONLY_FLAG, "-DNN_ALIGNED_ONLY", "-fno-tree-loop-distribute-patterns")
@@ -142,23 +143,23 @@ class BuiltModule:
         contraction.
         """
         layers = (layer for step in self.program.steps for layer in with_body_layers(step.layer))
-        rounds = any(map(_needs_exact_floats, layers))
+        needs_exact_floats = any(map(_needs_exact_floats, layers))
         has_external_code = any(
             isinstance(s.layer, ExternalCallLayer) or c.external
             for _, s, c in self.module.live_steps()
         )
         has_far_constants = any(constant.far for constant in self.module.constants())
-        frugal = self.switches.least_ram or self.switches.objective == "flash"
+        saves_memory = self.switches.least_ram or self.switches.objective == "flash"
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
         depthwise = any(isinstance(layer, DepthwiseLayer) for layer in all_layers(self.program))
-        hoists = depthwise and family_of(self.core) is CoreFamily.RV32
-        less_stack = _LESS_STACK[:1] if hoists else _LESS_STACK
+        moves_invariants = depthwise and family_of(self.core) is CoreFamily.RV32
+        less_stack = _LESS_STACK[:1] if moves_invariants else _LESS_STACK
         aligned_only = not self.switches.unaligned and record_of(self.core).thumb == 2
         return (
             *(_ALIGNED_ONLY if aligned_only else ()),
-            *(less_stack if frugal and record_of(self.core).spills else ()),
+            *(less_stack if saves_memory and record_of(self.core).spills else ()),
             *(["-fno-strict-aliasing"] if has_external_code else []),
-            *(["-ffp-contract=off"] if rounds or self._forbids_fma else []),
+            *(["-ffp-contract=off"] if needs_exact_floats or self._forbids_fma else []),
             *(["-fasm", "-DNN_MEMX"] if has_far_constants else []),
         )
 
@@ -178,10 +179,10 @@ class BuiltModule:
 
         Integer kernels control their own size.
         """
-        loops = any(
+        has_float_or_external_layer = any(
             isinstance(layer, FloatLayer | ExternalCallLayer) for layer in all_layers(self.program)
         )
-        return loops and self.switches.objective == "flash"
+        return has_float_or_external_layer and self.switches.objective == "flash"
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -192,10 +193,10 @@ class BuiltModule:
         vectors = None if self.core is Core.HOST else simd_set_for_core(self.core)
         if vectors is None or vectors.dots is None:
             return ()
-        chooses = any(
+        selects_kernels_at_run_time = any(
             vectors.dots.header in code.library for _, _, code in self.module.live_steps()
         )
-        return (_UNVERIFIED_KERNELS,) if chooses else ()
+        return (_UNVERIFIED_KERNELS,) if selects_kernels_at_run_time else ()
 
     def code_digest(self) -> str:
         """Return a SHA-256 of the module's C, flags, constants and input and output offsets."""
@@ -311,8 +312,11 @@ class BuiltModule:
             return ()
         if not self.module.copied_weights:
             return ("--option weights=ram has no effect: no weights could be moved into RAM",)
-        if left := self.module.constants_read_in_place() - self.module.constants_with_code():
-            size = sum(constant.data.nbytes for constant in left)
+        if (
+            constants_in_flash := self.module.constants_read_in_place()
+            - self.module.constants_with_code()
+        ):
+            size = sum(constant.data.nbytes for constant in constants_in_flash)
             return (f"{size:,} B of weights are not copied into RAM, so keep their flash on",)
         return ()
 

@@ -64,14 +64,15 @@ _SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without
 _FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
 _INTEGERS_ON_SMALL_CORES = 9.0  # the same; int8 convolutional networks take 7 to 11 on an AVR
 _FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
-# cycles for a multiplication of a front end
+# A front end computes features from raw samples. These are its cycles for each multiplication, on
+# an image and on sound.
 _PIXELS = 3
 _SOUND = 6
 _CEPSTRUM = 15  # cycles for each band of each coefficient
-# times the cycles of a front end in float
+# The cycles of a fixed-point front end, as a multiple of those in float.
 _FIXED = 2.2
 _FIXED_WITHOUT_LONG_MULTIPLY = 3.2
-# the same with Helium
+# The same multiple for a float front end that uses Helium, Arm's vector extension.
 _HELIUM_SOUND = 0.32
 _HELIUM_MOTION = 0.5
 _MICRO = {"mve": 0.28, "dsp": 0.87, "pie": 0.73}  # the same for the micro front end on each unit
@@ -140,23 +141,27 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             is_float = isinstance(priced.layer, FloatLayer | TreesLayer)
             factor = _FLOAT_ON_SMALL_CORES if is_float else _INTEGERS_ON_SMALL_CORES
             layer_cycles = guess * (factor if record_of(target.core).small else 1)
-            read = counts.weights
+            flash_bytes_read = counts.weights
         else:
             layer_cycles = _dot(prices[0], counts)
-            read = _dot(prices[1], counts)
-        missed = _estimate_missed_bytes(counts.weights / counts.calls, read, timing)
-        each_line = line_wait_cycles(timing, layer_cycles * timing.line_bytes / max(read, 1))
+            flash_bytes_read = _dot(prices[1], counts)
+        missed = _estimate_missed_bytes(counts.weights / counts.calls, flash_bytes_read, timing)
+        wait_per_line = line_wait_cycles(
+            timing, layer_cycles * timing.line_bytes / max(flash_bytes_read, 1)
+        )
         cycles = cycles + layer_cycles
-        waits = waits + missed / timing.line_bytes * each_line
+        waits = waits + missed / timing.line_bytes * wait_per_line
     for _, step, _ in built.module.live_steps():
         if isinstance(step.layer, StripsLayer):
             cycles += _STRIP_COPY * built.program.values[step.inputs[0]].nbytes
-    constants = built.weight_bytes
-    code = sizes(built, target).flash_bytes - constants if timing.wait_states else 0
-    if constants + code * timing.shared_cache > timing.data_cache_bytes:
+    constant_bytes = built.weight_bytes
+    code_bytes = sizes(built, target).flash_bytes - constant_bytes if timing.wait_states else 0
+    if constant_bytes + code_bytes * timing.shared_cache > timing.data_cache_bytes:
         cycles += waits
-    if code + constants * timing.shared_cache > timing.code_cache_bytes:  # it is read once
-        cycles += code / timing.line_bytes * timing.wait_states
+    if (
+        code_bytes + constant_bytes * timing.shared_cache > timing.code_cache_bytes
+    ):  # it is read once
+        cycles += code_bytes / timing.line_bytes * timing.wait_states
     return round(cycles * timing.correction)
 
 
@@ -220,6 +225,7 @@ def estimate_front_end_cycles(
     if definition.kind != "motion":
         cepstra = _CEPSTRUM * front_end.frames * definition.bands * definition.coefficients
         return round(factor * (_SOUND * front_end.work + cepstra))
+    # The window is cut into segments of one FFT's length, which overlap by half.
     segments = (definition.window - definition.fft) // (definition.fft - definition.fft // 2) + 1
     transforms = segments * (_MOTION_POINT + _MOTION_STAGE * log2(definition.fft))
     axis = _MOTION_AXIS + definition.fft * (_MOTION_LEVEL + transforms)
@@ -288,6 +294,7 @@ def find_prices(
     family = isa_of(target).family
     if core.small or target.core.hosted:
         return None
+    # A core without prices of its own takes those of a pipeline that its class derives from.
     pipelines = (*core.pipeline.__mro__, _SIMILAR.get(family, object))
     cores = (name_core_kind(target), *(f"{pipeline.__name__}/{family}" for pipeline in pipelines))
     keys = ((core_kind, kind, tier.value) for core_kind in cores)

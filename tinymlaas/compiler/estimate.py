@@ -62,6 +62,7 @@ _FPU = (740, 0.6, 0, 420)
 _SOFT_THUMB2 = (1780, 0.81, 420, 470)
 _UNCALLED = 500  # bytes of the C library that a module saves if it only converts floats
 
+# The arguments are `base`, `character`, `rescale`, `shallow`, `deep` and `floats`.
 _AVR = _CodeSizeCoefficients(0, 0.4, 110, 110, 230, (1080, 1.84, 950, 110), word=9)
 _MSP430 = _CodeSizeCoefficients(0, 0.48, 115, 110, 230, (1600, 1.72, 470, 440), word=21)
 _THUMB1 = _CodeSizeCoefficients(590, 0.21, 250, 110, 230, (2400, 0.76, 1900, 440))
@@ -112,11 +113,11 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     ) + coefficients.word * integer_source.count("int32_t")
     has_fpu = target.fpu is not Fpu.NONE or target.core.hosted
     base, per_token, shared_math, per_function = _FPU if has_fpu else coefficients.floats
-    converting = (
+    base_without_library = (
         max(base - _UNCALLED, coefficients.base) if "float" in integer_source else coefficients.base
     )
     links_library = any(c.library or not is_soft_float_kernel(c) for c in float_codes)
-    code_bytes += base if links_library else converting
+    code_bytes += base if links_library else base_without_library
     code_bytes += sum(c.code_bytes or 0 for c in float_codes)
     code_bytes += per_token * len(
         re.findall(r"\w+|\S", _NO_CODE.sub("", _ASSEMBLY.sub("", float_source)))
@@ -130,12 +131,12 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     )
     if any(map(is_soft_float_kernel, float_codes)):
         stack += _INTEGER_STACK
-    in_ram = built.ram_const_bytes if core.family is CoreFamily.AVR else 0
+    ram_constant_bytes = built.ram_const_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
         flash_bytes=constants + round(code_bytes),
-        ram_bytes=arena + in_ram + _BSS_BYTES + stack,
+        ram_bytes=arena + ram_constant_bytes + _BSS_BYTES + stack,
         flash_at_least=constants,
-        ram_at_least=arena + in_ram,
+        ram_at_least=arena + ram_constant_bytes,
         cycles_at_least=min_cycles(built.module, target),
     )
 

@@ -26,9 +26,9 @@ def loop_kernel(
     program = module.program
     codes = [module.typed_kernel(step, code) for _, step, code in module.live_steps()]
     sources, targets = parameter_names(len(program.inputs), len(program.outputs))
-    first = list[str]()
-    before = list[str]()
-    after = list[str]()
+    before_loop = list[str]()
+    copies_in = list[str]()
+    copies_out = list[str]()
 
     def copy(number: int, pointer: str, *, inwards: bool, row: bool) -> str:
         size = program.values[number].nbytes
@@ -39,18 +39,23 @@ def loop_kernel(
         return f"memcpy({', '.join(addresses if inwards else addresses[::-1])}, {size}u);"
 
     for position, (number, name) in enumerate(zip(program.inputs, sources, strict=True)):
-        state = position < layer.states  # which waits for the next turn in the loop's output
-        if state:
-            first.append(f"memcpy({targets[position]}, {name}, {program.values[number].nbytes}u);")
-        row = not state and position < layer.states + layer.rows
-        before.append(copy(number, targets[position] if state else name, inwards=True, row=row))
+        # Between two turns, a state is kept in the loop's output.
+        is_state = position < layer.states
+        if is_state:
+            before_loop.append(
+                f"memcpy({targets[position]}, {name}, {program.values[number].nbytes}u);"
+            )
+        row = not is_state and position < layer.states + layer.rows
+        copies_in.append(
+            copy(number, targets[position] if is_state else name, inwards=True, row=row)
+        )
     for position, (number, name) in enumerate(zip(program.outputs, targets, strict=True)):
-        after.append(copy(number, name, inwards=False, row=position >= layer.states))
+        copies_out.append(copy(number, name, inwards=False, row=position >= layer.states))
     lines = [
         "uint8_t *arena = scratch;",
-        *first,
+        *before_loop,
         f"for (int32_t turn = 0; turn < {layer.turns}; turn++) {{",
-        *(f"  {line}" for line in (*before, *emit_calls(module), *after)),
+        *(f"  {line}" for line in (*copies_in, *emit_calls(module), *copies_out)),
         "}",
     ]
     helpers = "".join(f"{code.source()}\n" for code in codes)

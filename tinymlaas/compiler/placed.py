@@ -137,19 +137,21 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
     """
     planned_layout = built.layout
     steps = built.program.steps
-    places = {n: offsets[n] for n in planned_layout.values if n in offsets}
+    new_offsets = {n: offsets[n] for n in planned_layout.values if n in offsets}
     values = built.program.values
-    unplaced_numbers = sorted({*planned_layout.values, *planned_layout.persistent} - set(places))
+    unplaced_numbers = sorted(
+        {*planned_layout.values, *planned_layout.persistent} - set(new_offsets)
+    )
     for number in (n for n in unplaced_numbers if not values[n].last):
-        places[number], end = end, end + round_up_to_cache_lines(values[number].nbytes)
+        new_offsets[number], end = end, end + round_up_to_cache_lines(values[number].nbytes)
     size = end + round_up_to_cache_lines(max(code.scratch_bytes for code in built.module.codes))
     for number in (n for n in unplaced_numbers if values[n].last):
-        places[number] = round_up_to_cache_lines(size)
-        size = places[number] + values[number].nbytes
+        new_offsets[number] = round_up_to_cache_lines(size)
+        size = new_offsets[number] + values[number].nbytes
     return replace(
         planned_layout,
-        values={number: places[number] for number in planned_layout.values},
-        persistent={number: places[number] for number in planned_layout.persistent},
+        values={number: new_offsets[number] for number in planned_layout.values},
+        persistent={number: new_offsets[number] for number in planned_layout.persistent},
         scratch=dict.fromkeys(planned_layout.scratch, end)
         | dict.fromkeys(_external_calls(built.program), 0),
         size=size,
@@ -157,6 +159,6 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
             index
             for index, step in enumerate(steps)
             if isinstance(step.layer, ReshapeLayer)
-            and places.get(step.inputs[0]) == places[step.outputs[0]]
+            and new_offsets.get(step.inputs[0]) == new_offsets[step.outputs[0]]
         ),
     )

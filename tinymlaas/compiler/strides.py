@@ -46,6 +46,8 @@ def broadcast_strides(shape: Sequence[int], target: Sequence[int]) -> Shape:
 
 def merge(counts: Sequence[int], *strides: Sequence[int]) -> tuple[Shape, list[Shape]]:
     """Simplify nested loops: drop those of length 1, and merge neighbours where `strides` allow."""
+    # Each loop is (count, a stride for each tensor). It merges into the loop around it if, for
+    # every tensor, the outer stride is the inner one times the inner count.
     dims: list[tuple[int, ...]] = []
     for dim in zip(counts, *strides, strict=True):
         if dim[0] == 1:

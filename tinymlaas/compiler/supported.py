@@ -12,7 +12,9 @@ from tinymlaas.compiler.lower.table import (
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.composites import REWRITES
 
+# Further operators whose C kernels match TensorFlow Lite Micro bit for bit.
 _EXACT_IN_C = {DType.INT8: {"DIV"}, DType.INT16: {"ABS"}}
+# These operators count under the type of their indices.
 _TYPED_BY_INDICES = {DType.INT32: ("EMBEDDING_LOOKUP",)}
 
 

@@ -69,9 +69,8 @@ def _price_layer(priced: PricedLayer, built: BuiltModule, target: CapabilityClas
     single_call_counts = counts._replace(calls=1, weights=counts.weights / counts.calls)
     cycles = sum(price * count for price, count in zip(prices[0], single_call_counts, strict=True))
     if priced.tier is Tier.GENERIC and isinstance(priced.layer, Convolution):
-        cycles *= generic_macs(priced.layer) / max(
-            counts.macs, 1
-        )  # others multiply the padding too
+        # A generic kernel skips the padding, which the others multiply too.
+        cycles *= generic_macs(priced.layer) / max(counts.macs, 1)
     if counts.calls > 1 and priced.kind.startswith("Depthwise") and target.mve is Mve.NONE:
         cycles += estimate_overlap_cycles(counts.reads, target)
     return cycles * (WINOGRAD_SHARE if priced.tier is Tier.WINOGRAD else 1)

@@ -1,4 +1,8 @@
-"""Decides whether a module fits the board, by linking it for the board's memory map."""
+"""Decides whether a module fits the board, by linking it for the board's memory map.
+
+A module is a compiled model, and its *footprint* is the flash and RAM that it takes. Its *fast
+buffer*, if it has one, holds its busiest tensors in a second, faster RAM.
+"""
 
 from __future__ import annotations
 
@@ -61,31 +65,35 @@ def link(
             heap).
         ToolchainError: the toolchain is missing or failed, or the board has no flash or no RAM.
     """
-    built = target_of_library(target, module.library)
-    sources = [*startup_sources(built.core), FIRMWARE_DIR / "fit_main.c"]
+    library_target = target_of_library(target, module.library)
+    sources = [*startup_sources(library_target.core), FIRMWARE_DIR / "fit_main.c"]
     if target.accelerator in ETHOS_U:
         sources.append(FIRMWARE_DIR / "ethos_u_names.c")
-    parts = firmware_objects(sources, built, cache=cache)
-    parts |= zig_runtime.objects_for([module.library, *parts.values()], built, cache)
-    fitted = sandbox.call(
+    firmware_parts = firmware_objects(sources, library_target, cache=cache)
+    firmware_parts |= zig_runtime.objects_for(
+        [module.library, *firmware_parts.values()], library_target, cache
+    )
+    link_result = sandbox.call(
         link_for_board,
-        LinkInputs(name, built, module.library, module.header, parts, driver_symbols),
+        LinkInputs(
+            name, library_target, module.library, module.header, firmware_parts, driver_symbols
+        ),
         next((region for region in target.memory if region.name == fast_region), None),
         step=WorkKind.LINK,
         what="linking for the board",
     )
-    _check_link_result(fitted, target)
-    footprint = footprint_of(fitted.linked, fitted.placement, target)
+    _check_link_result(link_result, target)
+    footprint = footprint_of(link_result.linked, link_result.placement, target)
     # Without a reason the sizes fit in total, but not with the gaps for alignment.
-    reasons = overflow_reasons(footprint, target) or fitted.overflow
+    reasons = overflow_reasons(footprint, target) or link_result.overflow
     if reasons:
         raise ModuleDoesNotFit(footprint, *reasons)
     if family_of(target.core) is CoreFamily.MSP430:
-        room = _MSP430_VECTORS - default_placement(target).code.origin
-        if footprint.flash_bytes > room:
+        limit = _MSP430_VECTORS - default_placement(target).code.origin
+        if footprint.flash_bytes > limit:
             raise CannotLink(
                 f"the module cannot be linked here: it has {footprint.flash_bytes:,} B, and 16-bit "
-                f"addresses reach {room:,} B of flash; compile its C with msp430-elf-gcc -mlarge"
+                f"addresses reach {limit:,} B of flash; compile its C with msp430-elf-gcc -mlarge"
             )
     return footprint
 
@@ -114,6 +122,7 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
     bss_bytes = sum(s.size for s in object_sections if s.writable and not s.stored)
     arena = compiled.arena.size
     sections = (
+        # Nothing is linked, so both addresses of each section are 0.
         elf_image.Section(".text", 0, 0, code, writable=False, stored=True, executable=True),
         elf_image.Section(
             ".weights", 0, 0, constant, writable=False, stored=True, executable=False
@@ -146,6 +155,8 @@ def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
 def _check_sections(sections: Sequence[elf_image.Section], *other_sizes: int) -> None:
     if any(size < 0 for size in (*other_sizes, *(section.size for section in sections))):
         raise CompilerCrashed("the module has sections of impossible sizes")
-    odd = [section.name for section in sections if not section.name.isprintable()]
-    if odd:
-        raise CompilerCrashed(f"the module has a section with an invalid name: {odd[0][:100]!a}")
+    unprintable_names = [section.name for section in sections if not section.name.isprintable()]
+    if unprintable_names:
+        raise CompilerCrashed(
+            f"the module has a section with an invalid name: {unprintable_names[0][:100]!a}"
+        )

@@ -1,4 +1,9 @@
-"""Links a module for a board's memory map; runs in the sandbox, in the job's folder."""
+"""Links a module for a board's memory map; runs in the sandbox, in the job's folder.
+
+A *placement* assigns code, weights, data and arena to the board's memory regions. A module may also
+have a *fast buffer* (section ``.fast``), which holds its busiest tensors in a second, faster RAM.
+A *relaxed* link makes the regions large enough for anything, only to learn the sizes.
+"""
 
 from __future__ import annotations
 
@@ -57,17 +62,24 @@ def link_for_board(module: LinkInputs, fast: MemoryRegion | None = None) -> Link
     job = _LinkJob(module, write_link_inputs(module, Path()))
     if module.target.core.hosted:
         return LinkResult(job.link(None), None)
-    first = default_placement(module.target)
+    default = default_placement(module.target)
     if family is CoreFamily.AVR:
-        return LinkResult(job.link(None, _AVR_RELAXED), first)
+        return LinkResult(job.link(None, _AVR_RELAXED), default)
     if family is CoreFamily.MSP430:  # gives the sizes even beyond the reach of 16 bits
-        relaxed = linker_scripts.render(first, module.name, relaxed=True)
-        return LinkResult(job.link(relaxed, ("--no-check-sections", "--noinhibit-exec")), first)
-    return _link_trying_placements(job, replace(first, fast=fast))
+        relaxed = linker_scripts.render(default, module.name, relaxed=True)
+        return LinkResult(job.link(relaxed, ("--no-check-sections", "--noinhibit-exec")), default)
+    return _link_trying_placements(job, replace(default, fast=fast))
 
 
 @dataclass(frozen=True)
 class _LinkJob:
+    """A module that is ready to be linked, possibly several times with different scripts.
+
+    Attributes:
+        module: The module's library, header and target.
+        around: The paths of the objects of the minimal firmware that is linked with it.
+    """
+
     module: LinkInputs
     around: list[str]
 
@@ -77,6 +89,7 @@ class _LinkJob:
         return Sizes(
             sections=elf_image.read_sections(elf),
             arena_bytes=elf_image.symbol_size(elf, ARENA_SYMBOL),
+            # The module's own bytes of code and weights, without the firmware's.
             share=elf_image.module_bytes_from_map(linker_map, self.module.name),
         )
 
@@ -142,20 +155,28 @@ def _candidate_placements(
     by_length = sorted(target.memory, key=lambda region: -region.length)
     flash = [region for region in by_length if region.kind is MemoryKind.FLASH]
     ram = [bank for bank in by_length if bank.kind is MemoryKind.RAM and bank != first.fast]
-    static = needed.static_bytes - sum(u.bytes for u in needed.sections if u.section == ".fast")
-    constants = sum(use.bytes for use in needed.sections if use.section == ".weights")
-    weights = [
+    static_bytes = needed.static_bytes - sum(
+        u.bytes for u in needed.sections if u.section == ".fast"
+    )
+    weight_bytes = sum(use.bytes for use in needed.sections if use.section == ".weights")
+    weight_regions = [
         region
         for region in flash
-        if _sections_fit_regions((first.code, needed.flash_bytes - constants), (region, constants))
+        if _sections_fit_regions(
+            (first.code, needed.flash_bytes - weight_bytes), (region, weight_bytes)
+        )
     ]
-    rams = [
+    ram_pairs = [
         (arena, data)
         for arena, data in product(ram, ram)
-        if _sections_fit_regions((arena, needed.arena_bytes), (data, static))
+        if _sections_fit_regions((arena, needed.arena_bytes), (data, static_bytes))
     ]
-    choices = product(weights or [first.weights], rams or [(first.arena, first.data)])
-    for weights_region, (arena, data) in choices if weights and rams else islice(choices, 1):
+    choices = product(weight_regions or [first.weights], ram_pairs or [(first.arena, first.data)])
+    # If either kind of memory has no room, every link will fail. So only the first choice is
+    # tried, which serves to report the overflow.
+    for weights_region, (arena, data) in (
+        choices if weight_regions and ram_pairs else islice(choices, 1)
+    ):
         yield replace(first, weights=weights_region, data=data, arena=arena)
 
 

@@ -55,21 +55,23 @@ def camera_header_code(name: str, compiled: Compiled) -> str:
     if not isinstance(compiled.front_end, ImageFrontEnd) or compiled.taps:
         # In a tapped module the copies of tensors follow the frame. No firmware uses its header.
         return ""
-    keys = compiled.front_end.features
+    image_features = compiled.front_end.features
     frame = compiled.inputs[0]
     if (
         frame.offset < FRAME_POINTER_BYTES
         or frame.offset + frame.spec.nbytes != compiled.arena.size
     ):
         raise CompilerCrashed("the camera's frame is not the last part of the arena")
+    # Each macro takes off the border, scales from the filled pixels to those that were read, and
+    # adds the position of the first of these.
     y, x = (
         f"((({axis}) - {span.border}.0f) * ({span.read}.0f / {span.filled}.0f) + {span.first}.0f)"
-        for axis, span in zip("yx", keys.spans, strict=True)
+        for axis, span in zip("yx", image_features.spans, strict=True)
     )
     return _CAMERA.format(
         name=name,
         upper=name.upper(),
-        keys=keys,
+        keys=image_features,
         x=x,
         y=y,
         offset=frame.offset,

@@ -246,10 +246,10 @@ def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
 
 def category_code(name: str, columns: Sequence[InputColumn]) -> str:
     """Return the header's enum for each column of text, and a comment on those that are unused."""
-    texts = [input_column for input_column in columns if input_column.categories]
+    text_columns = [input_column for input_column in columns if input_column.categories]
     used_names = set[str]()
     code = ""
-    for column in texts:
+    for column in text_columns:
         word = _claim_name(used_names, f"{name}_CATEGORY".upper(), column.name, column.place)
         members = [*enumerate(column.categories)]
         members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown

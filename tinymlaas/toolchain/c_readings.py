@@ -74,7 +74,7 @@ static inline float {name}_quantise_reading(float real, uint32_t axis) {{
 }}
 """
 
-# 0 would be a jolt on an axis that feels gravity.
+# NaN becomes the axis's mean, since 0 would look like a jolt on an axis that measures gravity.
 _REPLACE_NAN = """\
   static const float means[] = {{{means}}};
   if (tinymlaas_magnitude_bits(real) > 0x7f800000u) {{
@@ -139,6 +139,7 @@ def counts_message_code(name: str, compiled: Compiled) -> str:
 
 
 def _index_code(readings: Readings) -> str:
+    """Return the C for a value's index in an input of shape [planes, readings, axes per plane]."""
     width = readings.axes // readings.planes
     if readings.planes == 1:
         return f"(reading) * {width}u + (axis)"

@@ -27,9 +27,11 @@ BASE = (
     # pointer, overlook the stores behind it, and drop the calls of the function.
     "-fno-delete-null-pointer-checks",
 )
+# For position-independent code.
 INDEPENDENT = ("-fpie", "-fvisibility=hidden")
 # For functions of our own in the place of a C library's.
 OWN_LIBC = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
+# For math functions whose roundings must not depend on a module's own flags.
 EXACT_FLOATS = (
     *("-O2", "-fno-fast-math", "-fno-math-errno", "-ffp-contract=off"),
     *("-ffunction-sections", "-fdata-sections"),

@@ -19,6 +19,7 @@ from tinymlaas.toolchain.elf_symbols import ElfObject
 
 _FOR_MSP430 = "apt-get install clang lld mspdebug"
 _PROBE_TIMEOUT = 30.0
+# Maps the first six bytes of an ELF file (magic, class and byte order) to binutils' name for it.
 _FORMATS = {b"\x7fELF\x01\x01": "elf32-little", b"\x7fELF\x02\x01": "elf64-little"}
 # By ELF machine: clang's options, and the folder of musl's headers, which zig has for Linux.
 _CLANG_TARGETS = {

@@ -22,7 +22,7 @@ _MAP_LINE = re.compile(
 _LLD_LINE = re.compile(r"^ *(\w+) +\w+ +([0-9a-f]+) +\d+ +(\S+):\((\.\S+)\)$", re.MULTILINE)
 # The lines below the output section, up to the next one, whose name follows after a single space.
 _LLD_WEIGHTS = re.compile(r" \d+ \.weights\n((?: *\w+ +\w+ +\w+ +\d+  .*\n)*)")
-# gABI, sh_flags
+# The bits of a section's sh_flags, from the System V ABI.
 _SHF_ALLOC = 0x2
 _SHF_EXECINSTR = 0x4
 _SHF_WRITE = 0x1

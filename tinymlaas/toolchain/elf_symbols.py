@@ -13,20 +13,23 @@ from typing import NamedTuple
 from tinymlaas.toolchain.elf_image import DamagedObject, iter_archive_members
 
 MAGIC = b"\x7fELF"
-# in place of a symbol's section
+# These take the place of a section's number in `Symbol.section`.
 UNDEFINED = 0
 COMMON = -1
 _ABSOLUTE = -2
+# Section types (SHT_…).
 _SYMTAB = 2
 _RELA = 4
 _REL = 9
 _GROUP = 17
 _SYMTAB_SHNDX = 18
 _STARTUP_TYPES = (14, 15, 16)  # the arrays of constructors and destructors
-_WRITE_ALLOC = 0x3
+_WRITE_ALLOC = 0x3  # the flags SHF_WRITE and SHF_ALLOC
+# Section numbers from here on have special meanings (SHN_LORESERVE).
 _RESERVED = 0xFF00
 _SHN_COMMON = 0xFFF2
-_XINDEX = 0xFFFF
+_XINDEX = 0xFFFF  # the real number does not fit 16 bits, and is stored elsewhere
+# The symbol types of ordinary and of thread-local variables.
 _STT_OBJECT = 1
 _STT_TLS = 6
 # Only a loader writes these: they hold addresses.
@@ -81,6 +84,7 @@ class ElfObject:
             DamagedObject: it is no ELF file, or its tables lie outside it.
         """
         self._data = data
+        # Bytes 4 and 5 are EI_CLASS and EI_DATA.
         self._is_64_bit = data[4:5] == b"\2"
         self._byte_order = ">" if data[5:6] == b"\2" else "<"
         self._header_struct = struct.Struct(
@@ -125,6 +129,7 @@ class ElfObject:
                 section = COMMON if section == _SHN_COMMON else _ABSOLUTE
             if section >= len(self.sections):
                 raise IndexError(section)
+            # The low four bits of st_info are the type. The high four are the binding, 0 for local.
             variable = info & 0xF in (_STT_OBJECT, _STT_TLS)
             yield Symbol(_string_table_entry(names, name), info >> 4 != 0, variable, section, size)
 
@@ -192,6 +197,7 @@ class ElfObject:
         data = bytearray(self._data)
         strings = bytearray(self._content(old))
         for number, name in changed:
+            # A symbol has 24 or 16 bytes, and begins with the offset of its name.
             entry_offset = table.offset + number * (24 if self._is_64_bit else 16)
             struct.pack_into(f"{self._byte_order}I", data, entry_offset, len(strings))
             strings += name.encode(errors="surrogateescape") + b"\0"

@@ -33,6 +33,8 @@ _TIMEOUT = 60.0
 # cases.
 _NEUTRAL = re.compile(r"mem(cpy|move|set|cmp)|str(len|cmp)|abort|(__aeabi|__gnu|ethosu)_\w+")
 
+# The functions from float to float, for which `_ADAPTER` can be written. An adapter is called with
+# the hard convention, and calls the firmware's softfp function.
 _UNARY = frozenset(("expf", "logf", "sqrtf", "tanhf"))
 _ADAPTER = (
     'float %s(float);\n__attribute__((pcs("aapcs-vfp"))) float %s(float x) { return %s(x); }\n'

@@ -123,8 +123,15 @@ def _to_machine_code(
     if b".gnu.lto_" not in object_path.read_bytes():
         return
     if toolchain.compiler == "gcc" and not isinstance(toolchain, ZigToolchain):
-        partly = ("-r", "-nostdlib", "-flto", "-flinker-output=nolto-rel", "-o", "plain.o")
-        command = [toolchain.path("gcc"), *flags, *partly, str(object_path)]
+        partial_link_flags = (
+            "-r",
+            "-nostdlib",
+            "-flto",
+            "-flinker-output=nolto-rel",
+            "-o",
+            "plain.o",
+        )
+        command = [toolchain.path("gcc"), *flags, *partial_link_flags, str(object_path)]
         if tools.run(command, Path(), _TIMEOUT).returncode == 0:
             Path("plain.o").replace(object_path)
             return

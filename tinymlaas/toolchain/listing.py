@@ -1,6 +1,7 @@
 """Reads sections, symbols and instructions of a linked program in the sandbox.
 
-objdump does that, or else Capstone, which comes with the extra `standalone`.
+objdump does that, or else Capstone, which comes with the extra `standalone`. A symbol's `place` is
+its range of addresses.
 """
 
 from __future__ import annotations
@@ -23,10 +24,15 @@ from tinymlaas.targets.xtensa_instructions import decode_xtensa
 
 _TIMEOUT = 120.0
 _EXECUTABLE = 4  # SHF_EXECINSTR
+# The lines of objdump's output. A section gives its name, size and address.
 _SECTION = re.compile(r"^ +\d+ (\S+) +([0-9a-f]{8})  ([0-9a-f]{8})", re.MULTILINE)
+# The section .text gives its size and its offset in the file.
 _CODE = re.compile(r"^ +\d+ \.text +(\w{8})  \w{8}  \w{8}  (\w{8})", re.MULTILINE)
+# A symbol gives its address, scope, kind (function or object), size and name.
 _SYMBOL = re.compile(r"^([0-9a-f]{8}) (.).{5}([FO]) \S+\t([0-9a-f]{8}) (?:\S+ )?(\S+)$", re.M)
+# An instruction gives its address, encoding, mnemonic and operands.
 _LINE = re.compile(r"^ *([0-9a-f]+):\t([0-9a-f ]+)\t(\S*)\t?([^\t\n<]*)", re.MULTILINE)
+# Thumb's If-Then instruction, which makes up to four later ones conditional.
 _IT = re.compile(r"it[te]*$")
 _IT_BLOCK_BYTES = 18  # an IT of 2 bytes, and up to four instructions of 4
 # Suffixes of compressed RISC-V instructions that use the stack pointer, as in c.addi16sp.

@@ -1,6 +1,9 @@
 """Computes the most stack that functions of a linked program can take, whatever their input.
 
 It follows every branch and call of the machine code, so the C library's assembly counts too.
+The *depth* at an instruction is the bytes that its call has pushed by then. An instruction is
+visited again only with a greater depth. A *switch* is a jump to a computed address, and its
+*cases* are the addresses to which it may lead.
 """
 
 from __future__ import annotations
@@ -79,11 +82,15 @@ class _Call:
         self.pending.append((address, depth))
 
     def pop_switch(self) -> _Switch:
-        """Take the sure switches first, so that their cases never pass for a tail call's."""
+        """Remove and return a switch; one that might be a tail call only if there is no other.
+
+        Otherwise such a jump would claim the cases of a real switch, and so pass for a switch.
+        """
         self.switches.sort(key=lambda switch: not switch.may_be_tail_call)
         return self.switches.pop()
 
     def list_earlier(self, line: DisassembledLine) -> Iterator[DisassembledLine]:
+        """Yield the instructions through which `line` was first reached, the latest first."""
         while line.address in self.previous:
             line = self.previous[line.address]
             yield line
@@ -116,7 +123,7 @@ class _Program:
             self._visit(call, address, depth, nesting)
 
     def _visit_cases(self, call: _Call, switch: _Switch, nesting: int) -> None:
-        """Take all code of the switch's function that nothing else reaches for its cases.
+        """Visit a switch's cases: all code of its function that nothing else reaches.
 
         So no table is read. Compiled code has the same depth on all ways to an instruction.
         """
@@ -180,4 +187,5 @@ class _Program:
 
 
 def _is_padding(line: DisassembledLine) -> bool:
+    # `mov r8, r8` is Thumb-1's instruction that does nothing.
     return line.mnemonic.startswith("nop") or (line.mnemonic, line.operands) == ("mov", "r8, r8")

@@ -149,12 +149,14 @@ def _decode_riscv_jump(line: DisassembledLine, earlier: Earlier) -> Effect:
     if is_direct:
         return Effect(flow, _parse_target(line))
     before = next(earlier, line)
+    # A far jump is a pair: auipc adds the upper 20 bits of the distance, and the jump the rest.
     if before.mnemonic == "auipc" and before.operands.startswith(f"{base},"):
         high = int(_split_operands(before)[1], 0) << 12
         low = sum(int(operand, 0) for operand in operands if not operand[0].isalpha())
         return Effect(flow, (before.address + high + low) % (1 << 32))
     if flow is not Flow.JUMP:
         raise UnboundedStack(f"a call through a pointer: {line}")
+    # t0 is RISC-V's alternate link register, through which a prologue's helper returns.
     return Effect(Flow.RETURN if base in ("ra", "t0") else Flow.COMPUTED_JUMP)
 
 
@@ -178,6 +180,7 @@ def _evaluate(operand: str, earlier: Earlier, listing: Listing) -> int:
     elif name in ("lsls", "sll", "slli") and is_immediate:
         value = _evaluate(source, earlier, listing) << int(last, 0)
     elif name == "ldr" and source == "pc":
+        # In Thumb, pc reads as the instruction's address plus 4, rounded down to a word.
         value = listing.word_at((line.address + 4) // 4 * 4 + int(last, 0))
     else:
         raise UnboundedStack(f"a frame of variable size: {line}")

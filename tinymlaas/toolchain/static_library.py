@@ -117,7 +117,9 @@ def _build(
     kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
     kernel_units = [unit for unit in units if "/" in unit]
     two_abis = float_abi.with_other_abi(target) is not None
-    mark = Compilation(target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE})
+    abi_mark_compilation = Compilation(
+        target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE}
+    )
     recipe = Recipe(
         name,
         target.core,
@@ -134,7 +136,9 @@ def _build(
         {path: _require_listed_file(files, path) for path in compiled.objects},
         two_abis=two_abis,
         entries=tuple(filter(None, (compiled.entry, compiled.init))),
-        abi_mark=load_or_compile(mark, cache) if two_abis and not compiled.objects else b"",
+        abi_mark=load_or_compile(abi_mark_compilation, cache)
+        if two_abis and not compiled.objects
+        else b"",
     )
     archive = call_shared(
         make_library,
@@ -232,14 +236,14 @@ def _select_module_files(files: Files, compiled: Compiled, glue: str) -> Files:
 
 def _extra_files(files: Files, compiled: Compiled) -> tuple[str, ...]:
     """Return a compiler's listed extra files, plus any licence and notice files that it wrote."""
-    code = {*_HEADERS, *cflags.LANGUAGE, ".o"}
-    terms = (
+    code_suffixes = {*_HEADERS, *cflags.LANGUAGE, ".o"}
+    licence_files = (
         path
         for path in sorted(files)
-        if PurePosixPath(path).suffix not in code
+        if PurePosixPath(path).suffix not in code_suffixes
         and any(map(_LICENCE_NAME.fullmatch, path.split("/")))
     )
-    return tuple(dict.fromkeys((*compiled.extras, *terms)))
+    return tuple(dict.fromkeys((*compiled.extras, *licence_files)))
 
 
 def _list_headers(files: Files, compiled: Compiled) -> Iterator[str]:

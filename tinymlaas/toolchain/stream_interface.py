@@ -1,4 +1,8 @@
-"""Generates a streaming module's part of the C header: hop, window and event detector."""
+"""Generates a streaming module's part of the C header: hop, window and event detector.
+
+The model sees a *window* of a signal, and each inference adds one *hop* of new data to it. The
+detector averages the class scores of several inferences, and reports a class above a threshold.
+"""
 
 from __future__ import annotations
 
@@ -121,7 +125,8 @@ static inline int32_t {name}_detector_start({name}_detector *detector) {{
 _START_WITH_NEW_SETTINGS = """ &&
       (!detector->has_module_settings || {name}_detector_start(detector) != 0)"""
 
-# By its bits, for -ffast-math. A score of -infinity is the logarithm of 0, and counts.
+# A score is tested by its bits, since -ffast-math removes comparisons that look for NaN. A score of
+# -infinity is the logarithm of 0, and counts.
 _SKIP_NON_FINITE = """\
   for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
     union {{ float real; uint32_t bits; }} score;
@@ -199,6 +204,7 @@ def _write_settings(detector: Detector, mask: int, in_use: WeightsInUse) -> dict
 
     # C compilers warn of a literal that is too small for a float.
     threshold = repr(detector.threshold if abs(detector.threshold) > 1e-44 else 0.0)
+    # An update stores these settings as floats, which cannot hold all 32 bits of the mask.
     low = count(Threshold.DETECTOR_IGNORED_LOW, mask & 0xFFFF)
     high = count(Threshold.DETECTOR_IGNORED_HIGH, mask >> 16)
     return {

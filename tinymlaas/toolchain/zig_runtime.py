@@ -24,6 +24,7 @@ _HERE = Path(__file__).parent
 _STRING = _HERE / "firmware" / "libc" / "string.c"
 _MATH = _HERE / "image" / "math.c"
 _MORE_MATH = _HERE / "image" / "more_math.c"
+# The prefixes of symbols that our firmware or its linker script defines.
 _FROM_THE_LINK = ("tinymlaas_", "main", "__global_pointer$")
 _TIMEOUT = 600.0
 _compiled: dict[str, bytes] = {}  # by cache key, for callers without a cache folder

@@ -1,4 +1,10 @@
-"""Writes the module's C file (kernels, a function for each layer, the entry) and its weights."""
+"""Writes the module's C file (kernels, a function for each layer, the entry) and its weights.
+
+The *entry* is the C function that runs one inference. *Setup* gives the tensors that persist
+between inferences their first content. An updatable module reads all trained values from one
+*block* of constants, which can be replaced. A *tick* is one of the several calls in which a kernel
+can do its work, so that firmware can pause between them.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +36,7 @@ from tinymlaas.contract.module.weights_layout import CONSTANTS_ALIGNMENT
 from tinymlaas.contract.tensors import DType
 
 _MAX_NAME_CHARS = 72
+# If setup copies weights into RAM, the other constants may lie with the code, up to this size.
 _MAX_WITH_CODE_BYTES = 16 << 10  # a chip with external flash may have little of its own
 _HELIUM = "<arm_mve.h>"
 # What an inference without an answer leaves in its outputs: NaN, and label 0. Others are untouched.
@@ -111,13 +118,15 @@ class ModuleSource:
 
     def constants(self) -> list[Constant]:
         """Return every read-only array of the module."""
-        read = dict.fromkeys(
+        input_numbers = dict.fromkeys(
             n for _, s, c in self.live_steps() for i, n in enumerate(s.inputs) if i not in c.fetched
         )
         values = self.program.values
         kernel_constants = [c for _, _, code in self.live_steps() for c in code.constants]
         if self.updatable:
-            fields = [(n, "data") for n in read] + [(n, "initial") for n in self.layout.persistent]
+            fields = [(n, "data") for n in input_numbers] + [
+                (n, "initial") for n in self.layout.persistent
+            ]
             fields += [(n, "idle") for n in values]
             filled_fields = [
                 (n, field) for n, field in fields if getattr(values[n], field) is not None
@@ -126,7 +135,7 @@ class ModuleSource:
                 *(self._packed_tensor(n, field) for n, field in filled_fields),
                 *kernel_constants,
             ]
-        arrays = {self.tensor_name(n, "data"): values[n].data for n in read}
+        arrays = {self.tensor_name(n, "data"): values[n].data for n in input_numbers}
         for number in self.layout.persistent:
             if len(set(np.asarray(values[number].initial).tobytes())) > 1:  # else it is a memset
                 arrays[self.tensor_name(number, "initial")] = values[number].initial
@@ -178,10 +187,10 @@ class ModuleSource:
 
     def constants_with_code(self) -> set[Constant]:
         """Return the arrays that stay out of the weights' section, so that only setup reads it."""
-        left = self.constants_read_in_place() if self.copied_weights else set()
+        constants_in_flash = self.constants_read_in_place() if self.copied_weights else set()
         return (
-            left
-            if sum(constant.data.nbytes for constant in left) <= _MAX_WITH_CODE_BYTES
+            constants_in_flash
+            if sum(constant.data.nbytes for constant in constants_in_flash) <= _MAX_WITH_CODE_BYTES
             else set()
         )
 
@@ -190,9 +199,9 @@ def emit(module: ModuleSource) -> str:
     """Return C11 source that defines ``int32_t entry(uint8_t *arena)``."""
     used = [code for _, _, code in module.live_steps()]
     files = [name for code in used for name in code.library]
-    before = list(_emit_input_check(module))
-    after = list(_emit_state_check(module))
-    if before or after:
+    input_check = list(_emit_input_check(module))
+    state_check = list(_emit_state_check(module))
+    if input_check or state_check:
         files.append("nn_huge.h" if find_saturating_states(module.program) else "nn_finite.h")
     defines = ""
     if module.multiplier is not None and "nn_filters_s8.c" in files:
@@ -220,13 +229,13 @@ def emit(module: ModuleSource) -> str:
         parts.append(_FAST.format(section=FAST_SECTION, entry=module.entry, size=len(fast)))
     parts += [_emit_layer(module, step, code) for _, step, code in module.live_steps()]
     functions = [
-        _emit_stepwise(module, before, after)
+        _emit_stepwise(module, input_check, state_check)
         if module.in_steps
-        else _c_function(module, module.entry, (*before, *emit_calls(module), *after))
+        else _c_function(module, module.entry, (*input_check, *emit_calls(module), *state_check))
     ]
     if module.init_name:
         setup = (*_init_state(module), *_emit_history_priming(module))
-        place = 0 if after else 1  # the entry's state check calls setup, so define it first
+        place = 0 if state_check else 1  # the entry's state check calls setup, so define it first
         functions.insert(place, _c_function(module, module.init_name, setup))
     return "".join(parts + functions)
 

@@ -45,12 +45,15 @@ def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:
             result = np.float32(layer.scale) * (flat[0].astype(np.float32) - layer.zero_point)
         case layers.QuantizeLayer():
             rounding = np.rint if layer.halves_to_even else round_half_away
-            steps = rounding(flat[0] / np.float32(layer.scale)) + layer.zero_point
-            result = np.clip(steps, *RANGES[layer.target]).astype(layer.target.value)
+            quantised_values = rounding(flat[0] / np.float32(layer.scale)) + layer.zero_point
+            result = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
         case layers.RequantizeLayer():
-            steps = flat[0].astype(np.int64) - layer.input_zero_point
-            steps = requantize(steps, layer.multiplier, layer.shift) + layer.output_zero_point
-            result = np.clip(steps, *RANGES[layer.target]).astype(layer.target.value)
+            quantised_values = flat[0].astype(np.int64) - layer.input_zero_point
+            quantised_values = (
+                requantize(quantised_values, layer.multiplier, layer.shift)
+                + layer.output_zero_point
+            )
+            result = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
     return result
 
 

@@ -50,10 +50,10 @@ def _reshape(layer: layers.ReshapeLayer) -> Extents:
 
 
 def _move(layer: layers.MoveLayer) -> Extents:
-    reaches = {
+    source_extents = {
         r.source: r.source_offset + extent(r.counts, r.source_strides) for r in layer.regions
     }
-    return [reaches[source] for source in sorted(reaches)], [layer.size]
+    return [source_extents[source] for source in sorted(source_extents)], [layer.size]
 
 
 def _scatter(layer: layers.ScatterLayer) -> Extents:
@@ -79,6 +79,7 @@ def _biased_matmul(layer: BiasedMatMulLayer) -> Extents:
 
 
 def _loop(layer: LoopLayer) -> Extents:
+    # States come first, and get negative indices. A sequence has one body's tensor for each turn.
     body = layer.body
     return [
         prod(body.values[n].shape) * (layer.turns if 0 <= row_index < layer.rows else 1)
@@ -103,9 +104,11 @@ def _dense(layer: layers.DenseLayer) -> Extents:
 
 def _banded(layer: BandedProduct) -> Extents:
     vectors = layer.vectors
-    reach = extent((*vectors.counts, vectors.depth), (*vectors.source_strides, vectors.tap_stride))
+    input_extent = extent(
+        (*vectors.counts, vectors.depth), (*vectors.source_strides, vectors.tap_stride)
+    )
     results = prod(vectors.counts) * layer.channels
-    return [reach, results], [results]
+    return [input_extent, results], [results]
 
 
 def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer) -> Extents:
@@ -116,14 +119,14 @@ def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | Unquantised
 
 def _gather(layer: GatherLayer) -> Extents:
     blocks = layer.batch * layer.outer * layer.block
-    places = layer.batch * layer.count
-    return [blocks * prod(layer.sizes), places * len(layer.sizes)], [blocks * layer.count]
+    positions = layer.batch * layer.count
+    return [blocks * prod(layer.sizes), positions * len(layer.sizes)], [blocks * layer.count]
 
 
 def _reduce(layer: layers.ReduceLayer | f32.ReduceF32Layer | MinMaxLayer) -> Extents:
     axes = (*layer.kept, *layer.reduced)
-    reach = extent([count for count, _ in axes], [stride for _, stride in axes])
-    return [reach], [prod(count for count, _ in layer.kept)]
+    input_extent = extent([count for count, _ in axes], [stride for _, stride in axes])
+    return [input_extent], [prod(count for count, _ in layer.kept)]
 
 
 def _resize(layer: layers.ResizeNearestLayer | layers.BilinearLayer) -> Extents:

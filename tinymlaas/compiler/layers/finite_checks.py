@@ -47,9 +47,9 @@ def find_checked_states(program: Program) -> list[int]:
         return []
     infinite = [n for n in program.values if _is_infinite_constant(program, n)]
     steps = _find_dependent_steps(program, infinite, _keeps_elements_apart)
-    allowed = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
+    may_be_infinite = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
     checked_states = []
-    for number in (n for n in states if n not in allowed):
+    for number in (n for n in states if n not in may_be_infinite):
         value = program.values[number]
         if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
             readers = _find_dependent_steps(program, [number], lambda _: True)
@@ -82,6 +82,7 @@ def find_saturating_states(program: Program) -> set[int]:
 
 
 def _saturates(step: Step) -> bool:
+    """Return whether a step clamps its results to the largest finite float."""
     layers = (x for x in with_body_layers(step.layer) if isinstance(x, _Bounded))
     return any(layer.bounds[1] == FLOAT_MAX for layer in layers)
 
@@ -92,6 +93,7 @@ def _find_states(program: Program) -> list[int]:
 
 
 def _keeps_elements_apart(step: Step) -> bool:
+    """Return whether a step only copies, or works element by element."""
     return isinstance(step.layer, (*_COPIES, BinaryF32Layer, ActivationF32Layer, UnquantisedLayer))
 
 
@@ -134,4 +136,5 @@ def _tests_for_missing_values(program: Program, step: Step) -> bool:
     if step.layer.kind not in ("equal", "not_equal"):
         return step.layer.kind == "is_nan"
     has_infinity = any(_is_infinite_constant(program, number) for number in step.inputs)
+    # Comparing a tensor with itself is a test for NaN.
     return has_infinity or len(set(step.inputs)) == 1

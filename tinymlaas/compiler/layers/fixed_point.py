@@ -10,12 +10,12 @@ from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shi
 
 _ONE = (1 << 31) - 1  # the largest Q0.31 stands for 1
 _EXP_CENTRE = 1895147668  # exp(-1/8)
-_THIRD = 715827883
-_HALF_ROOT_2 = 1518500250
+_THIRD = 715827883  # 1/3 in Q0.31
+_HALF_ROOT_2 = 1518500250  # √2 / 2 in Q0.31
 _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242)  # exp(-2^k), k ≥ -2
 _FIRST_POWER_EXPONENT = -2  # the k of the first entry of `_POWERS`
-_INVERSE_OF_ZERO = -1515870788
-# Q2.29
+_INVERSE_OF_ZERO = -1515870788  # what `divide` multiplies by if the divisor is 0
+# In Q2.29. Newton's method for 1 / d starts from the estimate 48/17 − 32/17 × d.
 _48_OVER_17 = 1515870810
 _MINUS_32_OVER_17 = -1010580540
 
@@ -39,6 +39,7 @@ def exp_negative(value: int, integer_bits: int) -> int:
 def _exp_on_quarter_interval(value: int) -> int:
     """Return exp(value) for value in [-1/4, 0) as Q0.31."""
     # A Taylor series of the fourth order around -1/8.
+    # Adding 2^28 adds 1/8. `tail` is then x²/2 + x³/6 + x⁴/24.
     x = value + (1 << 28)
     x2 = doubling_high_mul(x, x)
     x3 = doubling_high_mul(x2, x)

@@ -22,8 +22,8 @@ from tinymlaas.graph import Affine
 from tinymlaas.models.arrays import Array
 
 Table = NDArray[np.int8]
-_INPUT_BITS = 4
-_ROOT_BITS = 20
+_INPUT_BITS = 4  # the integer bits of the fixed-point input of logistic and tanh
+_ROOT_BITS = 20  # the fraction bits of an inverse square root before it is rescaled
 _INT16_MIN, _INT16_MAX = RANGES[DType.INT16]
 EVERY_INT8 = np.arange(-128, 128, dtype=np.int64)
 
@@ -40,6 +40,7 @@ def logistic_or_tanh_table(kind: str, source: Affine, target: Affine) -> Table:
     """Return the int8 lookup table of LOGISTIC (output scale 1/256) or TANH (output
     scale 1/128).
     """
+    # These shifts turn a result in Q0.31 into steps of 1/128 and of 1/256.
     function, bits = (fixed_point.tanh, 24) if kind == "tanh" else (fixed_point.logistic, 23)
     multiplier, shift = quantize_multiplier(
         float(source.scale) * 2 ** (31 - _INPUT_BITS), max_shift=31
@@ -57,17 +58,19 @@ def hard_swish(source: Affine, target: Affine) -> Table:
     Raises:
         UnusableScale: the output scale is too small for the input's.
     """
-    output, output_exponent = quantize_multiplier(ratio(source, target, 1 / 128))
+    # The function is x × relu6(x + 3) / 6. Inputs are first multiplied by 128, for precision.
+    # `gate` is x / 3 in Q0.15, saturated, so the second factor is (gate + 1) / 2.
+    output_multiplier, output_exponent = quantize_multiplier(ratio(source, target, 1 / 128))
     if output_exponent > 0:
         raise UnusableScale("its output scale is too small for its input scale")
-    reluish, exponent = quantize_multiplier(float(source.scale) / 128 / (3 / 32768))
+    gate_multiplier, exponent = quantize_multiplier(float(source.scale) / 128 / (3 / 32768))
     steps = (EVERY_INT8 - source.zero_point) * 128
     if exponent > 0:
         gate = np.clip(steps << (exponent - 1), _INT16_MIN, _INT16_MAX)
-        gate = np.clip(_high_mul16(gate, reluish) << 1, _INT16_MIN, _INT16_MAX)
+        gate = np.clip(_high_mul16(gate, gate_multiplier) << 1, _INT16_MIN, _INT16_MAX)
     else:
-        gate = rounding_shift_right(_high_mul16(steps, reluish), -exponent)
-    product = ((gate + (1 << 15)) >> 1) * _high_mul16(steps, output)
+        gate = rounding_shift_right(_high_mul16(steps, gate_multiplier), -exponent)
+    product = ((gate + (1 << 15)) >> 1) * _high_mul16(steps, output_multiplier)
     truncated: Array = np.sign(product) * (abs(product) >> 15)
     results = rounding_shift_right(truncated, -output_exponent) + target.zero_point
     return np.clip(results, -128, 127).astype(np.int8)

@@ -40,13 +40,13 @@ def _make_table(scale: Real, zero: int, function: Callable[[Array], Array]) -> N
     The output's scale is 2 / 65535.
     """
     first, last = scale * Real(_LOW - zero), scale * Real(_HIGH - zero)
-    out = Real(2) / _RANGE
-    inverse = Real(_HIGH - _LOW + 1) / (out * Real(_HIGH) - out * Real(_LOW))
+    output_scale = Real(2) / _RANGE
+    inverse = Real(_HIGH - _LOW + 1) / (output_scale * Real(_HIGH) - output_scale * Real(_LOW))
     step = (last - first) / Real(_STEPS)
-    places = first + np.arange(_STEPS + 1, dtype=Real) * step
-    samples = _round(function(places[:-1]) * inverse)
+    inputs = first + np.arange(_STEPS + 1, dtype=Real) * step
+    samples = _round(function(inputs[:-1]) * inverse)
     # Shift each entry by half the error that interpolation makes in the middle of its step.
-    between = _round((function(places[1:]) * inverse + samples) / 2)
-    errors = between - _round(function(places[:-1] + step / 2) * inverse)
+    midpoints = _round((function(inputs[1:]) * inverse + samples) / 2)
+    errors = midpoints - _round(function(inputs[:-1] + step / 2) * inverse)
     entries = np.append(samples - _round(errors / 2), _round(function(np.array([last])) * inverse))
     return np.clip(entries, _LOW, _HIGH).astype(np.int16)

@@ -8,7 +8,7 @@ from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.contract.tensors import DType
 
-# bytes of the structures in kernels/selection/nn_boxes.h
+# The sizes in bytes of the structures in kernels/selection/nn_boxes.h.
 _CANDIDATE = 8
 _BOX = 16
 

@@ -132,7 +132,7 @@ def row_windows(
     if is_channel_sum(program, step):
         return (Window(),)
     layer = step.layer
-    (first, *other_heights) = map(num_rows, values)
+    (input_rows, *other_heights) = map(num_rows, values)
     layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
     if type(layer) in (*_CONVOLUTIONS, *_POOLS):
         fill: Fill = _padding_byte(program, step, layer)
@@ -140,9 +140,9 @@ def row_windows(
             fill = TrainedFill(step.inputs[0], step, "quant.input_zero_point")
         elif updatable and isinstance(step.layer, layers.PoolS16Layer):
             fill = None  # it depends on clamps, which may change
-        window = _row_window(layer, first, other_heights[-1], fill)
-        same = [Window()] * (len(other_heights) - 1)  # a residual
-        return (window, *same) if window and len(set(other_heights)) == 1 else None
+        window = _row_window(layer, input_rows, other_heights[-1], fill)
+        residual_windows = [Window()] * (len(other_heights) - 1)  # a residual
+        return (window, *residual_windows) if window and len(set(other_heights)) == 1 else None
     if isinstance(layer, layers.MoveLayer):
         pad_windows = _pad_row_window(layer, values[0], values[-1])
         if pad_windows and updatable and layer.itemsize == 1:
@@ -150,8 +150,8 @@ def row_windows(
                 replace(pad_windows[0], fill=TrainedFill(step.outputs[0], step, "fill")),
             )
         return pad_windows
-    alike = set(other_heights) == {first} and _is_row_wise(layer, first)
-    return (Window(),) * len(step.inputs) if alike else None
+    maps_row_to_row = set(other_heights) == {input_rows} and _is_row_wise(layer, input_rows)
+    return (Window(),) * len(step.inputs) if maps_row_to_row else None
 
 
 def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tuple[Window] | None:
@@ -178,6 +178,7 @@ def _is_row_wise(layer: layers.Layer, rows: int) -> bool:
 
 
 def _row_axis(layer: Any) -> int:
+    """Return the window's axis along the rows: 0, or 1 if the image is a signal of height 1."""
     return 0 if layer.input_shape[1] > 1 else 1
 
 
@@ -198,7 +199,7 @@ def _padding_byte(program: Program, step: Step, layer: Any) -> int | None:
     if layer.kind != "max":
         return None
     if program.values[step.inputs[0]].dtype is DType.INT8:
-        return 0x80
+        return 0x80  # −128, which never exceeds a real input
     # The ReLU may come before the pool, or `move_clamps` may have made it the pool's own.
     own_bound = layer.bounds[0] if isinstance(layer, f32.PoolF32Layer) else layer.activation_min
     return 0 if max(own_bound, lower_bound(program, step.inputs[0])) >= 0 else None

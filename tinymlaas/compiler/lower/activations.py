@@ -40,9 +40,8 @@ _QUANTISED = {
     DType.UINT8: _BYTES,
 }
 
-# the sum of an int16 softmax has 31 bits
-_MAX_SOFTMAX_CLASSES = 4095
-_MAX_CLASSES_S16 = 65_535
+_MAX_SOFTMAX_CLASSES = 4095  # the sum of an int8 softmax has 12 integer bits
+_MAX_CLASSES_S16 = 65_535  # the sum of an int16 softmax has 31 bits
 _UNIT = 2.0**-15  # scale of int16 results between -1 and 1
 
 
@@ -106,6 +105,7 @@ def _table_input_rescaling(kind: str, scale: float) -> tuple[int, int]:
     for left in (0, 1) if kind == "tanh" else (0,):
         if _is_near_power_of_two(scale, left - 12):
             return 3 << left, 0
+    # Double the factor until it fills the 15 bits of a positive int16.
     multiplier = scale * 4096.0 * 3.0
     shift = 0
     while multiplier <= 32767 / 2 and shift <= 30:
@@ -193,7 +193,7 @@ def softmax_s8(rows: int, size: int, beta: float, scale: float) -> SoftmaxLayer:
         )
     if size > _MAX_SOFTMAX_CLASSES:
         raise CannotLower(f"rows of {size} elements are not supported: the sum has 12 integer bits")
-    # A limited scale needs a shift of 31. Then only a difference of 0 counts.
+    # A factor that is capped below needs a shift of 31. Then only a difference of 0 counts.
     multiplier, shift = quantize_multiplier(
         min(beta * scale * (1 << 26), 2.0**31 - 1), max_shift=31
     )
@@ -208,4 +208,5 @@ def _softmax_s16(rows: int, size: int, beta: float, scale: float, target: Affine
         raise CannotLower(f"beta {beta:g} is not a positive number")
     if size > _MAX_CLASSES_S16:
         raise CannotLower(f"rows of {size} elements are too long for the int16 softmax")
+    # The table spreads the 65,535 steps of an int16 over a range of 10.
     return SoftmaxS16Layer(rows, size, *quantize_multiplier(scale * beta / (10.0 / 65535.0)))

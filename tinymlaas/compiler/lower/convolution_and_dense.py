@@ -1,6 +1,7 @@
 """Lowers quantised CONV_2D, DEPTHWISE_CONV_2D, TRANSPOSE_CONV and FULLY_CONNECTED.
 
-Weights are int8 with one scale, or one for each channel. Activations are int8 or int16.
+Weights are int8 with one scale, or one for each channel. Activations are int8, or int16 if the
+context is `wide`. The weights' output channels are on axis 3 in a depthwise layer, else on axis 0.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from tinymlaas.models.arrays import Array
 
 MAX_INT64_SHIFT = 7  # to the left, where accumulators have 64 bits
 _MAX_ACCUMULATOR = 1 << 47
-_INT32_BIAS = 2  # of the schema's TensorType, as an operator without bias names it
+_INT32_BIAS = 2  # INT32 in the schema's TensorType; an operator without bias has it as an option
 # Stride, dilation and padding.
 _Steps = tuple[layers.Pair, layers.Pair, tuple[int, int, int, int]]
 # The types of bias that TFLM's int16 kernels take, where these are not int64 and int32.
@@ -42,10 +43,10 @@ def conv_shapes_and_weights(context: Context) -> tuple[Shape4, Shape4, Array, in
         if rest or first % groups or first != target[3]:
             raise CannotLower(f"weights {weights.shape} do not match {channels}")
         return source, target, weights, 0
-    times = context.options.depth_multiplier
-    if first != 1 or not last == target[3] == source[3] * times:
+    multiplier = context.options.depth_multiplier
+    if first != 1 or not last == target[3] == source[3] * multiplier:
         raise CannotLower(
-            f"weights {weights.shape} and depth multiplier {times} do not match {channels}"
+            f"weights {weights.shape} and depth multiplier {multiplier} do not match {channels}"
         )
     return source, target, weights, 3
 
@@ -55,8 +56,10 @@ def conv(context: Context) -> None:
     source, target, weights, axis = conv_shapes_and_weights(context)
     steps = stride_dilation_padding(context, source, target, weights.shape[1:3])
     if context.wide:
-        wide = layers.DepthwiseS16Layer if axis else layers.ConvS16Layer
-        context.add(wide(source, target, weights, _scaling_s16(context, weights, axis), *steps))
+        int16_kind = layers.DepthwiseS16Layer if axis else layers.ConvS16Layer
+        context.add(
+            int16_kind(source, target, weights, _scaling_s16(context, weights, axis), *steps)
+        )
     else:
         kind = layers.DepthwiseLayer if axis else layers.ConvLayer
         bias, quant = _scaling_s8(context, target[3], axis)
@@ -155,21 +158,24 @@ def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
     """Return an int16 layer's requantisation; an int32 bias selects 32-bit accumulators."""
     channels = weights.shape[axis]
     kinds = _BIASES_S16.get(context.operator.name, (DType.INT64, DType.INT32))
-    short = context.options.quantized_bias_type == _INT32_BIAS
+    has_32_bit_sums = context.options.quantized_bias_type == _INT32_BIAS
     if context.has_input(2):
-        short = context.input(2).element_type is DType.INT32
-    factors = _requant_factors(context, channels, axis, MAX_SHIFT if short else MAX_INT64_SHIFT)
+        has_32_bit_sums = context.input(2).element_type is DType.INT32
+    factors = _requant_factors(
+        context, channels, axis, MAX_SHIFT if has_32_bit_sums else MAX_INT64_SHIFT
+    )
     multipliers, shifts = np.broadcast_to(factors, (2, channels))
     bias = context.bias(2, channels, *kinds).astype(np.int64)
-    if not short:
+    if not has_32_bit_sums:
         rows = np.moveaxis(weights, axis, 0).reshape(channels, -1).astype(float)
         if (abs(bias.astype(float)) + abs(rows).sum(axis=1) * 2**15 >= _MAX_ACCUMULATOR).any():
             raise CannotLower(
                 "its biases need more than 47 bits, which the int16 kernel cannot rescale"
             )
         multipliers = np.array([reduce_multiplier(int(m)) for m in multipliers], np.int32)
+        # The multiplier now has 15 fraction bits, and the shift is to the right.
         shifts = 15 - shifts
-    return ScalingS16(bias, multipliers, shifts, short, *context.int_bounds())
+    return ScalingS16(bias, multipliers, shifts, has_32_bit_sums, *context.int_bounds())
 
 
 def weight_scales(context: Context, channels: int, axis: int, *, symmetric: bool = True) -> Array:

@@ -38,6 +38,7 @@ from tinymlaas.contract.tensors import DType
 
 def _conv(context: Context) -> None:
     source, target, weights, axis = convolution_and_dense.conv_shapes_and_weights(context)
+    # `axis` is that of the weights' output channels: 3 in a depthwise layer, and otherwise 0.
     grouped = not axis and weights.shape[3] != source[3]
     if grouped and weights.dtype == np.int8:
         raise CannotLower("groups are not supported in a float32 convolution with int8 weights")
@@ -91,16 +92,18 @@ def _add_weighted(context: Context, layer: ConvolutionF32, *, axis: int, asymmet
     affine = context.input(1).affine
     scales = convolution_and_dense.weight_scales(context, channels, axis, symmetric=not as_onnx)
     if as_onnx and affine is not None:
-        needed = affine.zero_points.any() or context.options.has_zero_points
-        zero_points = affine.zero_points if needed else None
+        has_zero_points = affine.zero_points.any() or context.options.has_zero_points
+        zero_points = affine.zero_points if has_zero_points else None
         layer = replace(layer, in_turn=False, zero_points=zero_points)
-    between = (
+    quantised_input = (
         context.new_tensor("steps", layer.input_shape, DType.INT16),
         context.new_tensor("scales", (rows,), DType.FLOAT32),
     )
     size = prod(layer.input_shape[1:])
-    context.add(QuantizeRowsLayer(rows, size, asymmetric or as_onnx, as_onnx), outputs=between)
-    context.add(replace(layer, scales=np.broadcast_to(scales, channels)), between)
+    context.add(
+        QuantizeRowsLayer(rows, size, asymmetric or as_onnx, as_onnx), outputs=quantised_input
+    )
+    context.add(replace(layer, scales=np.broadcast_to(scales, channels)), quantised_input)
 
 
 def _pool(context: Context) -> None:

@@ -52,34 +52,42 @@ def gather(context: Context) -> None:
     """Lower GATHER, or TAKE, whose negative indices count from the end."""
     context.check_arity(2)
     require_type(context.input(), *INTEGERS, DType.BOOL, DType.FLOAT32)
-    table = context.input().shape
-    places = context.input(1).shape
-    axis = normalise_axis(context.options.axis, len(table))
-    shared = context.options.batch_dims or 0
-    shared += len(places) if shared < 0 else 0
-    if not 0 <= shared <= axis or table[:shared] != places[:shared]:
-        raise CannotLower(f"{table} and {places} do not have {shared} batch dimensions in common")
-    counts = prod(table[:shared]), prod(table[shared:axis]), prod(places[shared:])
-    _add_gather(context, counts, table[axis : axis + 1], prod(table[axis + 1 :]))
+    table_shape = context.input().shape
+    index_shape = context.input(1).shape
+    axis = normalise_axis(context.options.axis, len(table_shape))
+    batch_dims = context.options.batch_dims or 0
+    batch_dims += len(index_shape) if batch_dims < 0 else 0
+    if not 0 <= batch_dims <= axis or table_shape[:batch_dims] != index_shape[:batch_dims]:
+        raise CannotLower(
+            f"{table_shape} and {index_shape} do not have {batch_dims} batch dimensions in common"
+        )
+    counts = (
+        prod(table_shape[:batch_dims]),
+        prod(table_shape[batch_dims:axis]),
+        prod(index_shape[batch_dims:]),
+    )
+    _add_gather(context, counts, table_shape[axis : axis + 1], prod(table_shape[axis + 1 :]))
 
 
 def gather_nd(context: Context) -> None:
     """Lower GATHER_ND of any type."""
     context.check_arity(2)
-    table = context.input().shape
-    (*places, rank) = context.input(1).shape
-    if rank > len(table):
-        raise CannotLower(f"positions of {rank} coordinates do not match shape {table}")
-    _add_gather(context, (1, 1, prod(places)), table[:rank], prod(table[rank:]))
+    table_shape = context.input().shape
+    (*index_counts, rank) = context.input(1).shape
+    if rank > len(table_shape):
+        raise CannotLower(f"positions of {rank} coordinates do not match shape {table_shape}")
+    _add_gather(context, (1, 1, prod(index_counts)), table_shape[:rank], prod(table_shape[rank:]))
 
 
 def scatter_nd(context: Context) -> None:
     """Lower SCATTER_AT of any type, whose inputs are the data, the updates and the positions."""
-    table = context.input().shape
-    (*places, rank) = context.input(2).shape
+    table_shape = context.input().shape
+    (*index_counts, rank) = context.input(2).shape
     itemsize = common_itemsize(context.output(), context.input(), context.input(1))
     index = require_type(context.input(2), *_POSITIONS)
-    layer = ScatterNdLayer(table[:rank], prod(places), prod(table[rank:]), itemsize, index)
+    layer = ScatterNdLayer(
+        table_shape[:rank], prod(index_counts), prod(table_shape[rank:]), itemsize, index
+    )
     context.check_shapes(layer.count * layer.block == prod(context.input(1).shape))
     context.add(layer, context.operator.inputs)
 
@@ -87,11 +95,11 @@ def scatter_nd(context: Context) -> None:
 def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, block: int) -> None:
     """Add a `GatherLayer`; `counts` are its batch size, outer size and number of indices."""
     itemsize = common_itemsize(context.input(), context.output())
-    places = context.input(1)
-    index = require_type(places, DType.INT16, *_POSITIONS)
+    index_tensor = context.input(1)
+    index = require_type(index_tensor, DType.INT16, *_POSITIONS)
     context.check_shapes(prod(counts) * block == prod(context.output().shape))
-    if places.data is not None:
-        indices = places.data.reshape(-1, len(sizes))
+    if index_tensor.data is not None:
+        indices = index_tensor.data.reshape(-1, len(sizes))
         if ((indices < 0) | (indices >= sizes)).any():
             raise CannotLower("a constant index lies outside its tensor")
     batch, outer, count = counts

@@ -175,7 +175,7 @@ def _fold_constant_steps(context: Context) -> list[Step]:
 
     The tensors that they write become constants.
     """
-    left: list[Step] = []
+    remaining_steps: list[Step] = []
     tensors = context.numbering.tensors
     operator_tensors = {*context.operator.inputs, *context.operator.outputs}
     for step in context.steps:
@@ -189,11 +189,11 @@ def _fold_constant_steps(context: Context) -> list[Step]:
         )
         result = evaluate(step.layer, constant_inputs) if foldable else None
         if result is None:
-            left.append(step)
+            remaining_steps.append(step)
             continue
         (target,) = (tensors[n] for n in step.outputs)
         target.data = result.view(target.dtype).reshape(target.shape)  # int8 may stand for uint8
-    return left
+    return remaining_steps
 
 
 def _build_program_values(

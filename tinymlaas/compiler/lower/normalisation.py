@@ -18,9 +18,12 @@ _MAX_ROW_ELEMENTS = (2**31 - 1) // 255**2
 def log_softmax(context: Context) -> None:
     """Lower LOG_SOFTMAX, which scales its differences as SOFTMAX does."""
     rows, size, source = _rows_and_quantisation(context)
-    like = softmax_s8(rows, size, 1.0, float(source.scale))
-    backward = quantize_multiplier((1 << 31 - like.shift) / like.multiplier)
-    context.add(LogSoftmaxLayer(rows, size, (like.multiplier, like.shift), backward, like.diff_min))
+    softmax = softmax_s8(rows, size, 1.0, float(source.scale))
+    # The inverse of the factor multiplier × 2^(shift − 31).
+    backward = quantize_multiplier((1 << 31 - softmax.shift) / softmax.multiplier)
+    context.add(
+        LogSoftmaxLayer(rows, size, (softmax.multiplier, softmax.shift), backward, softmax.diff_min)
+    )
 
 
 def l2_normalization(context: Context) -> None:

@@ -28,12 +28,12 @@ INTEGER_OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.INT64: tuple(sorted(_MOVES)),
     DType.FLOAT32: tuple(sorted((*_MOVES, "DequantizeLinear", "QuantizeLinear"))),
 }
-"""Those of a model that computes on integers, by the element type in its summary.
+"""The ONNX operators of a model that computes on integers, by the element type in its summary.
 
 There an operator between DequantizeLinear and QuantizeLinear has the type of the integers.
 """
 FLOAT_OPERATORS = tuple(sorted(onnx_names_for((*float32.LOWERINGS, *own_operators.OF_FLOATS))))
-"""Those that compute floats."""
+"""The ONNX operators that compute floats."""
 # Folded, since a model with static shapes can have them only on constants or shapes.
 _OF_CONSTANTS = (
     *("BlackmanWindow", "HammingWindow", "HannWindow", "MelWeightMatrix", "NonZero", "Range"),
@@ -47,7 +47,7 @@ USUALLY_DECOMPOSED = frozenset(
         "Resize",
     )
 )
-"""Those that have no float kernel in any form, and are decomposed unless TVM supplies them."""
+"""The ONNX operators without any float kernel. They are decomposed unless TVM supplies them."""
 
 
 def onnx_operators(dtype: DType) -> set[str]:

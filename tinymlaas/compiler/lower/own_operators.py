@@ -35,7 +35,7 @@ from tinymlaas.compiler.strides import contiguous
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
-_FRACTION = 1 << 10  # of the bilinear kernel's weights
+_FRACTION = 1 << 10  # the bilinear kernel's weight that stands for 1
 
 
 def _reject_foreign_operator(context: Context) -> None:
@@ -117,10 +117,19 @@ def _interpolation_neighbours(matrix: Array) -> Array:
 def _recurrent(context: Context) -> None:
     options = context.options
     (steps, batch, _) = context.input().shape
-    # Input weights, recurrent weights, and the biases of each.
-    w, r, wb, rb = (context.constant(position, "weights") for position in range(1, 5))
+    # Inputs 1 to 4 are constants. Any further ones are the initial states.
+    input_weights, recurrent_weights, input_bias, recurrent_bias = (
+        context.constant(position, "weights") for position in range(1, 5)
+    )
     flags = options.backwards, options.reset_after, options.sequence
-    layer = RecurrentF32Layer(options.kind, steps, batch, (w, r), (wb, rb), *flags)
+    layer = RecurrentF32Layer(
+        options.kind,
+        steps,
+        batch,
+        (input_weights, recurrent_weights),
+        (input_bias, recurrent_bias),
+        *flags,
+    )
     peepholes = np.array(options.peepholes, np.float32) if options.peepholes else None
     layer = replace(layer, gate_clip=options.gate_clip, peepholes=peepholes)
     context.add(layer, [context.input(), *context.operator.inputs[5:]])

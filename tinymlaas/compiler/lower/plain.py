@@ -58,9 +58,9 @@ def comparison(context: Context) -> None:
     require_type(context.output(), DType.BOOL)
     rescaling: list[tuple[int, Factor]] = []
     if dtype is DType.INT8 and any(x.affine for x in context.operator.inputs):
-        for steps in (require_affine(x, dtype) for x in context.operator.inputs):
+        for affine in (require_affine(x, dtype) for x in context.operator.inputs):
             rescaling.append(
-                (steps.zero_point, quantize_multiplier(float(steps.scale), max_shift=14))
+                (affine.zero_point, quantize_multiplier(float(affine.scale), max_shift=14))
             )
     _add_elementwise_layer(context, context.operator.name.lower(), rescaling=tuple(rescaling))
 

@@ -84,6 +84,7 @@ def _time_steps_and_batch(context: Context) -> tuple[int, int]:
     """Return an LSTM's time steps and batch size; reject peepholes, projection and the like."""
     context.check_arity(_LSTM_INPUTS)
     options = context.options
+    # The inputs for peepholes, for the projection, and for layer normalisation.
     extras = [*range(9, 12), 16, 17, *range(20, 24)]
     if any(context.has_input(position) for position in extras):
         raise CannotLower("peepholes, projections and layer normalisation are not supported")
@@ -164,6 +165,7 @@ def lstm(context: Context) -> None:
         batch,
         steps,
         gates,
+        # The factors of: forget gate × cell, input gate × cell gate, and output gate × tanh(cell).
         quantize_multiplier(_UNIT * float(cell.scale) / float(cell.scale)),
         quantize_multiplier(_UNIT * _UNIT / float(cell.scale)),
         quantize_multiplier(_UNIT * _UNIT / float(hidden.scale)),

@@ -18,7 +18,7 @@ from tinymlaas.compiler.lower.tensor_checks import (
 )
 from tinymlaas.contract.tensors import DType
 
-_FRACTION = 1 << 10
+_FRACTION = 1 << 10  # stands for 1: bilinear positions and weights have 10 fraction bits
 
 
 def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
@@ -39,9 +39,13 @@ def nearest(context: Context) -> None:
     """Lower RESIZE_NEAREST_NEIGHBOR."""
     dtype = DType.FLOAT32 if context.output().element_type is DType.FLOAT32 else context.dtype
     source, target = _shapes(context, np.uint16, dtype)
-    places = (nearest_indices(source[axis], target[axis], context.options) for axis in (1, 2))
+    source_indices = (
+        nearest_indices(source[axis], target[axis], context.options) for axis in (1, 2)
+    )
     in_bytes = (*source[:3], source[3] * dtype.itemsize)
-    context.add(ResizeNearestLayer(in_bytes, *(indices.astype(np.uint16) for indices in places)))
+    context.add(
+        ResizeNearestLayer(in_bytes, *(indices.astype(np.uint16) for indices in source_indices))
+    )
 
 
 def nearest_indices(size: int, output: int, options: OperatorOptions) -> NDArray[np.int32]:

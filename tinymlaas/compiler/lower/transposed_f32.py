@@ -84,9 +84,9 @@ def transpose_conv(context: Context) -> None:
     bias = context.bias(2, channels, DType.FLOAT32)
     parts = list[Tensor]()
     regions = list[Region]()
-    full = images, y.steps * y.stride, x.steps * x.stride, channels
-    image_elements = prod(full[1:])
-    row_elements = prod(full[2:])
+    full_shape = images, y.steps * y.stride, x.steps * x.stride, channels
+    image_elements = prod(full_shape[1:])
+    row_elements = prod(full_shape[2:])
     for rows, columns in product(y.phases, x.phases):
         # The axes become: row phase, column phase, output channel, height, width, input channel.
         # The first three are then merged into the output channels.
@@ -105,16 +105,20 @@ def transpose_conv(context: Context) -> None:
         counts = images, y.steps, x.steps, len(rows), len(columns) * channels
         reads = tuple(prod(counts[axis + 1 :]) for axis in range(len(counts)))
         writes = image_elements, y.stride * row_elements, x.stride * channels, row_elements, 1
-        place = rows.start * row_elements + columns.start * channels
-        regions.append(Region(len(regions), counts, reads, writes, 0, place))
+        phase_offset = rows.start * row_elements + columns.start * channels
+        regions.append(Region(len(regions), counts, reads, writes, 0, phase_offset))
     uncropped = (
-        context.output() if full == target else context.new_tensor("full", full, DType.FLOAT32)
+        context.output()
+        if full_shape == target
+        else context.new_tensor("full", full_shape, DType.FLOAT32)
     )
-    context.add(MoveLayer(prod(full), 4, tuple(regions)), parts, [uncropped])
-    if full != target:
+    context.add(MoveLayer(prod(full_shape), 4, tuple(regions)), parts, [uncropped])
+    if full_shape != target:
         offset = (y.cut - y.first * y.stride) * row_elements + (
             x.cut - x.first * x.stride
         ) * channels
-        dense = prod(target[1:]), prod(target[2:]), channels, 1
-        crop = Region(0, target, (image_elements, row_elements, channels, 1), dense, offset)
+        target_strides = prod(target[1:]), prod(target[2:]), channels, 1
+        crop = Region(
+            0, target, (image_elements, row_elements, channels, 1), target_strides, offset
+        )
         context.add(MoveLayer(prod(target), 4, (crop,)), [uncropped])

@@ -34,7 +34,10 @@ from tinymlaas.graph.operators import traits
 from tinymlaas.models.arrays import Array
 
 WIDE = "WIDE_WEIGHTS"
-"""The operator that its option ``operator`` names, with one more input: the true weights."""
+"""An operator for a layer with nine-bit weights.
+
+It is the operator that its option ``operator`` names, with one more input: the true weights.
+"""
 AVERAGE = "UNSIGNED_AVERAGE"
 _WEIGHTED = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
 _FUNCTIONS: dict[str, Callable[[Array], Array]] = {
@@ -65,10 +68,10 @@ def convert_uint8_to_int8(graph: Graph) -> Graph:
     if not any(map(_uses_uint8, graph.operators)):
         return graph
     graph = graph.with_tensors({x: replace(x) for x in graph.tensors()})
-    new = _Int8GraphBuilder(graph)
+    builder = _Int8GraphBuilder(graph)
     for operator in graph.operators:
-        new.add_operator(operator)
-    return Graph.of(graph.inputs, new.operators, graph.outputs)
+        builder.add_operator(operator)
+    return Graph.of(graph.inputs, builder.operators, graph.outputs)
 
 
 def has_uint8_weights(graph: Graph) -> bool:
@@ -81,8 +84,8 @@ def _is_quantised_uint8(x: Tensor) -> bool:
 
 
 def _scale_and_zero(x: Tensor) -> tuple[np.float32, int]:
-    steps = x.affine or Affine.of(1)
-    return steps.scale, steps.zero_point
+    affine = x.affine or Affine.of(1)
+    return affine.scale, affine.zero_point
 
 
 def _uses_uint8(operator: Operator) -> bool:

@@ -35,11 +35,11 @@ def _padding(size: int, output: int, window: int, stride: int, dilation: int, sc
             f"size {size}, window {window}, stride {stride} and dilation {dilation} "
             "must be positive"
         )
-    reach = (window - 1) * dilation + 1
-    expected = -(-(size if scheme == SAME else size - reach + 1) // stride)
+    dilated_window = (window - 1) * dilation + 1
+    expected = -(-(size if scheme == SAME else size - dilated_window + 1) // stride)
     if output != expected or output < 1:
         raise CannotLower(
             f"the output has {output} rows or columns, but its window gives {expected}"
         )
-    total = max(0, (output - 1) * stride + reach - size)
+    total = max(0, (output - 1) * stride + dilated_window - size)
     return total // 2, total - total // 2

@@ -1,5 +1,7 @@
 """Places every value in the arena: finds lifetimes and shared buffers, then calls `planner`.
 
+The arena is the one block of RAM that a module has, and a *value* is a tensor of its program.
+
 Values share a buffer where that saves a copy: a reshape and its input, an element-wise or
 pointwise result and an operand that nothing reads afterwards, a concatenation and its parts, a
 tensor and its slices.
@@ -309,10 +311,12 @@ def _compute_in_place(
         if not groups.is_planned(source) or groups.size(source) < min_source_bytes:
             continue
         root, _ = groups.find_root(source)
-        free = groups.last[root] == index and root != target and root not in barred
-        clear = all(_is_identical_or_disjoint(groups, source, n) for n in step.inputs)
-        clear &= all(groups.find_root(step.inputs[position])[0] != root for position in preserved)
-        if free and clear and groups.try_alias(target, source):
+        is_last_use = groups.last[root] == index and root != target and root not in barred
+        spares_other_inputs = all(_is_identical_or_disjoint(groups, source, n) for n in step.inputs)
+        spares_other_inputs &= all(
+            groups.find_root(step.inputs[position])[0] != root for position in preserved
+        )
+        if is_last_use and spares_other_inputs and groups.try_alias(target, source):
             return
 
 
@@ -358,19 +362,19 @@ def _alias_slice(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
 
 def _alias_concat_inputs(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
     """Compute every input at its place in the concatenation, if that is possible for all."""
-    moves: dict[int, int] = {}
+    input_offsets: dict[int, int] = {}
     for region in layer.regions:
         source = step.inputs[region.source]
         offset = region.target_offset * layer.itemsize
         fits = groups.is_planned(source) and _copies_all(
             region, groups.size(source), layer.itemsize
         )
-        if layer.fill is not None or not fits or source in moves or source in groups.parent:
+        if layer.fill is not None or not fits or source in input_offsets or source in groups.parent:
             return False
         if groups.first[source] < 0 or offset % groups.align[source] or source in groups.overrun:
             return False
-        moves[source] = offset
-    for source, offset in moves.items():
+        input_offsets[source] = offset
+    for source, offset in input_offsets.items():
         groups.merge_buffers(source, step.outputs[0], offset)
     return True
 

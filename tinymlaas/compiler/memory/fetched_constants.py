@@ -14,6 +14,7 @@ _WORD = 8  # the widest element; for less a call costs more than it saves
 
 def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
     """Return an AVR kernel that first copies its constants from flash to scratch RAM."""
+    # Maps the left side of a C assignment to the constant whose copy it will point to.
     copies = {
         f"const {c.ctype} *const {c.name}": c
         for c in code.constants

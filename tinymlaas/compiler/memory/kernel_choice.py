@@ -44,9 +44,11 @@ _ALIGNMENT_SLACK = 64  # bytes that a layout may lose between buffers
 _BESIDE_ARENA = 1024  # bytes of a board's RAM that are left for stack and data
 _FREE_SHARES = (4, 8, 16)  # long tiles take a quarter of the free RAM, or less if that does not fit
 _MAX_LONG_TILE_GROWTH = 64 << 10
-# For a tile of 20 pixels of int16, the arena grows only if that makes it over three times as long.
+# A tile is the pixels that a kernel computes at a time. One of 20 pixels of int16 is fairly long
+# already, so the arena grows only if that makes it over three times as long.
 _FAIR_TILE_BYTES_PER_TAP = 40
 _WORTH_GROWTH = 3
+# A kernel of these families replaces the chosen one, whatever its scratch.
 _OVERRIDING = (
     KernelFamily.SMALL_CORE,
     KernelFamily.ESP_NN,
@@ -88,12 +90,12 @@ class KernelChooser:
         small_factor = small_layer_factor(
             [step.layer for step in steps], self.context, self.switches.turns
         )
-        large = [
+        large_steps = [
             i
             for i, s in enumerate(steps)
             if is_worth_fast_kernel(s.layer, self.context, small_factor)
         ]
-        if not large:
+        if not large_steps:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
@@ -122,19 +124,22 @@ class KernelChooser:
             for growth in _GROWTH_STEPS
             if size + growth > limit < hard_limit
         ]
-        fast = {i: first_fitting(i, (limit, *larger_limits)) for i in large}
+        fast = {i: first_fitting(i, (limit, *larger_limits)) for i in large_steps}
         needed = (live[i] + code.scratch_bytes + _ALIGNMENT_SLACK for i, code in fast.items())
         if (peak := max(needed)) > limit + _ALIGNMENT_SLACK:
             limit = min(peak, hard_limit)
         if self._fits_arena(tried := _replace(codes, fast.items()), limit):
             return tried
-        fast = {i: first_fitting(i, (size, limit)) for i in large}  # free bytes may lie apart
+        fast = {i: first_fitting(i, (size, limit)) for i in large_steps}  # free bytes may lie apart
         if self._fits_arena(tried := _replace(codes, fast.items()), limit):
             return tried
-        # A result that lies on its operand may make that outlive a better place.
-        apart = [(i, replace(k, in_place=k.in_place & codes[i].in_place)) for i, k in fast.items()]
-        codes = self._add_fast_kernels_that_fit(codes, apart, limit)
-        for i, refused in apart:
+        # Working in place joins two buffers, which can make the layout worse. So a fast kernel now
+        # does that only if the kernel that it replaces did.
+        without_new_in_place = [
+            (i, replace(k, in_place=k.in_place & codes[i].in_place)) for i, k in fast.items()
+        ]
+        codes = self._add_fast_kernels_that_fit(codes, without_new_in_place, limit)
+        for i, refused in without_new_in_place:
             if codes[i] is not refused and refused.tier is Tier.FAST:
                 codes = self._add_with_less_scratch(codes, i, refused, limit)
         return codes
@@ -158,14 +163,14 @@ class KernelChooser:
 
     def _lengthen_tiles(self, codes: list[KernelCode]) -> list[KernelCode]:
         """Return `codes` with longer tiles where each tile reads its weights from serial flash."""
-        heavy = {
+        uncached_layers = {
             i: step.layer
             for i, (step, code) in enumerate(zip(self.program.steps, codes, strict=True))
             if isinstance(step.layer, _Tiled)
             and self.switches.outgrows_flash_cache(code.constant_bytes)
             and code.tier is not Tier.WINOGRAD
         }
-        if not heavy:
+        if not uncached_layers:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
@@ -174,19 +179,23 @@ class KernelChooser:
         def lengthen(i: int, old: KernelCode, limit: int) -> KernelCode:
             room = limit - live[i] - _ALIGNMENT_SLACK
             budget = ScratchBudget(free_bytes=room, max_bytes=room, long_tiles=True)
-            new = fast_kernel(heavy[i], old.function, self.context.with_budget(budget))
-            fair = old.scratch_bytes >= _FAIR_TILE_BYTES_PER_TAP * heavy[i].weights[0].size
-            enough = old.scratch_bytes * (_WORTH_GROWTH if fair and limit > size else 1)
-            if new is None or (old.tier is Tier.FAST and new.scratch_bytes <= enough):
+            new = fast_kernel(uncached_layers[i], old.function, self.context.with_budget(budget))
+            is_fairly_long = (
+                old.scratch_bytes >= _FAIR_TILE_BYTES_PER_TAP * uncached_layers[i].weights[0].size
+            )
+            scratch_to_beat = old.scratch_bytes * (
+                _WORTH_GROWTH if is_fairly_long and limit > size else 1
+            )
+            if new is None or (old.tier is Tier.FAST and new.scratch_bytes <= scratch_to_beat):
                 return old
             return replace(new, in_place=new.in_place and old.in_place)
 
-        within = [(i, lengthen(i, codes[i], size)) for i in heavy]
+        without_growth = [(i, lengthen(i, codes[i], size)) for i in uncached_layers]
         for share in _FREE_SHARES:
-            longer = [(i, lengthen(i, code, size + free // share)) for i, code in within]
+            longer = [(i, lengthen(i, code, size + free // share)) for i, code in without_growth]
             if self._fits_arena(tried := _replace(codes, longer), size + free // _FREE_SHARES[0]):
                 return tried
-        return self._add_fast_kernels_that_fit(codes, within, size)
+        return self._add_fast_kernels_that_fit(codes, without_growth, size)
 
     def _count_free_ram_bytes(self, size: int) -> int:
         """Return the bytes beside an arena of `size`, as far as long tiles could take a share."""

@@ -27,15 +27,16 @@ from tinymlaas.compiler.layers import (
 )
 from tinymlaas.compiler.memory.kernel_choice import im2col_buffer_bytes
 
-_LITTLE = 256  # bytes of scratch; a slower kernel is not worth what it saves of these
-# Cycles, in those of the fast kernel.
+_LITTLE = 256  # a kernel with no more bytes of scratch is not worth replacing by a slower one
+# The cycles of each kind of kernel, as a multiple of the fast scalar kernel's. A cramped kernel is
+# a fast one with the least scratch that it can work in.
 _VECTORS = 0.3
 _WINOGRAD = 0.7
 _CRAMPED = 1.08
 _SPECIALISED = 1.35
 _GENERIC = 3.0
-_SMALLER_TILE = 1.25
-# of the ESP32-S3 and P4
+_SMALLER_TILE = 1.25  # a further factor for each specialised variant with less scratch
+# The same multiples for the vector units of the ESP32-S3 and P4.
 _VECTOR_UNIT = 0.2
 _CRAMPED_VECTOR_UNIT = 0.5
 # The vector kernels of other layers would add stack and flash to a module that is to be small.
@@ -79,8 +80,10 @@ class KernelTiers:
         options: list[KernelTier] = []
         if KernelFamily.SPECIALISED.is_wanted(context.switches):
             options += self._fast_tiers(layer, function) if large else ()
-            many = not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
-            if not (strip and many and any(tier.fast for tier in options)):
+            has_many_pixels = (
+                not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
+            )
+            if not (strip and has_many_pixels and any(tier.fast for tier in options)):
                 options += self._specialised_tiers(layer, function)
         if strip and not any(tier.slowness >= 1 for tier in options):
             code = generic_kernel(layer, function, context)

@@ -114,7 +114,7 @@ class _SimulatedArena:
         """Simulate a kernel, and check that its outputs and scratch overwrite nothing that it
         reads.
         """
-        first = step.outputs[:1]
+        main_output = step.outputs[:1]
         other_writes = step.outputs[1:]
         for number in filter(self._is_non_constant, (*step.inputs, *step.outputs)):
             unit = max(code.alignment, self._program.values[number].dtype.itemsize)
@@ -131,22 +131,24 @@ class _SimulatedArena:
         self.record_writes(other_writes, step.origin)
         self.check_reads(operands, step.origin)
         if isinstance(step.layer, StripsLayer):
-            start, _ = self._byte_range(first[0])
+            start, _ = self._byte_range(main_output[0])
             self._spans[_ROOM] = (start, start + step.layer.room)
-            first = (_ROOM, *first)
-        self.record_writes(first, step.origin)
-        spared = [
+            main_output = (_ROOM, *main_output)
+        self.record_writes(main_output, step.origin)
+        intact_inputs = [
             number
             for position, number in enumerate(operands)
             if not (
                 code.in_place and position not in code.preserved and self._overwrites(step, number)
             )
         ]
-        if step.outputs[0] in spared:  # a state, which the write above has just made complete
+        if (
+            step.outputs[0] in intact_inputs
+        ):  # a state, which the write above has just made complete
             raise internal_error(
                 f"{step.origin} overwrites {self._label(step.outputs[0])} while it reads it"
             )
-        self.check_reads((*other_writes, *spared), step.origin)
+        self.check_reads((*other_writes, *intact_inputs), step.origin)
 
     def _overwrites(self, step: Step, operand: int) -> bool:
         """Return whether `step` writes its result exactly in place over the input `operand`."""

@@ -50,7 +50,8 @@ class _PackParams:
 
     A part has a multiple of `block` channels. That of a convolution has at least `filters`, since
     the windows are gathered again for each part. `reader` and `loop` are bytes of code: once in a
-    module, and for each layer in parts.
+    module, and for each layer in parts. Unpacked arrays are aligned to `alignment` bytes, and
+    `stack` bytes of the board's RAM are kept free of the arena.
     """
 
     widest: int
@@ -62,6 +63,7 @@ class _PackParams:
     loop: int
 
 
+# For cores with 16-bit pointers, and for all others.
 _SMALL = _PackParams(6, 2, 1, 4, 256, 950, 300)
 _LARGE = _PackParams(8, 16, 4, 8, 1024, 400, 130)
 

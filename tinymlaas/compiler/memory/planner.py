@@ -19,10 +19,11 @@ from dataclasses import dataclass
 from itertools import groupby
 from random import Random
 
-_SHUFFLES = 200
+_SHUFFLES = 200  # the most random orders that are tried
 _MAX_COMPARISONS = 1_000_000  # of two buffers; this limits the time for large models
 Part = tuple[int, int, int]  # bytes, and the first and last step at which they are needed
-_Neighbour = tuple[int, int, int]  # a buffer, and from where to where it is in the way
+# Another buffer's number, and the range of bytes that is in the way, counted from its offset.
+_Neighbour = tuple[int, int, int]
 
 
 @dataclass(frozen=True)
@@ -127,7 +128,8 @@ def _concurrently_live_buffers(buffers: Sequence[Buffer]) -> list[list[_Neighbou
 
     The end of a buffer may reach into a neighbour by as much as it does not need then.
     """
-    needs: list[dict[int, int]] = [{} for _ in buffers]  # its bytes while the other is needed
+    # `needs[a][b]` is the most bytes that buffer a needs while buffer b is live.
+    needs: list[dict[int, int]] = [{} for _ in buffers]
     # Each live range is (last step, bytes, buffer).
     live: list[tuple[int, int, int]] = []
     for first, last, size, number in _live_ranges(buffers):

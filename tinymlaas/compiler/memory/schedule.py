@@ -7,6 +7,8 @@ over all runs r that end with the last of them:
 
     cycles[n] = min(cycles[r.start] + cycles of r), among the runs that fit the RAM
     peak[n] = min(max(peak[r.start], least bytes of r))
+
+A *tier* is one of a step's possible kernels, with its relative cycles (`slowness`).
 """
 
 from __future__ import annotations
@@ -111,10 +113,11 @@ class MemoryScheduler:
         self._context = KernelContext(target, switches)
         self._kernel_tiers = KernelTiers(self._context)
         steps = program.steps
-        apart = replace(switches, off=switches.off | {"in-place"})
-        self._carried = carried_bytes(program, codes, apart)
+        without_in_place = replace(switches, off=switches.off | {"in-place"})
+        self._carried = carried_bytes(program, codes, without_in_place)
         live = zip(
-            *(live_bytes(program, codes, variant) for variant in (switches, apart)), strict=True
+            *(live_bytes(program, codes, variant) for variant in (switches, without_in_place)),
+            strict=True,
         )
         self._whole = [
             self._unfused_unit(index, in_place, separate)
@@ -180,6 +183,7 @@ class MemoryScheduler:
         Returns the arena size and the program; if none fits, the smallest.
         """
         attempts = []
+        # Try the fastest kernels with enlarged tiles, then as they are, then those of least RAM.
         for limits, widen in (
             ([budget] * len(runs), True),
             ([budget] * len(runs), False),
@@ -282,8 +286,8 @@ class MemoryScheduler:
             step = steps[start]
             if self._windows[start] is None:
                 return
-            inner = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
-            if start < end and (not inner or is_channel_sum(self._program, step)):
+            stays_in_chain = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
+            if start < end and (not stays_in_chain or is_channel_sum(self._program, step)):
                 return
             inputs = inputs - {*step.outputs} | {*step.inputs}
             if len(inputs) == 1 and not is_channel_sum(self._program, step):
@@ -301,9 +305,13 @@ class MemoryScheduler:
         windows: dict[int, Sequence[Window]] = {
             index: self._windows[index] or () for index in range(start, end + 1)
         }
-        results = {self._root(number) for number in program.outputs}
-        barred = root in program.inputs and program.steps[end].outputs[0] in results
-        in_place = self._needed[root] <= end and (self._switches.overlap or not barred)
+        output_roots = {self._root(number) for number in program.outputs}
+        would_overwrite_input = (
+            root in program.inputs and program.steps[end].outputs[0] in output_roots
+        )
+        in_place = self._needed[root] <= end and (
+            self._switches.overlap or not would_overwrite_input
+        )
         other_live_bytes = self._carried[start] - (program.values[source].nbytes if in_place else 0)
         for rows in [*sizes]:
             table = plan_strip_schedule(program, windows, source, rows)
@@ -312,13 +320,17 @@ class MemoryScheduler:
                 sizes.remove(rows)
                 continue
             tensor_bytes = other_live_bytes + table.output_buffer_bytes(in_place=in_place)
-            least = tensor_bytes + row_buffer_bytes
-            if least > max_bytes:
+            min_bytes = tensor_bytes + row_buffer_bytes
+            if min_bytes > max_bytes:
                 continue
             calls = []
-            moving = _COPY_CYCLES_PER_BYTE * program.values[source].nbytes * (1 + (table.lead > 0))
+            # The input is copied once into strips, and once more if it must first move aside for
+            # the output. The rows that a buffer keeps slide up before each strip.
+            copy_cycles = (
+                _COPY_CYCLES_PER_BYTE * program.values[source].nbytes * (1 + (table.lead > 0))
+            )
             for stage in table.stages:
-                moving += (
+                copy_cycles += (
                     _COPY_CYCLES_PER_BYTE
                     * table.count_strips(stage)
                     * max(0, stage.held - rows)
@@ -327,7 +339,7 @@ class MemoryScheduler:
                 if stage.index is None:
                     continue
                 if table.total and stage.index == end:
-                    moving += self._whole[end].calls[0].cycles
+                    copy_cycles += self._whole[end].calls[0].cycles
                     continue
                 layer, tiers, cycles = self._strip_kernels(stage.index, rows)
                 calls.append(
@@ -339,12 +351,12 @@ class MemoryScheduler:
                         tensor_bytes + stage.scratch,
                     )
                 )
-            least = max(
-                least,
+            min_bytes = max(
+                min_bytes,
                 *(min(map(call.bytes_needed, call.tiers), default=max_bytes + 1) for call in calls),
             )
-            if least <= max_bytes:
-                yield _ScheduledUnit(start, calls, least, moving, table, in_place)
+            if min_bytes <= max_bytes:
+                yield _ScheduledUnit(start, calls, min_bytes, copy_cycles, table, in_place)
 
     def _strip_kernels(self, index: int, rows: int) -> tuple[Layer, list[KernelTier], float]:
         """Return the layer for a strip of a step, its kernels, and the cycles of one call."""

@@ -38,13 +38,15 @@ def plan_arena_and_fast_ram(
     if switches.least_ram or switches.ram is not None:
         return best
     for max_result_bytes in (room // 2, room):
-        apart = [
+        separate_codes = [
             replace(code, in_place=False)
             if program.values[step.outputs[0]].nbytes <= max_result_bytes
             else code
             for step, code in zip(program.steps, codes, strict=True)
         ]
-        layout, traffic = _split_layout(collect_buffers(program, apart, switches), codes, room)
+        layout, traffic = _split_layout(
+            collect_buffers(program, separate_codes, switches), codes, room
+        )
         if traffic < least_traffic and layout.arena_bytes <= single.size:
             best = layout
             least_traffic = traffic
@@ -59,14 +61,16 @@ def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tu
     pinned = {
         needed.values[n][0] for n in (*program.inputs, *program.outputs) if n in needed.values
     }
-    free = [n for n, buffer in enumerate(buffers) if n not in pinned and 0 < buffer.size <= room]
+    candidates = [
+        n for n, buffer in enumerate(buffers) if n not in pinned and 0 < buffer.size <= room
+    ]
     # Two greedy orders: by traffic for each byte and step that a buffer occupies, and by traffic.
     orders: tuple[Callable[[int], float], ...] = (
         lambda n: -traffic[n] / (buffers[n].size * (buffers[n].last - buffers[n].first + 1)),
         lambda n: -traffic[n],
     )
     fast = max(
-        (_fill_fast_ram(buffers, sorted(free, key=order), room) for order in orders),
+        (_fill_fast_ram(buffers, sorted(candidates, key=order), room) for order in orders),
         key=lambda offsets: sum(traffic[n] for n in offsets),
     )
     slow = [n for n in range(len(buffers)) if n not in fast]

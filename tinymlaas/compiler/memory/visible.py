@@ -1,7 +1,7 @@
 """Finds the model's tensors, or parts of them, that are still in the arena after an inference.
 
-Verification compares them with the reference's. Unlike taps, they need no second build, so it is
-the delivered code that is checked.
+Verification compares them with the reference's. Unlike taps (debug copies of tensors), they need no
+second build, so it is the delivered code that is checked.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ def find_visible_tensors(
         span = offset + start * value.dtype.itemsize, (end - start) * value.dtype.itemsize
         if start < end and span not in used_spans:  # a reshape has the same bytes as its input
             used_spans.add(span)
-            place = TensorDebugCopy(index, number, offset, value.source)
-            (tap,) = describe_debug_copies((place,), program)
+            location = TensorDebugCopy(index, number, offset, value.source)
+            (tap,) = describe_debug_copies((location,), program)
             visible_tensors.append(VisibleTensor(**dict(tap), start=start, end=end))
     return tuple(visible_tensors[-MAX_VISIBLE_TENSORS:])
 

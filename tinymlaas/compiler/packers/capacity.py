@@ -14,7 +14,7 @@ def fill_capacity(words: Array, capacity: int | None, subject: str, smaller: str
     `subject` and `smaller` are for the error message: the data's name, and advice on shrinking it.
 
     Raises:
-        DoesNotFit: they are too many.
+        CannotPack: they are too many.
     """
     if capacity is None:
         return words

@@ -28,7 +28,7 @@ def pack_scalars(owner: object, *, paths: Sequence[str], dtype: str) -> dict[str
 
 @packer("fill-byte/1")
 def pack_fill_byte(value: Value) -> dict[str, Array]:
-    """Pack the byte that fills a state tensor initially; raise DoesNotFit if its bytes differ."""
+    """Pack the byte that fills a state tensor initially; raise CannotPack if its bytes differ."""
     content = np.frombuffer(np.asarray(value.initial).tobytes(), np.uint8)
     if (content != content[0]).any():
         raise CannotPack("the module can only fill it with one byte at the start")

@@ -20,7 +20,7 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
     With `int8`, the weights are stored as int8 with one scale for each channel.
 
     Raises:
-        DoesNotFit: `int8` is set, but the weights are not multiples of such a scale.
+        CannotPack: `int8` is set, but the weights are not multiples of such a scale.
     """
     rows = layer.weights.reshape(len(layer.weights), -1)
     scales = layer.scales

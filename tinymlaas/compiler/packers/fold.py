@@ -64,8 +64,8 @@ class FoldedLayer:
     @property
     def is_monotonic(self) -> NDArray[np.bool_]:
         """For each channel, whether no accumulator wraps, not even when it is shifted left."""
-        reach = np.abs(self.bias.astype(np.int64)) + self.spread
-        return reach < (1 << 31) >> (-self.right.astype(np.int64)).clip(0)
+        max_abs_sum = np.abs(self.bias.astype(np.int64)) + self.spread
+        return max_abs_sum < (1 << 31) >> (-self.right.astype(np.int64)).clip(0)
 
     @property
     def uniform(self) -> bool:
@@ -118,19 +118,21 @@ def fold_bias(weights: NDArray[np.int8], bias: Int32, quant: Requantisation) -> 
     """Fold the input zero point into the bias of an int8 layer with `weights` [channel, tap]."""
     exact = bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64)
     folded = exact.astype(np.int32).astype(np.int64)  # wraps, as on the device
-    constant = ~weights.any(axis=1) | (quant.multipliers == 0)
-    value = requantise(folded, quant)
+    is_constant = ~weights.any(axis=1) | (quant.multipliers == 0)
+    constant_result = requantise(folded, quant)
     # A channel that does not depend on its input gets numbers with which the layer can be narrow.
-    live = weights.astype(np.int8)
-    live[constant] = 0
+    live_weights = weights.astype(np.int8)
+    live_weights[is_constant] = 0
     # The multiplier and the shift below each halve the bias, hence the factor of four.
-    folded = np.where(constant, (value - quant.output_zero_point) * 4, folded)
-    multipliers = np.where(constant, _HALF, quant.multipliers)
-    shifts = np.where(constant, -1, quant.shifts)
-    reach = np.abs(folded) + 128 * np.abs(live, dtype=np.int16).sum(axis=1, dtype=np.int64)
-    narrow = bool(np.all(reach < _HALF) and np.all(shifts < 0) and np.all(shifts > -32))
+    folded = np.where(is_constant, (constant_result - quant.output_zero_point) * 4, folded)
+    multipliers = np.where(is_constant, _HALF, quant.multipliers)
+    shifts = np.where(is_constant, -1, quant.shifts)
+    max_abs_sum = np.abs(folded) + 128 * np.abs(live_weights, dtype=np.int16).sum(
+        axis=1, dtype=np.int64
+    )
+    narrow = bool(np.all(max_abs_sum < _HALF) and np.all(shifts < 0) and np.all(shifts > -32))
     return FoldedLayer(
-        weights=live,
+        weights=live_weights,
         bias=folded.astype(np.int32),
         multipliers=multipliers.astype(np.int32),
         right=(-shifts).astype(np.int32),

@@ -1,4 +1,8 @@
-"""Packs layers with int16 activations, whose sums have 32 bits ("narrow") or 64."""
+"""Packs layers with int16 activations, whose sums have 32 bits ("narrow") or 64 ("wide").
+
+To pack a layer is to arrange its trained values in the order that a kernel reads. A `short` scaling
+has the multipliers and shifts of an int8 layer; any other has multipliers of 15 bits.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +32,8 @@ def rows_of(layer: ConvolutionS16) -> Int8:
 def sums_fit_int32(layer: ConvolutionS16) -> bool:
     """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums."""
     scaling = layer.scaling
-    reach = np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
-    fits = bool(np.all(reach + np.abs(scaling.bias) < 1 << 31))
+    max_abs_products = np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
+    fits = bool(np.all(max_abs_products + np.abs(scaling.bias) < 1 << 31))
     return fits and not scaling.short and bool(np.all(scaling.shifts >= _MIN_SHIFT_BITS))
 
 
@@ -65,10 +69,12 @@ def _lay_out_vectors(layer: ConvolutionS16, *, wide: bool) -> Arrays:
 
     Each block begins with its biases and scales. If `wide`, a bias takes two words.
     """
-    s = layer.scaling
+    scaling = layer.scaling
     rows = rows_of(layer)
-    long = np.column_stack((s.bias, s.bias >> 32, s.multipliers, s.shifts))
-    numbers = as_words(long if wide else _vector_params(s))[:, :, None]
+    wide_params = np.column_stack(
+        (scaling.bias, scaling.bias >> 32, scaling.multipliers, scaling.shifts)
+    )
+    numbers = as_words(wide_params if wide else _vector_params(scaling))[:, :, None]
     vectors = as_words(pad_taps(rows, 8).reshape(len(rows), -1, 8), "i1")
     return {"weights": np.hstack([interleave(4, numbers), interleave(4, vectors)])}
 
@@ -120,8 +126,10 @@ def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) 
     suits_fast_kernel = (scaling.activation_min, scaling.activation_max) == (low, 32767)
     suits_fast_kernel = suits_fast_kernel and (options.get("wide") or sums_fit_int32(layer))
     if not suits_fast_kernel:
-        key, room = next(iter(arrays.items()))
-        arrays[key] = np.frombuffer(layer.weights.tobytes().ljust(room.nbytes, b"\0"), room.dtype)
+        key, first_array = next(iter(arrays.items()))
+        arrays[key] = np.frombuffer(
+            layer.weights.tobytes().ljust(first_array.nbytes, b"\0"), first_array.dtype
+        )
     return arrays | {"general": np.array([not suits_fast_kernel], np.uint8)}
 
 

@@ -44,13 +44,13 @@ class Int8Packer:
         The extra array ``numbers`` holds the zero points, the activation's bounds, and a flag that
         selects the general routine.
         """
-        f = _fold_with_constant_channels(layer)
-        arrays = self.lay_out(f, **parameters) if f.narrow or self.any_scale else None
-        numbers = f.input_zero, f.output_zero, f.low, f.high, arrays is None
+        folded = _fold_with_constant_channels(layer)
+        arrays = self.lay_out(folded, **parameters) if folded.narrow or self.any_scale else None
+        numbers = folded.input_zero, folded.output_zero, folded.low, folded.high, arrays is None
         if arrays is None:
-            room = self.lay_out(blank_layer(*f.weights.shape), **parameters)
-            assert room is not None  # noqa: S101 - every kernel takes a blank layer
-            arrays = _store_general_form(f, room)
+            blank_arrays = self.lay_out(blank_layer(*folded.weights.shape), **parameters)
+            assert blank_arrays is not None  # noqa: S101 - every kernel takes a blank layer
+            arrays = _store_general_form(folded, blank_arrays)
         return {"numbers": np.array(numbers, np.int32), **arrays}
 
 

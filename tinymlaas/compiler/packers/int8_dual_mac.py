@@ -3,6 +3,10 @@
 The packers are for updatable modules, which reserve room for a fixed number of corrections (see
 `weight_pairs`). Other modules choose a layout that suits their weights, and call the same layout
 functions.
+
+The dual MAC adds two products of int16 in one instruction. The numbers 8 and 2 that are passed to
+`fit_scale` say that a kernel's sums are 2^8 or 2^2 times the accumulator. Its result, `scale`
+below, is a pair: the biases, and each channel's multiplier, offset and shift.
 """
 
 from __future__ import annotations
@@ -31,8 +35,10 @@ def order_taps(weights: Int8, run: int) -> Int8:
     last 2 of 6, move to the front of the row.
     """
     runs = weights.reshape(len(weights), -1, run)
-    full_words, left = (part.reshape(len(weights), -1) for part in np.split(runs, [run & ~3], 2))
-    return np.hstack([pad_taps(left, 4), full_words])
+    full_words, leftover_taps = (
+        part.reshape(len(weights), -1) for part in np.split(runs, [run & ~3], 2)
+    )
+    return np.hstack([pad_taps(leftover_taps, 4), full_words])
 
 
 def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
@@ -45,6 +51,7 @@ def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
     stream = interleave(2, words, as_words(numbers)[:, None])
     if wrapped is None:
         return stream
+    # The inputs are int16, interleaved for four pixels: 8 bytes a tap, and 32 for four taps.
     end = 8 * wrapped.shape[1]
     return pairs.append_corrections(stream, 2, wrapped, lambda tap: tap // 4 * 32 + tap % 4 - end)
 

@@ -36,10 +36,10 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
     """
     # Without exact factors, placeholders that are too large select the general kernel.
     sum_numbers = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
-    reach = 128 * (abs(sum_numbers["first"]) + abs(sum_numbers["second"])) + abs(
+    max_abs_sum = 128 * (abs(sum_numbers["first"]) + abs(sum_numbers["second"])) + abs(
         sum_numbers["offset"]
     )
-    general = sum_numbers["shift"] > 30 or reach + (1 << sum_numbers["shift"] - 1) >= _INT32
+    general = sum_numbers["shift"] > 30 or max_abs_sum + (1 << sum_numbers["shift"] - 1) >= _INT32
     factors = (0 if general else sum_numbers[name] for name in WEIGHTED_SUM[3:])
     numbers = layer.activation_min, layer.activation_max, general, *factors
     return {"numbers": np.array(numbers, np.int32)}
@@ -53,6 +53,8 @@ def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
     is doubled. Any other factor of 1/2 or more sets a flag that selects the general kernel.
     """
     *inputs, output = zip(layer.multipliers, layer.shifts, strict=True)
+    # A factor is a multiplier and a shift, and (2^30, 0) is 1/2. An input is first multiplied by
+    # its `unit`.
     unit = 1 << layer.left_shift
     scales = [(m, -1, 2 * unit) if (m, s) == (1 << 30, 0) else (m, s, unit) for m, s in inputs]
     general = any(scale[1] >= 0 for scale in (*scales, output))
@@ -104,23 +106,28 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     It tries factors near the real ones. Each pair of inputs bounds the offset on both sides.
     """
     exact_outputs = evaluate_pair(layer, _INT8[:, None], _INT8)
-    real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
-    slopes = [input_factor * real[2] * 2**layer.left_shift for input_factor in real[:2]]
+    real_scales = [
+        m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)
+    ]
+    slopes = [
+        input_factor * real_scales[2] * 2**layer.left_shift for input_factor in real_scales[:2]
+    ]
     slopes[1] *= -1 if layer.kind == "sub" else 1
-    above = exact_outputs > layer.activation_min
-    below = exact_outputs < layer.activation_max
+    above_min = exact_outputs > layer.activation_min
+    below_max = exact_outputs < layer.activation_max
     centre = layer.output_zero_point - np.dot(slopes, layer.input_zero_points)
+    # The largest shift with which no sum overflows 32 bits.
     shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
-    if shift < 1 or not (above.any() and below.any()):
+    if shift < 1 or not (above_min.any() and below_max.any()):
         return None
     for steps in product(_NEAR, repeat=2):
         first, second = (round(a * 2**shift) + b for a, b in zip(slopes, steps, strict=True))
         # For each pair of inputs, the smallest offset that gives the wanted output. An output that
         # is clamped to the minimum sets no lower bound, and one at the maximum no upper bound.
-        least = (exact_outputs << shift) - (first * _INT8[:, None] + second * _INT8)
-        offset = int(least[above].max())
+        min_offsets = (exact_outputs << shift) - (first * _INT8[:, None] + second * _INT8)
+        offset = int(min_offsets[above_min].max())
         fits = 128 * (abs(first) + abs(second)) + abs(offset) < _INT32
-        if fits and offset < least[below].min() + (1 << shift):
+        if fits and offset < min_offsets[below_max].min() + (1 << shift):
             return {"first": first, "second": second, "offset": offset, "shift": shift}
     return None
 

@@ -42,6 +42,7 @@ LINES = (
 _INT8 = np.arange(-128, 128, dtype=np.int64)
 _FRACTION_BITS = 16
 _MIN_SHIFT = 18  # the ESP32-S3's digits hold no steeper line
+# What the search adds to a rounded factor and to a rounded slope, the smallest changes first.
 _NEAR_FRACTIONS = sorted(range(-1024, 1025, 32), key=abs)
 _NEAR_SLOPES = sorted(range(-4, 5), key=abs)
 
@@ -86,26 +87,29 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
     other_zero = layer.input_zero_points[fixed]
     x = _INT8[:, None] - zero
     b = _INT8 - other_zero
-    real = [m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)]
-    steepest = max(real[-1] * abs(b).max(), real[0] * prelu)
+    real_scales = [
+        m * 2.0 ** (s - 31) for m, s in zip(layer.multipliers, layer.shifts, strict=True)
+    ]
+    steepest = max(real_scales[-1] * abs(b).max(), real_scales[0] * prelu)
+    # The largest shift with which the steepest line, with its offset, stays within 32 bits.
     shift = int(np.log2(2**31 / (256 * steepest + 130)))
     if shift < _MIN_SHIFT:
         return {}
     exact_outputs = evaluate_pair(layer, _INT8[:, None], _INT8)
     fit = _OffsetFit(exact_outputs if fixed else exact_outputs.T, layer.output_zero_point, shift)
     numbers = {"shift": shift, "zero": zero, "other_zero": other_zero}
-    below = x < 0
+    is_below_zero = x < 0
     if prelu:
-        slopes = (round(real[0] * 2**shift) + step for step in _NEAR_SLOPES)
-        lines = ((slope, fit.find_offset(x * slope, ~below)) for slope in slopes)
+        slopes = (round(real_scales[0] * 2**shift) + step for step in _NEAR_SLOPES)
+        lines = ((slope, fit.find_offset(x * slope, ~is_below_zero)) for slope in slopes)
         slope, offset = next((line for line in lines if line[1] is not None), (0, None))
         if offset is None:
             return {}
         numbers |= {"slope": slope, "offset": offset}
-    multiplied = below | (not prelu)
-    negative = below == (b > 0)
+    multiplied = is_below_zero | (not prelu)
+    negative = is_below_zero == (b > 0)
     for step in _NEAR_FRACTIONS:
-        factor = round(real[-1] * 2 ** (shift + _FRACTION_BITS)) + step
+        factor = round(real_scales[-1] * 2 ** (shift + _FRACTION_BITS)) + step
         products = x * ((b * factor + (1 << _FRACTION_BITS - 1)) >> _FRACTION_BITS)
         positive_offset = fit.find_offset(products, multiplied & ~negative)
         negative_offset = fit.find_offset(products, multiplied & negative)
@@ -117,9 +121,10 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
 
 
 class _OffsetFit:
-    """Finds offsets that turn products, shifted right and saturated, into the `wanted` results."""
+    """Finds offsets that turn products, shifted right and saturated, into the exact outputs."""
 
     def __init__(self, exact_outputs: Array, zero_point: int, shift: int) -> None:
+        # Each output is right for the sums from `_least` up to, but not including, `_beyond`.
         infinity = 1 << 40  # a saturated result bounds its sum on one side only
         self._least = np.where(exact_outputs > -128, exact_outputs << shift, -infinity)
         self._beyond = np.where(exact_outputs < 127, exact_outputs + 1 << shift, infinity)

@@ -40,7 +40,7 @@ def pack_dense(layer: ConvolutionF32, *, tile: Tile) -> dict[str, Array]:
     """Pack a float dense layer as int8 weights in blocks of shape `tile`, scales and biases.
 
     Raises:
-        DoesNotFit: a row's weights are not int8 multiples of one scale.
+        CannotPack: a row's weights are not int8 multiples of one scale.
     """
     weights, scales = _pack_matrix(layer.weights.reshape(len(layer.weights), -1), Tile(*tile))
     return {"weights": weights, "scales": scales, "bias": layer.bias}

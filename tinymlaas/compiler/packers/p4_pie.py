@@ -1,9 +1,9 @@
 """Packs int8 layers for the ESP32-P4's vector unit, which sums 16 channels at a time.
 
-The sums are rescaled in scalar code. For a right shift s, TFLite's result is
-(sum × M ± 2^30 + 2^(30 + s)) >> (31 + s), with the sign of the sum. If 4 × sum fits a word, the
-high word of its product with M has all the bits that this needs. The constants say which channels
-take TFLite's own steps instead, so the code is exact for all scales and weights.
+The sums are rescaled in scalar code. For a channel's multiplier M and right shift s, TFLite's
+result is (sum × M ± 2^30 + 2^(30 + s)) >> (31 + s), with the sign of the sum. If 4 × sum fits a
+word, the high word of its product with M has all the bits that this needs. The constants say which
+channels take TFLite's own steps instead, so the code is exact for all scales and weights.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tinymlaas.models.arrays import Array
 
 LANES = VECTOR_BYTES
 _MAX_SHIFT = 22  # with more, the zero point would not fit a word beside the product
-_MAX_SUM = 1 << 29
+_MAX_SUM = 1 << 29  # four times a smaller sum fits a signed word
 _SPARE_BYTES = 2 * VECTOR_BYTES  # loads run two vectors ahead
 
 
@@ -32,15 +32,22 @@ def pack_weighted(layer: Weighted) -> dict[str, Array]:
     weights = rows_of(layer)
     quant = layer.quant
     bias = layer.bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64)
-    reach = np.abs(bias) + 128 * np.abs(weights, dtype=np.int16).sum(axis=1, dtype=np.int64)
+    max_abs_sum = np.abs(bias) + 128 * np.abs(weights, dtype=np.int16).sum(axis=1, dtype=np.int64)
     right = -quant.shifts.astype(np.int64)
-    in_one_product = (right > 0) & (right <= _MAX_SHIFT) & (reach < _MAX_SUM)
+    in_one_product = (right > 0) & (right <= _MAX_SHIFT) & (max_abs_sum < _MAX_SUM)
+    # Any other channel gets TFLite's own shift less `PLAIN_SHIFT`. The negative number tells the
+    # kernel to take TFLite's steps.
     shifts = np.where(in_one_product, right, -right - PLAIN_SHIFT)
-    scales = np.stack(np.broadcast_arrays(bias, quant.multipliers, shifts), axis=1).astype("<i4")
-    groups = np.pad(scales, ((0, -len(weights) % LANES), (0, 0))).reshape(-1, 3 * LANES)
-    output = [quant.output_zero_point, quant.activation_min, quant.activation_max, 0]
-    padding = np.full(VECTOR_BYTES, quant.input_zero_point, np.int8)
-    shared = np.concatenate([np.array(output, "<i4").view(np.int8), padding])
+    params = np.stack(np.broadcast_arrays(bias, quant.multipliers, shifts), axis=1).astype("<i4")
+    param_blocks = np.pad(params, ((0, -len(weights) % LANES), (0, 0))).reshape(-1, 3 * LANES)
+    output_params = [quant.output_zero_point, quant.activation_min, quant.activation_max, 0]
+    input_zero_vector = np.full(VECTOR_BYTES, quant.input_zero_point, np.int8)
+    header = np.concatenate([np.array(output_params, "<i4").view(np.int8), input_zero_vector])
     by_tap = pad_taps(weights.T, LANES)
-    blocks = (by_tap[:, start : start + LANES] for start in range(0, len(weights), LANES))
-    return {"weights": np.pad(interleave(shared, groups.view(np.int8), blocks), (0, _SPARE_BYTES))}
+    weight_blocks = (by_tap[:, start : start + LANES] for start in range(0, len(weights), LANES))
+    # The header comes first, and then each block's parameters before its weights.
+    return {
+        "weights": np.pad(
+            interleave(header, param_blocks.view(np.int8), weight_blocks), (0, _SPARE_BYTES)
+        )
+    }

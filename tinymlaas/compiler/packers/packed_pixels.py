@@ -42,8 +42,8 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
     then its corrections of 16 bits. The upper half of its first shift counts the corrections.
     """
     weights = pad_taps(folded.weights, GROUP).astype(np.int64)
-    reach = np.abs(folded.bias.astype(np.int64)) + 128 * np.abs(weights).sum(axis=1)
-    if weights.shape[1] > MAX_TAPS or reach.max() >= 1 << 29:  # the sums are taken times four
+    max_abs_sum = np.abs(folded.bias.astype(np.int64)) + 128 * np.abs(weights).sum(axis=1)
+    if weights.shape[1] > MAX_TAPS or max_abs_sum.max() >= 1 << 29:  # the sums are taken times four
         return None
     channel, tap, negative = _shrink_largest_weights(weights)
     if corrections is None and len(tap) > _MAX_CORRECTIONS_PER_GROUP * weights.size / GROUP:
@@ -55,12 +55,18 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
     for number, (head, row) in enumerate(zip(heads, rows, strict=True)):
         first = min(4 * number, len(weights) - 4)  # the last block overlaps the one before
         in_block = (channel >= first) & (channel < first + 4)
-        back = tap[in_block] - weights.shape[1]
+        taps_from_end = tap[in_block] - weights.shape[1]
         # A correction holds, from the top: the tap, counted back from the row's end (13 bits); the
         # channel in the block (2 bits); and the weight's sign.
-        own_list = back << 3 | (channel[in_block] - first) << 1 | negative[in_block]
-        head[2] |= len(own_list) << 16
-        parts += head, row, as_words(np.pad(own_list, (0, len(own_list) % 2)), "<u2")
+        block_corrections = (
+            taps_from_end << 3 | (channel[in_block] - first) << 1 | negative[in_block]
+        )
+        head[2] |= len(block_corrections) << 16
+        parts += (
+            head,
+            row,
+            as_words(np.pad(block_corrections, (0, len(block_corrections) % 2)), "<u2"),
+        )
     stream: Words | None = np.concatenate(parts)
     if corrections is not None:
         stream = fill_up(

@@ -31,14 +31,19 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
     """
     weights = rows_of(layer)
     scaling = layer.scaling
-    reach = np.abs(scaling.bias) + (np.abs(weights, dtype=np.int16).sum(1, dtype=np.int64) << 15)
-    folded = scaling.bias + 128 * weights.sum(1, dtype=np.int64)
-    bias, reach, multiplier, shift = (
-        np.pad(per_channel.astype(np.int64), (0, -len(weights) % LANES), "edge").reshape(-1, LANES)
-        for per_channel in (folded, reach, scaling.multipliers, scaling.shifts)
+    max_abs_sum = np.abs(scaling.bias) + (
+        np.abs(weights, dtype=np.int16).sum(1, dtype=np.int64) << 15
     )
-    fits = (reach < MAX_SUM) & (shift >= _MIN_SHIFT) & (shift <= _WHOLE_SHIFT)
+    folded_bias = scaling.bias + 128 * weights.sum(1, dtype=np.int64)
+    bias, max_abs_sum, multiplier, shift = (
+        np.pad(per_channel.astype(np.int64), (0, -len(weights) % LANES), "edge").reshape(-1, LANES)
+        for per_channel in (folded_bias, max_abs_sum, scaling.multipliers, scaling.shifts)
+    )
+    fits = (max_abs_sum < MAX_SUM) & (shift >= _MIN_SHIFT) & (shift <= _WHOLE_SHIFT)
+    # Whether the vector unit rescales each block of eight channels. A `short` scaling follows the
+    # rule of int8 layers, which only the plain C applies.
     in_lanes = fits.all(axis=1, keepdims=True) & (not scaling.short)
+    # With this in the bias, the sum's low digit becomes signed when its top bit is flipped.
     bias = bias + in_lanes * HALF_DIGIT
     fields = (
         *split_digits(multiplier << in_lanes * (_WHOLE_SHIFT - shift), 3),
@@ -47,9 +52,9 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
         shift.astype(np.int8),
         in_lanes.repeat(LANES, axis=1),
     )
-    groups = np.hstack([field.view(np.int8) for field in fields])
+    block_params = np.hstack([field.view(np.int8) for field in fields])
     numbers = [-HALF_DIGIT, -1, scaling.activation_min, scaling.activation_max]
-    shared = np.repeat(np.array(numbers, "<i2"), LANES).view(np.int8)
+    layer_header = np.repeat(np.array(numbers, "<i2"), LANES).view(np.int8)
     rows = pad_taps(weights, column)
     blocks = (rows[start : start + LANES] for start in range(0, len(rows), LANES))
-    return {"weights": np.pad(interleave(shared, groups, blocks), (0, spare))}
+    return {"weights": np.pad(interleave(layer_header, block_params, blocks), (0, spare))}

@@ -5,6 +5,9 @@ point z. Shifts that round down can be merged. So with the accumulator times 2^b
 is the high word of its product with m, plus 2^(b−2) + (2z + 1) × 2^(r+b−2), shifted by r + b − 1.
 A negative accumulator takes 2^(b−1) off that, which does not matter after a ReLU.
 With r ≤ 0 TFLite rounds only once, and the first addend is left out.
+
+Here acc is a channel's accumulator, m its multiplier, r its right shift, and b the argument `bits`.
+A channel's `spread` is the most by which its products can move the accumulator from the bias.
 """
 
 from __future__ import annotations
@@ -68,13 +71,15 @@ def _derive_numbers(
     folded: FoldedLayer, bits: int, signed: bool
 ) -> tuple[Int64, NDArray[np.bool_]]:
     """Compute each channel's rescaling multiplier, offset and shift, and whether they are exact."""
-    reach = np.abs(folded.bias.astype(np.int64)) + folded.spread
+    max_abs_sum = np.abs(folded.bias.astype(np.int64)) + folded.spread
     right = folded.right.astype("i8")
     shift = right + bits - 1
     # The two addends of the formula in the module's docstring.
     offset = (right > 0) * (1 << bits - 2) + ((2 * folded.output_zero + 1) << shift.clip(1) - 1)
-    fits = (reach < 1 << 31 - bits) & (shift > 0) & (shift < 32) & ((right > 0) | (not signed))
-    fits &= (reach + 1 << bits - 1) + np.abs(offset) < 1 << 31
+    fits = (
+        (max_abs_sum < 1 << 31 - bits) & (shift > 0) & (shift < 32) & ((right > 0) | (not signed))
+    )
+    fits &= (max_abs_sum + 1 << bits - 1) + np.abs(offset) < 1 << 31
     return np.stack([folded.multipliers, offset, shift], axis=1), fits
 
 
@@ -103,6 +108,7 @@ def _search_numbers(
     multiplier = int(channel.multipliers) >> exact_shift - shift
 
     def high(products: Int64) -> Int64:
+        """Return the high word of the scaled accumulator times the multiplier, for each bias."""
         return (products + biases << bits) * multiplier >> 32
 
     # For each bias, the smallest offset with which each sum in `first` reaches its level.

@@ -36,9 +36,9 @@ def pack_int8(
     if scales is None:
         return None
     # The plane has the inputs less their zero point, which `fold_bias` has put into the bias.
-    sums = folded.bias + folded.input_zero * folded.weights.sum(axis=1, dtype=np.int32)
-    params = np.stack([sums, *scales], axis=1).astype(np.int32)
-    return _lay_out(folded.weights.reshape(len(sums), runs, -1), params, width, depthwise=depthwise)
+    bias = folded.bias + folded.input_zero * folded.weights.sum(axis=1, dtype=np.int32)
+    params = np.stack([bias, *scales], axis=1).astype(np.int32)
+    return _lay_out(folded.weights.reshape(len(bias), runs, -1), params, width, depthwise=depthwise)
 
 
 def _lay_out(runs: Array, params: Array, width: int, *, depthwise: bool) -> Arrays:
@@ -80,12 +80,14 @@ def simd_requantisation(folded: FoldedLayer) -> tuple[Array, Array] | None:
     The result is None if a scale is extreme, or a sum can exceed 29 bits. A channel with a longer
     shift always gives zero, so it gets the multiplier 0.
     """
-    reach = np.abs(folded.bias.astype(np.int64))
-    reach += 128 * np.abs(folded.weights.astype(np.int64)).sum(axis=1)
-    if not folded.narrow or reach.max() >> _MAX_ACCUMULATOR_BITS:
+    max_abs_sum = np.abs(folded.bias.astype(np.int64))
+    max_abs_sum += 128 * np.abs(folded.weights.astype(np.int64)).sum(axis=1)
+    if not folded.narrow or max_abs_sum.max() >> _MAX_ACCUMULATOR_BITS:
         return None
-    zero = folded.right > _MAX_ACCUMULATOR_BITS
-    return np.where(zero, 0, folded.multipliers), np.where(zero, 1, folded.right)
+    is_always_zero = folded.right > _MAX_ACCUMULATOR_BITS
+    return np.where(is_always_zero, 0, folded.multipliers), np.where(
+        is_always_zero, 1, folded.right
+    )
 
 
 def pack_lanes(rows: Array, width: int, together: int) -> Array:

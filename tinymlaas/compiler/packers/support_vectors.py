@@ -21,7 +21,7 @@ def pack_support_vectors(layer: SvmLayer, *, capacity: int | None) -> dict[str, 
     The array ``middle`` holds the index of the first coefficient.
 
     Raises:
-        DoesNotFit: they take more than `capacity` bytes. None means no limit and no padding.
+        CannotPack: they take more than `capacity` bytes. None means no limit and no padding.
     """
     words = np.concatenate([layer.vectors.ravel(), layer.coefficients.ravel()])
     return {

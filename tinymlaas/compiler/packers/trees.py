@@ -48,6 +48,8 @@ FACTS = (
     ),
 )
 """The names of the numbers in the array ``facts``; ``tree_block.c.j2`` shows what they mean."""
+# The float32 bit patterns of each sign that are NaN. Adding or subtracting this wraps their keys
+# around, so that all NaNs sort below or above all numbers.
 NANS_PER_SIGN = 0x7FFFFF
 WIDE_CHILD_BITS = 16
 # Converting a feature to its key beforehand costs as much as converting it at this many branches.
@@ -123,7 +125,7 @@ def pack_trees(
     it can add votes that are rounded to integers.
 
     Raises:
-        DoesNotFit: the trees are too large, or combine their votes otherwise than `scores` says.
+        CannotPack: the trees are too large, or combine their votes otherwise than `scores` says.
     """
     ensemble = layer.ensemble
     if describe_scores(ensemble) != scores:
@@ -139,13 +141,13 @@ def pack_trees(
             f"a tree has over {(1 << WIDE_CHILD_BITS - 1) - 1:,} branches or votes",
             "train it with a smaller max_depth, or compile it without --updatable",
         )
-    sides = {test.missing_left for tree in trees for test in tree}
-    keys = layer.features * len(sides)
+    nan_sides = {test.missing_left for tree in trees for test in tree}
+    keys = layer.features * len(nan_sides)
     visits = sum(len(tree).bit_length() for tree in trees)
-    keyed = keys <= key_room and keys * _VISITS_PER_KEY <= visits
-    writer = _TreeWriter(coding, layer.features, wide, len(sides) if keyed else 0)
+    converts_in_advance = keys <= key_room and keys * _VISITS_PER_KEY <= visits
+    writer = _TreeWriter(coding, layer.features, wide, len(nan_sides) if converts_in_advance else 0)
     columns = ensemble.tree_columns or [0] * len(trees)
-    words, first = writer.write(trees, columns)
+    words, first_origin = writer.write(trees, columns)
     shift = (len(trees) - 1).bit_length()
     facts = {
         "trees": len(trees),
@@ -153,7 +155,7 @@ def pack_trees(
         "leaf_words": writer.leaf_words,
         "wide": wide,
         "keys": writer.keys,
-        "nan_offset": NANS_PER_SIGN if True in sides else -NANS_PER_SIGN,
+        "nan_offset": NANS_PER_SIGN if True in nan_sides else -NANS_PER_SIGN,
         "factor": coding.rounding.factor if coding.rounding else 0,
         "total": coding.rounding.total * len(trees) if coding.rounding else 0,
         "ordinary_votes": has_ordinary_votes(ensemble),
@@ -161,7 +163,7 @@ def pack_trees(
         "shift": shift,
         "has_base": any(ensemble.base),
         "never_negative": ensemble.never_negative,
-        "first": first,
+        "first": first_origin,
     }
     decision = ensemble.decision
     # Subtracting from -0 negates.
@@ -234,6 +236,7 @@ def _convert_branch(
 def order_keys(values: Iterable[float]) -> list[int]:
     """Map floats to integer keys of the same order, like ``nn_order`` without its final offset."""
     bits = to_bits(values)
+    # Inverting the magnitude of a negative float makes the bits sort as integers.
     keys: list[int] = (bits ^ (bits >> 31 & 0x7FFFFFFF)).tolist()
     return keys
 
@@ -273,20 +276,22 @@ class _TreeWriter:
         words = list[int]()
         origins = list[int]()
         for tree, column in zip(trees, columns, strict=True):
-            places = dict[_Test | VotingLeaf, int](
+            child_numbers = dict[_Test | VotingLeaf, int](
                 {test: position for position, test in enumerate(tree, 1)}
             )
             entries = list[Sequence[float]]()
             for leaf in _list_leaves(tree):
                 entries += reversed(self.coding.entries[leaf])
-                places[leaf] = -len(entries)
+                child_numbers[leaf] = -len(entries)
             votes = np.array(entries[::-1], self.coding.dtype).view(np.uint32).ravel().tolist()
             words += [0] * ((len(words) + len(votes)) % 2) + votes  # branches lie at even words
             origins.append(len(words))
             # The tree's origin. Its first word, the distance to the next tree, is set below.
             words += [0, column, *[0] * self.wide]
             for test in tree:
-                words += self._write_branch(test, places[test.left], places[test.right])
+                words += self._write_branch(
+                    test, child_numbers[test.left], child_numbers[test.right]
+                )
         for origin, following in pairwise(origins):
             words[origin] = following - origin
         return np.array(words, np.int64).astype(np.int32), origins[0]

@@ -62,7 +62,7 @@ def cancel_transposes(program: Program) -> Program:
         for number in step.inputs:
             readers[number].append(step)
     values = dict(program.values)
-    unused = max(values, default=0) + 1
+    next_number = max(values, default=0) + 1
     replaced = dict[Step, list[Step]]()
     for group in _find_groups(program):
         members = set(group)
@@ -70,14 +70,14 @@ def cancel_transposes(program: Program) -> Program:
         needed_results = [
             n for n in results if n in program.outputs or not members.issuperset(readers[n])
         ]
-        rewriter = _GroupRewriter(program, unused)
+        rewriter = _GroupRewriter(program, next_number)
         steps = _keep_needed({step: rewriter.rewrite(step) for step in group}, needed_results)
         if _estimate_moves(
             s for replacement in steps.values() for s in replacement
         ) < _estimate_moves(group):
             replaced |= steps
             values |= rewriter.added
-            unused += len(rewriter.added)
+            next_number += len(rewriter.added)
     rewritten = tuple(new for step in program.steps for new in replaced.get(step, [step]))
     return replace(program, values=values, steps=rewritten) if replaced else program
 
@@ -95,9 +95,9 @@ def _find_groups(program: Program) -> Iterator[list[Step]]:
         for member in (step, *(other_step for other in smaller_groups for other_step in other)):
             group.append(member)
             groups[member.outputs[0]] = group
-    places = {step: place for place, step in enumerate(program.steps)}
+    step_indices = {step: place for place, step in enumerate(program.steps)}
     for group in {id(members): members for members in groups.values()}.values():
-        yield sorted(group, key=places.__getitem__)
+        yield sorted(group, key=step_indices.__getitem__)
 
 
 def _takes_any_order(program: Program, step: Step) -> bool:
@@ -240,12 +240,12 @@ class _GroupRewriter:
             for view, view_strides in zip(views, strides, strict=True)
             if all(view_strides)
         )
-        leader, leading = next(
+        leading_view, leading_strides = next(
             (candidate for candidate in full_operands if candidate[0]), (None, ())
         )
-        if leader is None:
+        if leading_view is None:
             raise _NeedsOwnOrder
-        order = _sort_loops(leading)
+        order = _sort_loops(leading_strides)
         loops = permute_axes(counts, order)
         strides = [permute_axes(view_strides, order) for view_strides in strides]
         packed = [_pack_strides(loops, view_strides) for view_strides in strides]
@@ -265,12 +265,12 @@ class _GroupRewriter:
                 base=view.base if view else number,
                 counts=tuple(count for count, _ in read),
                 strides=tuple(stride for _, stride in read),
-                cause=leader.cause,
+                cause=leading_view.cause,
             )
             inputs.append(self._store_in_order(operand, steps))
-        result = self._add_like(step.outputs[0], self._value(leader.base).shape)
+        result = self._add_like(step.outputs[0], self._value(leading_view.base).shape)
         steps.append(replace(step, layer=layer, inputs=tuple(inputs), outputs=(result,)))
-        return steps, replace(leader, base=result)
+        return steps, replace(leading_view, base=result)
 
     def _reduce(self, step: Step, layer: _Reduction) -> tuple[list[Step], _View]:
         """Compute a reduction whose results keep the order in which its input is stored."""

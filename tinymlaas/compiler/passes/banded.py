@@ -1,4 +1,8 @@
-"""Finds the bands of the constant matrix in a dense layer, convolution or matrix product."""
+"""Finds the bands of the constant matrix in a dense layer, convolution or matrix product.
+
+An output channel's band is its weights from the first to the last that is not zero. If the bands
+are narrow, as in a filter bank, only they need to be stored and multiplied.
+"""
 
 from __future__ import annotations
 
@@ -82,46 +86,50 @@ def _merge_loops(vectors: Vectors) -> Vectors:
 
 def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | None:
     """Return the banded step of a product of which either operand is one constant matrix."""
-    constant = [
+    constant_positions = [
         position for position, n in enumerate(step.inputs) if program.values[n].data is not None
     ]
-    if len(constant) != 1 or layer.dtype not in (DType.INT8, DType.FLOAT32):
+    if len(constant_positions) != 1 or layer.dtype not in (DType.INT8, DType.FLOAT32):
         return None
-    side = constant[0]
-    other = 1 - side
+    constant_side = constant_positions[0]
+    variable_side = 1 - constant_side
     sizes = (layer.rows, layer.columns)
-    data = np.asarray(program.values[step.inputs[side]].data)
-    if data.size != sizes[side] * layer.depth:
+    data = np.asarray(program.values[step.inputs[constant_side]].data)
+    if data.size != sizes[constant_side] * layer.depth:
         return None
     matrix = (
-        data.reshape(layer.depth, -1).T if layer.turned[side] else data.reshape(sizes[side], -1)
+        data.reshape(layer.depth, -1).T
+        if layer.turned[constant_side]
+        else data.reshape(sizes[constant_side], -1)
     )
     if layer.dtype is DType.INT8:
-        matrix = matrix.view(np.int8).astype(np.int16) - layer.zero_points[side]
+        matrix = matrix.view(np.int8).astype(np.int16) - layer.zero_points[constant_side]
         matrix = matrix.astype(np.int8) if np.abs(matrix).max() <= 127 else matrix
     if not (bands := _find_bands(matrix)):
         return None
-    vector_stride, tap_stride = layer.steps(other)
+    vector_stride, tap_stride = layer.steps(variable_side)
     result_strides = (layer.columns, 1)
     *outer_targets, _, _ = strides.contiguous((*layer.outer, *sizes))
-    outer_sources = (stride * sizes[other] * layer.depth for stride in layer.strides[other])
+    outer_sources = (
+        stride * sizes[variable_side] * layer.depth for stride in layer.strides[variable_side]
+    )
     vectors = Vectors(
-        counts=(*layer.outer, sizes[other]),
+        counts=(*layer.outer, sizes[variable_side]),
         source_strides=(*outer_sources, vector_stride),
-        target_strides=(*outer_targets, result_strides[other]),
+        target_strides=(*outer_targets, result_strides[variable_side]),
         depth=layer.depth,
         tap_stride=tap_stride,
-        channel_stride=result_strides[side],
+        channel_stride=result_strides[constant_side],
     )
-    step = replace(step, inputs=(step.inputs[other],))
+    step = replace(step, inputs=(step.inputs[variable_side],))
     if isinstance(layer, MatMulF32Layer):
         pairwise = layer.pairwise and int(bands.counts.max()) > SHORT_SUM
         return replace(step, layer=BandedF32Layer(_merge_loops(vectors), bands, pairwise=pairwise))
     quant = Requantisation(
-        input_zero_point=layer.zero_points[other],
+        input_zero_point=layer.zero_points[variable_side],
         output_zero_point=layer.zero_points[2],
         multipliers=np.array([layer.factor[0]], np.int32),
         shifts=np.array([layer.factor[1]], np.int32),
     )
-    bias = np.zeros(sizes[side], np.int32)
+    bias = np.zeros(sizes[constant_side], np.int32)
     return replace(step, layer=BandedLayer(_merge_loops(vectors), bands, bias, quant))

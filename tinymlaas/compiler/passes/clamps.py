@@ -35,24 +35,24 @@ def _rewrite_step_pairs(program: Program, rule: _Rule) -> Program:
     """
     steps = list(program.steps)
     values = dict(program.values)
-    private = program.read_once()
+    single_reader_values = program.read_once()
     # Maps each value with one reader to its producing step and the values that hold its content.
     origins: dict[int, tuple[int, tuple[int, ...]]] = {}
     for index, step in enumerate(program.steps):
-        first = index
+        producer = index
         between = tuple[int, ...]()
         if len(step.inputs) == 1 and step.inputs[0] in origins:
-            first, between = origins[step.inputs[0]]
-            if pair := rule(steps[first].layer, step.layer):
-                steps[first] = replace(steps[first], layer=pair[0])
+            producer, between = origins[step.inputs[0]]
+            if pair := rule(steps[producer].layer, step.layer):
+                steps[producer] = replace(steps[producer], layer=pair[0])
                 steps[index] = replace(step, layer=pair[1])
                 # These no longer equal the model's tensors, so they must not be compared with them.
                 values |= {number: replace(values[number], source=None) for number in between}
         if not isinstance(steps[index].layer, ReshapeLayer):
-            first = index
+            producer = index
             between = ()
-        if len(step.outputs) == 1 and step.outputs[0] in private:
-            origins[step.outputs[0]] = first, (*between, step.outputs[0])
+        if len(step.outputs) == 1 and step.outputs[0] in single_reader_values:
+            origins[step.outputs[0]] = producer, (*between, step.outputs[0])
     return replace(program, steps=tuple(steps), values=values)
 
 

@@ -50,8 +50,8 @@ def foldable_channel_mask(layer: ConvLayer | DenseLayer, source: Channels) -> Ma
 
 def fold_channels_into_bias(layer: ConvLayer | DenseLayer, source: Channels, which: Mask) -> Array:
     """Return the bias plus what the constant input channels `which` add to each accumulator."""
-    steps = (source.value - layer.quant.input_zero_point)[which]
-    products = layer.weights[..., which] * steps
+    centred_values = (source.value - layer.quant.input_zero_point)[which]
+    products = layer.weights[..., which] * centred_values
     sums = products.sum(axis=tuple(range(1, products.ndim)))
     return np.asarray(layer.bias + sums).astype(np.int32)  # wraps, as on the device
 
@@ -99,12 +99,14 @@ def _propagate(layer: Layer, depth: int, source: Channels, *other_sources: Chann
             is_constant = np.asarray(~((layer.weights != 0) & ~fold).reshape(depth, -1).any(axis=1))
             value = requantise(fold_channels_into_bias(layer, source, fold), layer.quant)
         case DepthwiseLayer():
-            times = depth // len(is_constant)
-            steps = np.repeat(value, times) - layer.quant.input_zero_point
+            depth_multiplier = depth // len(is_constant)
+            centred_values = np.repeat(value, depth_multiplier) - layer.quant.input_zero_point
             border_outputs = requantise(
-                layer.bias + _border_weight_sums(layer) * steps, layer.quant
+                layer.bias + _border_weight_sums(layer) * centred_values, layer.quant
             )
-            is_constant = np.repeat(is_constant, times) | ~layer.weights.any(axis=(0, 1, 2))
+            is_constant = np.repeat(is_constant, depth_multiplier) | ~layer.weights.any(
+                axis=(0, 1, 2)
+            )
             is_constant = is_constant & (border_outputs == border_outputs[0]).all(axis=0)
             value = border_outputs[0]
         case AddLayer():

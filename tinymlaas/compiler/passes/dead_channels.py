@@ -144,8 +144,8 @@ def _prune_tensor_channels(value: Value, keep: Mask) -> Value:
         return value
     data = None if value.data is None else np.ascontiguousarray(value.data[..., keep])
     shape = (*value.shape[:-1], int(keep.sum()))
-    left = tuple(np.flatnonzero(keep).tolist())
-    return replace(value, shape=shape, data=data, channels=left)
+    remaining_channels = tuple(np.flatnonzero(keep).tolist())
+    return replace(value, shape=shape, data=data, channels=remaining_channels)
 
 
 def _prune_layer(

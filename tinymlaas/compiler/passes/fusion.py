@@ -69,10 +69,13 @@ def fuse_activations_keeping_tables(program: Program) -> Program:
     program = _fuse_step_pairs(program, join_tables)
     steps = list(program.steps)
     values = dict(program.values)
-    private = program.read_once()
+    single_reader_values = program.read_once()
     writers = {step.outputs[0]: index for index, step in enumerate(steps)}
     for index, step in enumerate(program.steps):
-        if not isinstance(step.layer, LutLayer) or step.inputs[0] not in private & writers.keys():
+        if (
+            not isinstance(step.layer, LutLayer)
+            or step.inputs[0] not in single_reader_values & writers.keys()
+        ):
             continue
         (between,) = step.inputs
         values[between] = replace(values[between], source=None)
@@ -93,18 +96,18 @@ def _fuse_step_pairs(program: Program, join: Callable[[Layer, Layer], Layer | No
 
     The merged step runs where the second did, since steps in between may compute its other inputs.
     """
-    private = program.read_once()
+    single_reader_values = program.read_once()
     steps = dict(enumerate(program.steps))
     writers: dict[int, int] = {}
     for index, step in enumerate(program.steps):
-        for before in sorted((writers[n] for n in step.inputs if n in writers), reverse=True):
-            if layer := join(steps[before].layer, step.layer):
-                first = steps.pop(before)
+        for producer in sorted((writers[n] for n in step.inputs if n in writers), reverse=True):
+            if layer := join(steps[producer].layer, step.layer):
+                first = steps.pop(producer)
                 other_inputs = (n for n in step.inputs if n not in first.outputs)
                 inputs = (*first.inputs, *other_inputs)
                 steps[index] = replace(first, layer=layer, inputs=inputs, outputs=step.outputs)
                 break
-        writers.update(dict.fromkeys(private.intersection(step.outputs), index))
+        writers.update(dict.fromkeys(single_reader_values.intersection(step.outputs), index))
     return replace(program, steps=tuple(steps.values()))
 
 

@@ -3,6 +3,8 @@
 Formats have no such operator for int8, and our reader decomposes that of floats. The int8 layer
 keeps each of their roundings. Its gain and offset stay layers of their own, whose kernels hold a
 column's numbers in registers and so are faster.
+
+For each row x, the pattern is (x − mean(x)) / √(mean((x − mean(x))²) + ε) × gain + offset.
 """
 
 from __future__ import annotations
@@ -100,12 +102,12 @@ class _Matcher:
         difference = self._find_writer(centred)
         x, mean = self._split_by_rows(difference, "sub")
         variance, factors = self._tabulate(factor)
-        first = self._find_row_sum(mean)
-        second = self._find_row_sum(variance)
-        squared, squares = self._tabulate(second.inputs[0], source_number=centred)
-        if (first.inputs[0], squared) != (x, centred):
+        mean_step = self._find_row_sum(mean)
+        variance_step = self._find_row_sum(variance)
+        squared, squares = self._tabulate(variance_step.inputs[0], source_number=centred)
+        if (mean_step.inputs[0], squared) != (x, centred):
             raise _NoMatch
-        match first.layer, difference.layer, second.layer, product.layer:
+        match mean_step.layer, difference.layer, variance_step.layer, product.layer:
             case (
                 ReduceLayer(dtype=DType.INT8) as averaging,
                 ElementwiseLayer() as centring,
@@ -189,6 +191,7 @@ class _Matcher:
         return self._find_writer(computed), data
 
     def _undo_inverse_root(self, number: int) -> int:
+        """Return the tensor v if tensor `number` is rsqrt(v) or 1 / sqrt(v)."""
         step = self._find_writer(number)
         if _name_kind(step) == "rsqrt":
             return step.inputs[0]
@@ -217,6 +220,7 @@ class _Matcher:
             raise _NoMatch
 
     def _undo(self, number: int, kind: str) -> int:
+        """Return the tensor from which a step of this `kind` computes tensor `number`."""
         step = self._find_writer(number)
         if _name_kind(step) != kind:
             raise _NoMatch
@@ -233,15 +237,15 @@ class _Matcher:
         """Return the whole operand of a step, and that with one number for each row."""
         if _name_kind(step) != kind or not isinstance(layer := step.layer, _Binary):
             raise _NoMatch
-        for full, short in _both_orders((0, 1)) if kind == "mul" else [(0, 1)]:
-            rows = prod(self._values[step.inputs[short]].shape)
+        for full, per_row in _both_orders((0, 1)) if kind == "mul" else [(0, 1)]:
+            rows = prod(self._values[step.inputs[per_row]].shape)
             size = prod(layer.shape) // max(rows, 1)
-            loops = merge(layer.shape, layer.strides[full], layer.strides[short])
-            alike = (self._rows, self._size) in ((0, 0), (rows, size))
-            if size > 1 and alike and loops == merge((rows, size), (size, 1), (1, 0)):
+            loops = merge(layer.shape, layer.strides[full], layer.strides[per_row])
+            has_same_rows = (self._rows, self._size) in ((0, 0), (rows, size))
+            if size > 1 and has_same_rows and loops == merge((rows, size), (size, 1), (1, 0)):
                 self._rows = rows
                 self._size = size
-                return step.inputs[full], step.inputs[short]
+                return step.inputs[full], step.inputs[per_row]
         raise _NoMatch
 
     def _find_row_sum(self, number: int) -> Step:

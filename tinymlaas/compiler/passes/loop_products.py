@@ -1,7 +1,8 @@
 """Moves the products with a loop's input out of the loop, to be computed for all turns at once.
 
 All turns then share each load of those weights, and the loop reads fewer. The results are the same,
-but the products of all turns need RAM.
+but the products of all turns need RAM. A *turn* is one iteration of the loop, and a *row* is the
+part of a sequence that one turn reads.
 """
 
 from __future__ import annotations

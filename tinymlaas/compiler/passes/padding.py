@@ -131,6 +131,7 @@ def _average_as_convolution(layer: PoolLayer, pad: _Pad) -> DepthwiseLayer | Non
     if any(layer.padding) or count > _MAX_AVERAGE_WINDOW_PIXELS:
         return None
     multiplier, shift = quantize_multiplier(1 / (count * _AVERAGE_WEIGHT))
+    # Check every possible sum against the pool's rounding, which takes halves away from zero.
     sums = np.arange(-128 * count, 127 * count + 1)
     averages = np.sign(sums) * ((np.abs(sums) + count // 2) // count)
     if not np.array_equal(requantize(sums * _AVERAGE_WEIGHT, multiplier, shift), averages):

@@ -86,8 +86,8 @@ class _StateUpdate:
     def _is_safe_in_place(self) -> bool:
         """Return whether the state can be updated in place without that being visible.
 
-        Neither content may be a model output or be computed while a stream is primed, both must
-        have one type, and no step may read the state after the copy.
+        Neither content may be a model output, or be computed when setup first fills (primes) a
+        stream's histories. Both must have one type, and no step may read the state after the copy.
         """
         program = self.program
         views = self.old | self.new

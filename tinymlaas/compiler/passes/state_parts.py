@@ -72,7 +72,7 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
         return None
     parts: list[_Part] = []
     owners = np.full(prod(state.shape), -1)  # for each element of the state: its part
-    places = np.zeros_like(owners)  # and its position in that part
+    positions_in_part = np.zeros_like(owners)  # and its position in that part
     # Largest first: a view of unclaimed elements becomes a part, and any other must lie within one.
     for number, positions in sorted(
         views.items(), key=lambda numbered_view: (-len(numbered_view[1]), numbered_view[0])
@@ -84,14 +84,14 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
             initial = np.asarray(state.initial).ravel()[positions]
             value = replace(state, shape=program.values[number].shape, initial=initial)
             owners[positions] = len(parts)
-            places[positions] = list_positions(value)
+            positions_in_part[positions] = list_positions(value)
             parts.append(_Part(value, source, update))
         part = parts[owners[positions[0]]]
-        view = make_selection(part.value, places[positions])
+        view = make_selection(part.value, positions_in_part[positions])
         if view is None or np.ptp(owners[positions]):  # it overlaps another part
             return None
         part.views[number] = view
-    is_same_order = len(parts) == 1 and (np.diff(places[owners == 0]) > 0).all()
+    is_same_order = len(parts) == 1 and (np.diff(positions_in_part[owners == 0]) > 0).all()
     return None if is_same_order or state.nbytes < _MIN_MEAN_PART_BYTES * len(parts) else parts
 
 

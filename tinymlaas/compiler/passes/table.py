@@ -44,7 +44,8 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("special-cases", simplify_convolutions),
     ("dead-channels", drop_dead_channels),
 )
-# These remove int8 tensors, or parts of them. No pass changes an integer result.
+# These remove int8 tensors, or parts of them, so a `stepwise` build, which shows every rounded
+# result, skips them. No pass changes an integer result.
 _HIDING = (
     tabulate_floats,
     tabulate_chains,
@@ -54,7 +55,8 @@ _HIDING = (
     fuse_activations,
     drop_dead_channels,
 )
-# Which steps these leave depends on trained values, so an updatable module has others for them.
+# Which steps these passes leave depends on trained values. An updatable module must have the same
+# steps for any weights, so it runs these replacements.
 _BY_VALUE: dict[object, Callable[[Program], Program]] = {
     scalar_ops_to_lookup_tables: partial(scalar_ops_to_lookup_tables, by_value=False),
     fuse_padding: partial(fuse_padding, by_value=False),
@@ -62,7 +64,8 @@ _BY_VALUE: dict[object, Callable[[Program], Program]] = {
     fuse_activations: fuse_activations_keeping_tables,
     drop_dead_channels: lambda program: program,
 }
-# Released updatable modules have the steps that these would remove.
+# Updatable modules of earlier releases have the steps that these would remove, and a retrained
+# model must give the same steps.
 _NOT_IF_UPDATABLE = (cancel_transposes,)
 
 
@@ -74,11 +77,13 @@ def optimise(program: Program, switches: Switches) -> Program:
         if switches.updatable and apply in _NOT_IF_UPDATABLE:
             continue
         if switches.is_on(option) and not (switches.stepwise and apply in _HIDING):
-            words = apply is drop_dead_channels and switches.for_speed
+            keeps_whole_words = apply is drop_dead_channels and switches.for_speed
             if switches.updatable and apply in _BY_VALUE:
                 program = _BY_VALUE[apply](program)
             else:
-                program = drop_dead_channels(program, words=True) if words else apply(program)
+                program = (
+                    drop_dead_channels(program, words=True) if keeps_whole_words else apply(program)
+                )
     if switches.updatable:
         program = program.rewrite_steps(partial(_optimise_loop_body, switches))
     return program

@@ -53,7 +53,9 @@ def _row_permutation(program: Program, step: Step, depth: int) -> Array | None:
         return None
     if prod(program.values[step.inputs[0]].shape) != move.size:
         return None
-    places = np.asarray(evaluate(replace(move, itemsize=8), [np.arange(move.size, dtype=np.int64)]))
-    rows: Array = places.reshape(-1, depth) - np.arange(0, move.size, depth)[:, None]
+    source_positions = np.asarray(
+        evaluate(replace(move, itemsize=8), [np.arange(move.size, dtype=np.int64)])
+    )
+    rows: Array = source_positions.reshape(-1, depth) - np.arange(0, move.size, depth)[:, None]
     alike = (rows == rows[0]).all() and (np.sort(rows[0]) == np.arange(depth)).all()
     return rows[0] if alike else None

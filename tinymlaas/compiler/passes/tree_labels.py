@@ -50,6 +50,7 @@ def regularise_trees(program: Program) -> Program:
 
 
 def _fuse_base(program: Program, trees: Step) -> Program:
+    """Move a constant that is added to the scores into the trees' layer, as its base values."""
     layer = trees.layer
     adder = _find_only_reader(program, trees.outputs[0])
     assert isinstance(layer, TreesLayer)  # noqa: S101 - for the type checker
@@ -74,16 +75,16 @@ def _add_class_table(program: Program, chooser: Step, layer: MinMaxLayer) -> Pro
     if layer != _choice_among(classes):
         return program
     table = max(program.values) + 1
-    place = table + 1
+    class_index = table + 1
     data = np.arange(classes, dtype=np.int64)
     added = {
         table: Value("classes", (classes,), DType.INT64, data),
-        place: replace(program.values[chooser.outputs[0]], source=None),
+        class_index: replace(program.values[chooser.outputs[0]], source=None),
     }
-    lookup = Step(_lookup_among(classes), (table, place), chooser.outputs, chooser.origin)
+    lookup = Step(_lookup_among(classes), (table, class_index), chooser.outputs, chooser.origin)
     steps = list(program.steps)
     index = steps.index(chooser)
-    steps[index : index + 1] = replace(chooser, outputs=(place,)), lookup
+    steps[index : index + 1] = replace(chooser, outputs=(class_index,)), lookup
     return replace(program, values={**program.values, **added}, steps=tuple(steps))
 
 
@@ -109,10 +110,12 @@ def _replace_power_of_two(program: Program, power: Step) -> Program:
 
 
 def _choice_among(classes: int) -> MinMaxLayer:
+    """Return the ArgMax over one row of so many float scores."""
     return MinMaxLayer(((1, classes),), ((classes, 1),), True, DType.FLOAT32, DType.INT64)
 
 
 def _lookup_among(classes: int) -> GatherLayer:
+    """Return the layer that reads one int64 label from a table of so many."""
     return GatherLayer(1, 1, (classes,), 1, 1, 8, DType.INT64, True)
 
 

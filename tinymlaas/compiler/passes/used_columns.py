@@ -89,9 +89,9 @@ def _find_span(layer: _Convolution, axis: int, used: Array) -> _Span:
     These are rows if `axis` is 0, and columns if it is 1.
     """
     outputs = range(used.min(), used.max() + 1)
-    reach = (layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1
+    dilated_window = (layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1
     start = outputs.start * layer.stride[axis] - layer.padding[axis]
-    stop = start + (len(outputs) - 1) * layer.stride[axis] + reach
+    stop = start + (len(outputs) - 1) * layer.stride[axis] + dilated_window
     inputs = range(max(start, 0), min(stop, layer.input_shape[1 + axis]))
     return _Span(outputs, inputs, inputs.start - start, stop - inputs.stop)
 

@@ -1,4 +1,8 @@
-"""Turns a model's program into a streaming one, fed one hop at a time."""
+"""Turns a model's program into a streaming one, fed one hop at a time.
+
+The model's input is a *window* of a signal, and a *hop* is the new data by which that slides. A
+program is *placed* if another compiler has already fixed the addresses of its tensors.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the time axis of a model's input, and tells the user which layers can stream."""
+"""Finds the time axis of a model's input, and tells the user which layers can stream.
+
+The input is a *window* of a signal, which slides by one *hop* in each call. A layer streams if it
+can compute only the results for the new hop.
+"""
 
 from __future__ import annotations
 
@@ -53,16 +57,16 @@ def analyse_streaming(
     axis = request.axis
     shape = main.shape
     name = ascii(main.name)[:_MAX_NAME_CHARS]
-    about = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
+    subject = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
     if not shape or (axis or 0) >= len(shape):
-        raise UsageError(f"--stream: {about} has no axis {axis or 0} for time; they count from 0")
+        raise UsageError(f"--stream: {subject} has no axis {axis or 0} for time; they count from 0")
     if main.dtype.itemsize > 1 and main.quantization and main.quantization.zero_point:
         raise UsageError(
-            f"--stream: {about} is {DType.INT16} with a zero point other than 0, "
+            f"--stream: {subject} is {DType.INT16} with a zero point other than 0, "
             "which cannot be streamed"
         )
 
-    stride = _features_per_flat_frame(main, request, about)
+    stride = _features_per_flat_frame(main, request, subject)
 
     def window(time_axis: int, step: int) -> Window:
         same = [position for position in free if len(inputs[position].shape) == len(shape)]
@@ -79,7 +83,7 @@ def analyse_streaming(
         return plan.windowed or any(b.obstacle.is_window_mismatch for b in plan.blocked.values())
 
     axis_hint = ""
-    possible = _frame_axes(main, request, about, stride) if request.frame else range(len(shape))
+    possible = _frame_axes(main, request, subject, stride) if request.frame else range(len(shape))
     if axis is None:
         axes = [candidate for candidate in possible if shape[candidate] > 1] or [possible[-1]]
         axes = [candidate for candidate in axes if slid_along(candidate)] or axes
@@ -89,7 +93,7 @@ def analyse_streaming(
     if hop > steps:
         raise UsageError(
             f"--stream {hop}: the window has only {steps:,} steps of time (axis {axis} of "
-            f"{about}); the hop is counted in these steps, which are frames if the model takes "
+            f"{subject}); the hop is counted in these steps, which are frames if the model takes "
             f"features{axis_hint}"
         )
     chosen_window = window(axis, hop)
@@ -101,15 +105,15 @@ def analyse_streaming(
     share = sum(hop_macs) / sum(window_macs) if any(window_macs) else 1.0
     notes = [
         f"the module takes {hop:,} of the window's {steps:,} steps of time (axis {axis} of "
-        f"{about}{axis_hint})"
+        f"{subject}{axis_hint})"
     ]
     if hop < steps:
         chosen_axis = axis
-        in_steps = chosen_window.model_copy(update={"length": steps, "hop": hop})
+        window_in_steps = chosen_window.model_copy(update={"length": steps, "hop": hop})
         notes += _streaming_obstacle_notes(
             program,
             plan,
-            in_steps,
+            window_in_steps,
             lambda step: StreamPlan(program, window(chosen_axis, step), inputs),
         )
     return Analysis(chosen_window, share, tuple(notes))
@@ -179,15 +183,15 @@ def _guess_time_axis(program: Program, shape: Sequence[int], axes: Sequence[int]
 
 def _suggest_hop_sizes(window: Window, planned: Callable[[int], StreamPlan]) -> list[int]:
     """Suggest the nearest smaller and larger hop sizes that every layer's stride divides."""
-    least = 1
-    while least < window.length:
-        blocked = planned(least).blocked.values()
+    smallest_hop = 1
+    while smallest_hop < window.length:
+        blocked = planned(smallest_hop).blocked.values()
         factor = max((blockage.factor for blockage in blocked), default=1)
         if factor == 1:
-            below = window.hop // least * least
-            near = (below, below + least)
+            below = window.hop // smallest_hop * smallest_hop
+            near = (below, below + smallest_hop)
             return [hop for hop in near if 0 < hop < window.length and hop != window.hop]
-        least *= factor
+        smallest_hop *= factor
     return []
 
 

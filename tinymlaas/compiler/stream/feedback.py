@@ -21,7 +21,7 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
     """
     values = dict(program.values)
     steps = list(program.steps)
-    for input_position, computed in stream.state:
+    for input_position, output_position in stream.state:
         spec = stream.inputs[input_position]
         number = program.inputs[input_position]
         zero = spec.quantization.zero_point if spec.quantization else 0
@@ -29,9 +29,9 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
         uniform = spec.dtype.itemsize == 1
         values[number] = replace(values[number], initial=initial, uniform=uniform or not zero)
         # Scales that one training makes equal may differ after the next, unless data is only moved.
-        may_differ = updatable and not _is_moved(program, program.outputs[computed])
-        layer = _state_copy_layer(stream.outputs[computed], spec, may_differ=may_differ)
-        steps.append(Step(layer, (program.outputs[computed],), (number,), "state"))
+        may_differ = updatable and not _is_moved(program, program.outputs[output_position])
+        layer = _state_copy_layer(stream.outputs[output_position], spec, may_differ=may_differ)
+        steps.append(Step(layer, (program.outputs[output_position],), (number,), "state"))
     return replace(program, values=values, steps=tuple(steps))
 
 
@@ -47,6 +47,7 @@ def prepend_variable_resets(program: Program, variables: Sequence[int]) -> Progr
 
 
 def _is_moved(program: Program, number: int) -> bool:
+    """Return whether tensor `number` comes from an input or a copy, and not from arithmetic."""
     step = program.find_producer(number)
     if step and isinstance(step.layer, ReshapeLayer):
         return _is_moved(program, step.inputs[0])

@@ -1,4 +1,8 @@
-"""Finds the loop over time in layers made of nested loops (copies, arithmetic, reductions)."""
+"""Finds the loop over time in layers made of nested loops (copies, arithmetic, reductions).
+
+A streamed tensor's `line` is its `Timeline`: rows of `span` elements, each of which runs along
+time. The first `stale` elements of a row depend on padding, and so do not simply slide.
+"""
 
 from __future__ import annotations
 
@@ -149,8 +153,8 @@ class LoopNest:
             needs.append(need)
         span = self.line.span
         offset = self._target.offset
-        begins = offset // span * fresh + offset % self.unit
-        target = Operand(None, self._operand_strides(-1, span, fresh), begins)
+        target_offset = offset // span * fresh + offset % self.unit
+        target = Operand(None, self._operand_strides(-1, span, fresh), target_offset)
         return StreamedLoopNest(counts, tuple(operands), target, tuple(needs))
 
     def _operand_strides(self, operand: int, span: int, length: int) -> Shape:

@@ -1,4 +1,9 @@
-"""The streaming rule for each kind of layer: how to compute only the newest part of its result."""
+"""The streaming rule for each kind of layer: how to compute only the newest part of its result.
+
+A tensor's `line` is its `Timeline`: rows of `span` elements that slide by `shift` in each call. The
+first `stale` elements of a row depend on padding. Each rule has a function `cut(fresh)`. It returns
+the layer for the last `fresh` elements of each row, and how much of each input that layer needs.
+"""
 
 from __future__ import annotations
 

@@ -74,8 +74,14 @@ class StreamPlan:
             try:
                 if index in padded:
                     raise CannotStream(Obstacle.PADDING)
-                lone = len(step.outputs) == 1 and not values[step.outputs[0]].persistent
-                if self._recompute_all or not lone or not all(n in self._lines for n in varying):
+                has_one_plain_output = (
+                    len(step.outputs) == 1 and not values[step.outputs[0]].persistent
+                )
+                if (
+                    self._recompute_all
+                    or not has_one_plain_output
+                    or not all(n in self._lines for n in varying)
+                ):
                     raise CannotStream
                 lines = [self._lines.get(n) for n in step.inputs]
                 self._slides[index] = streaming_rule(step.layer, lines, values[step.outputs[0]])
@@ -139,6 +145,7 @@ class _StreamingProgramBuilder:
     """Builds the streaming program. A sliding tensor's number now names only its newest part."""
 
     def __init__(self, program: Program, lines: dict[int, Timeline], fresh: dict[int, int]) -> None:
+        # The original tensors, with their shapes for a whole window.
         self._recompute_all = program.values
         self._lines = lines
         self._fresh = fresh

@@ -1,4 +1,8 @@
-"""Makes the constants of an updatable module from a model, by the module's stored layout."""
+"""Makes the constants of an updatable module from a model, by the module's stored layout.
+
+An updatable module keeps all trained values in one replaceable block. For each array in it, the
+layout names a *packer*, the function that made it, and a *place*: a layer or tensor, as in ``l3``.
+"""
 
 from __future__ import annotations
 

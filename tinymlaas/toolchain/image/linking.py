@@ -29,9 +29,10 @@ from tinymlaas.toolchain.stack_bound import bound_stack, can_bound_stack
 _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's.
 _OWN_SOURCES = {CoreFamily.LINUX: ("math.c", "memory.c"), CoreFamily.AVR: ()}
-_NOT_MATH = ("_", "mem", "str")
+_NOT_MATH = ("_", "mem", "str")  # prefixes of compiler helpers and of string.h's functions
 _TIMEOUT = 300.0
-# Where an image is linked to see whether its bytes depend on that: they differ in many bits.
+# A position-independent image is linked at both addresses, and must have the same bytes at each.
+# The two differ in many bits.
 _BASES = (0x0001_0000, 0x0ABC_D570)
 
 
@@ -251,14 +252,14 @@ def _explain_address_dependence(images: Sequence[LinkedImage], program: Path) ->
     first, second = (linked.content for linked in images)
     if len(first) != len(second):
         return "the module's code depends on its address"
-    places = {i & ~3 for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b}
+    differing_words = {i & ~3 for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b}
     with program.open("rb") as stream:
         elf = ELFFile(stream)
         start = elf.get_section_by_name(".image")["sh_addr"]
         symbol_names = {
             symbol.name
             for symbol in elf.get_section_by_name(".symtab").iter_symbols()
-            for place in places
+            for place in differing_words
             if 0 <= start + place - (symbol["st_value"] & ~1) < symbol["st_size"]
         }
     culprits = ", ".join(sorted(symbol_names)[:5]) or "its constants"

@@ -57,8 +57,11 @@ def look_up(layer: LutLayer, function: str, context: KernelContext) -> KernelCod
 def _look_up_snippet() -> Snippet:
     """Return the C function that spreads the table into words, and then looks up the inputs."""
     # Only the low byte of a word counts, so the others may hold anything.
+    # Each turn spreads 16 entries over four vectors; a11 counts the 16 turns.
     spread = ["ee.vld.128.ip q0, a5, 16", "ee.vzip.8 q0, q2", "ee.vzip.16 q0, q1"]
     spread += ["ee.vzip.16 q2, q3", *(f"ee.vst.128.ip q{n}, a6, 16" for n in range(4))]
+    # Widen 16 inputs to unsigned 16-bit indices in q0 and q1. Each `ldxq` loads one table word
+    # into a lane of q2 to q5, from the base in a10. Unzipping then keeps the words' low bytes.
     *loads, align = load_unaligned("a2", "a8", "a9", spare="q2")
     vector = [*loads, "ee.zero.q q1", align, "ee.vzip.8 q0, q1"]
     for lane, quarter in product(range(4), repeat=2):

@@ -1,4 +1,8 @@
-"""Writes the kernels of banded products, which compute one band of one vector at a time."""
+"""Writes the kernels of banded products, which compute one band of one vector at a time.
+
+In a banded matrix, each row is zero outside one run of columns, its *band*. Only the bands are
+stored. A *tap* is one weight of a band.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +85,8 @@ def _fold_bias(layer: BandedLayer) -> FoldedLayer:
     bands = layer.bands
     rows = np.zeros((layer.channels, int(bands.counts.max())), np.int16)
     rows[np.arange(rows.shape[1]) < bands.counts[:, None]] = bands.weights
-    # Only the sums of a row's weights and magnitudes count, so thirds can stand for nine bits.
+    # A weight may have nine bits, but `fold_bias` takes int8. Only the sums of a row's weights and
+    # magnitudes count, so each weight is split into three parts that add up to it.
     thirds = np.hstack([(rows + n) // 3 for n in range(3)]).astype(np.int8)
     return fold_bias(thirds, layer.bias, layer.quant)
 

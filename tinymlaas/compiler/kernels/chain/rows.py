@@ -42,10 +42,12 @@ class _Stage:
 
     @property
     def span(self) -> int:
+        """The input rows from the window's first tap to its last."""
         return (self.g.window_height - 1) * self.g.dilation_y + 1
 
     @property
     def held(self) -> int:
+        """The input rows that are in RAM at a time. The chain's own input is there whole."""
         return self.g.height if self.first else min(self.span, self.g.height)
 
 
@@ -54,7 +56,7 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) 
     stages = [_make_chain_stage(program, step) for step, _ in pairs]
     # Dynamic programming: for each `end`, `needs` maps the start of a possible last chain
     # to the bytes of RAM that this chain takes. A single step counts as a chain here.
-    private = program.read_once()
+    single_reader_values = program.read_once()
     # For the first n steps: the bytes of the largest, and the chains or steps as (start, end).
     best: list[tuple[int, list[tuple[int, int]]]] = [(0, [])]
     for end, (last, code) in enumerate(pairs, 1):
@@ -62,9 +64,9 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) 
         needs = {end - 1: (max if code.in_place else sum)(sizes) + code.scratch_bytes}
         for start in reversed(range(max(0, end - _MAX_CHAIN_LAYERS), end - 1)):
             step = pairs[start][0]
-            after = pairs[start + 1][0]
+            next_step = pairs[start + 1][0]
             stage = stages[start]
-            linked = step.outputs == after.inputs and step.outputs[0] in private
+            linked = step.outputs == next_step.inputs and step.outputs[0] in single_reader_values
             if not (linked and stage and stage.kind != "total" and stages[end - 1]):
                 break
             if step.inputs[0] == last.outputs[0]:
@@ -90,6 +92,7 @@ def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
     if source is None or source.dtype is not DType.INT8 or source.shape[:-3] != (1,):
         return None
     _, height, width, depth = source.shape
+    # A global sum takes the image row by row: a 1×1 window, with strides of 1 and no padding.
     total = _Stage(
         "total", layer, Geometry(1, height, width, depth, height, 1, depth, 1, 1, 1, 1, 1, 1, 0, 0)
     )
@@ -109,6 +112,7 @@ def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
 
 def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
     """Return a chain's scratch offsets: each row ring buffer, the window buffer, and the end."""
+    # The scratch begins with an int32 sum for each channel, if the chain ends in a global sum.
     sums = 4 * stages[-1].g.channels if stages[-1].kind == "total" else 0
     rings = (s.held * s.g.width * s.g.channels for s in stages[1:])
     taps = (

@@ -1,4 +1,8 @@
-"""Fuses a chain of layers into one step that computes strips of rows, by a `StripSchedule`."""
+"""Fuses a chain of layers into one step that computes strips of rows, by a `StripSchedule`.
+
+A strip is a few rows of an image. The tensors within the chain are never stored whole, which saves
+RAM. A tick is one time step of the schedule; `timetable` explains it.
+"""
 
 from __future__ import annotations
 
@@ -39,12 +43,13 @@ def fuse_strip_chain(
     first = steps[0]
     last = steps[-1]
     slide = render_shared("chain/slide.c.j2", "tk_slide")
-    summing, numbers = (
+    sum_layer, sum_constants = (
         mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())
     )
-    constants = [*numbers]
+    constants = [*sum_constants]
 
     def fill_byte(fill: Fill) -> object:
+        """Return the byte that fills padding rows, or the C that reads it from a new constant."""
         if not isinstance(fill, TrainedFill):
             return fill or 0
         prefix = f"{names[program.steps.index(fill.step)]}_fill"
@@ -62,7 +67,7 @@ def fuse_strip_chain(
         in_place=in_place,
         by_tick=by_tick,
         updatable=context.updatable,
-        layer=summing,
+        layer=sum_layer,
         fill_byte=fill_byte,
         depth=program.values[last.outputs[0]].depth,
     )
@@ -86,8 +91,8 @@ def fuse_strip_chain(
     )
     functions = tuple(names[index] for index in indices)
     tiers = tuple(kernels[index].tier if index in kernels else None for index in indices)
-    room = table.output_buffer_bytes(in_place=in_place)
+    output_bytes = table.output_buffer_bytes(in_place=in_place)
     vectorised = frozenset(kernel.function for kernel in codes if has_vector_code(kernel))
-    layer = StripsLayer(steps, functions, table.rows, room, tiers, vectorised)
+    layer = StripsLayer(steps, functions, table.rows, output_bytes, tiers, vectorised)
     origin = first.origin if first is last else f"{first.origin} to {last.origin}"
     return Step(layer, (table.source,), last.outputs, origin), code

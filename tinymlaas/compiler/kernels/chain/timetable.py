@@ -99,26 +99,27 @@ def plan_strip_schedule(
     stages = [new(None, source)]
     total = is_channel_sum(program, last)
     inputs = {}
-    of = {source: (stages[0], Window())}  # a value is a stage, perhaps with padding around it
+    # A value is a stage, perhaps with padding around it.
+    stage_of_value = {source: (stages[0], Window())}
     for index in sorted(windows):
         step = program.steps[index]
         reads = []
         for number, w in zip(step.inputs, windows[index], strict=True):
-            stage, around = of[number]
+            stage, around = stage_of_value[number]
             if len(fills := {w.fill, around.fill} - {None}) > 1:
                 return None
             reads.append((stage, replace(w, top=w.top + around.top, fill=next(iter(fills), None))))
         if isinstance(step.layer, VIEWS):
-            of[step.outputs[0]] = reads[0]
+            stage_of_value[step.outputs[0]] = reads[0]
             continue
         stages.append(new(index, (step.inputs if total and step is last else step.outputs)[0]))
-        of[step.outputs[0]] = (stages[-1], Window())
+        stage_of_value[step.outputs[0]] = (stages[-1], Window())
         inputs[stages[-1]] = reads
     if not _assign_stage_timing(stages, inputs, rows):
         return None
-    result = program.values[last.outputs[0]].nbytes
-    _assign_scratch_offsets(stages, rows, 4 * result if total else 0)
-    extent = result if total else round_up(stages[-1].height, rows) * stages[-1].line
+    result_bytes = program.values[last.outputs[0]].nbytes
+    _assign_scratch_offsets(stages, rows, 4 * result_bytes if total else 0)
+    extent = result_bytes if total else round_up(stages[-1].height, rows) * stages[-1].line
     lead = 0 if total else _output_lead_bytes(stages[0], stages[-1], rows)
     return StripSchedule(source, tuple(stages), rows, total, extent, lead)
 
@@ -143,6 +144,7 @@ def _assign_stage_timing(
             read.fill = read.fill if w.fill is None else w.fill
     for stage in stages[1:]:
         for read, w in inputs[stage]:
+            # The window begins this many rows before the end of the input's newest strip.
             back = ((stage.start - read.start) // read.period + 1) * rows + w.top
             stage.reads.append((read, back))
             read.held = max(read.held, back)
@@ -162,7 +164,7 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
     for stage in stages:
         if stage.held > rows:
             stage.offset, end = end, end + round_up(stage.held * stage.line, 4)
-    last = {read: index for index, stage in enumerate(stages) for read, _ in stage.reads}
+    last_reader = {read: index for index, stage in enumerate(stages) for read, _ in stage.reads}
     live: list[tuple[int, int, int]] = []  # first byte, end, last reader
     for position, stage in enumerate(stages):
         live = sorted(buffer for buffer in live if buffer[2] >= position)
@@ -171,7 +173,7 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
             # First fit: move past each live buffer that is in the way, in order of address.
             for low, high, _ in live:
                 stage.offset = high if low < stage.offset + size else stage.offset
-            live.append((stage.offset, stage.offset + size, last[stage]))
+            live.append((stage.offset, stage.offset + size, last_reader[stage]))
         stage.scratch = round_up(max((high for _, high, _ in live), default=end), _ALIGNMENT)
 
 

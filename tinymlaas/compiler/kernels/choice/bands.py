@@ -1,5 +1,7 @@
 """Decides which matrices are stored and computed as their bands.
 
+A row's band is the run of columns outside which its weights are zero.
+
 A band is summed by a simple loop, while a full matrix has tiles or vectors. So the faster a core's
 dense kernels are, the narrower the bands must be.
 """
@@ -35,7 +37,7 @@ class _Cycles(NamedTuple):
 
 _CODE_BYTES = 384  # of a banded kernel, which no other layer shares
 _WAIT_CYCLES = 2  # the least for a byte from serial flash
-# The cycles of the full kernels are the least that they reach, so that a doubt keeps them.
+# The full kernels are given their best cycles, so that in a doubtful case the matrix stays full.
 _INT8_BANDS = {Family.PLAIN: _Cycles(6, 45), Family.DSP: _Cycles(4, 45), Family.MVE: _Cycles(1, 45)}
 _INT8_FULL = {
     Family.PLAIN: _Cycles(1.6, 20),
@@ -57,7 +59,7 @@ def with_banded_layers(program: Program, context: KernelContext) -> Program:
     if context.updatable or not context.switches.is_on("special-cases"):
         return program
     weight_bytes = sum(_count_matrix_bytes(program, step) for step in program.steps)
-    waits = context.switches.outgrows_flash_cache(weight_bytes)
+    waits_for_flash = context.switches.outgrows_flash_cache(weight_bytes)
 
     def choose(step: Step) -> Step:
         banded = to_banded_step(program, step)
@@ -68,7 +70,7 @@ def with_banded_layers(program: Program, context: KernelContext) -> Program:
         if saved_bytes <= _CODE_BYTES:
             return step
         saved_cycles = _count_saved_cycles(step, banded.layer, context)
-        saved_cycles += _WAIT_CYCLES * saved_bytes if waits else 0
+        saved_cycles += _WAIT_CYCLES * saved_bytes if waits_for_flash else 0
         return banded if context.saves_flash or saved_cycles > 0 else step
 
     steps = tuple(map(choose, program.steps))

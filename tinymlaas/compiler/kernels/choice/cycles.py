@@ -15,9 +15,9 @@ from tinymlaas.compiler.layers.banded import BandedProduct
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.contract.device import Fpu
 
-_CALL = 60
+_CALL = 60  # cycles for a call of a kernel
 _BAND = 30  # cycles for each result of a banded product
-_BAND_MAC = 5
+_BAND_MAC = 5  # the fewest cycles for one of its multiply-accumulates (MACs)
 _FLASH = 0.5  # cycles for each byte of weights that a call reads first
 
 
@@ -62,6 +62,7 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
         prices = _SOFT_FLOAT if target.fpu is Fpu.NONE and not target.core.hosted else _FLOAT
     if has_soft_float_kernel(layer, context):
         prices = _FLOAT_IN_INTEGERS if isa.long_multiply else _THUMB1_FLOAT_IN_INTEGERS
+    # A MAC of a dense layer is priced at one and a half times that of a convolution.
     if isinstance(layer, layers.DenseLayer):
         pixel_cycles = 1.5 * prices.product * layer.weights.size + prices.result * len(
             layer.weights
@@ -81,4 +82,5 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     pixel_cycles = (
         prices.product * weights + prices.result * channels + prices.copy * weights / channels / 2
     )
+    # Pixels are computed four at a time, so a last, partial group costs as much as a full one.
     return _CALL + _FLASH * weights + (round_up(pixels, 4) if pixels > 4 else pixels) * pixel_cycles

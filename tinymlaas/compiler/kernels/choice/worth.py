@@ -1,4 +1,9 @@
-"""Decides whether a layer or a program is large enough to repay the code of faster kernels."""
+"""Decides whether a layer or a program is large enough to repay the code of faster kernels.
+
+Sizes are counted in multiply-accumulates (MACs) or in elements. A *turn* is one iteration of a loop
+in the model, such as a time step of an LSTM. A product *leaves* its loop if it is computed for all
+turns at once, before the loop. A *tile* is the rows that a fast kernel computes together.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +45,9 @@ from tinymlaas.contract.device import Core
 from tinymlaas.contract.tensors import DType
 
 _MIN_SMALL_MACS = 24_576  # a network with fewer takes under a millisecond, and little flash
-_SMALL_LAYER_FACTOR = 8
-# elements
+_SMALL_LAYER_FACTOR = 8  # if small layers dominate, each counts as this many times its size
+# The fewest elements for the fast kernel of a layer without MACs. The second limit is for moves
+# with our own copy loops, and for an SVDF on Helium.
 _MIN_SIZE = 512
 _MIN_OWN_COPY = 64
 # The generic kernel of two tensors is hardly smaller, and that of a softmax ten times as slow.
@@ -56,9 +62,9 @@ _MIN_SIMD_MACS = 256
 _MIN_SOFT_FLOAT_MACS = 32  # in a program; fewer are not worth a kilobyte of code
 # A product leaves its loop only if it then fills tiles, and gets a fast kernel.
 _MIN_TURNS = 8
-_MIN_TURNS_WITHOUT_WAITS = 16
+_MIN_TURNS_WITHOUT_WAITS = 16  # applies unless leaving the loop saves waits for flash
 _TILE_ROWS = 4
-_MAX_TILE_WASTE = 1.1
+_MAX_TILE_WASTE = 1.1  # the most rows that whole tiles may compute for each row that is needed
 _MIN_LOOP_MACS = 8192
 _MIN_LOOP_SHARE = 0.2  # of a loop's MACs; a product with fewer is not worth its RAM
 _Image = ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer
@@ -94,7 +100,7 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
     together. On ARMv6-M that would gain nothing.
     """
     isa = context.isa
-    total = sum(map(_count_macs, network))
+    total_macs = sum(map(_count_macs, network))
     helium = isa.family is Family.MVE  # its convolutions gain most, and are short
     candidates = (layer for layer in network if isinstance(layer, _Image) or not helium)
 
@@ -105,9 +111,11 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
         )
         return not is_worth_fast_kernel(layer, layer_context, turns)
 
-    small = sum(map(_count_macs, filter(is_small, candidates)))
-    many = turns * small >= (1 if helium else _MIN_SMALL_MACS) and 3 * small >= total
-    return turns * (_SMALL_LAYER_FACTOR if many and isa.long_multiply else 1)
+    small_macs = sum(map(_count_macs, filter(is_small, candidates)))
+    small_layers_dominate = (
+        turns * small_macs >= (1 if helium else _MIN_SMALL_MACS) and 3 * small_macs >= total_macs
+    )
+    return turns * (_SMALL_LAYER_FACTOR if small_layers_dominate and isa.long_multiply else 1)
 
 
 def _count_macs(layer: Layer) -> int:
@@ -147,8 +155,8 @@ def _has_many_elements(layer: Layer, context: KernelContext, times: int) -> bool
     isa = context.isa
     moves = isinstance(layer, layers.MoveLayer) and (isa.rv32 or movement.has_own_copy(layer, isa))
     vectors = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
-    least = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
-    return times * count_fast_elements(layer, context) >= least
+    min_elements = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
+    return times * count_fast_elements(layer, context) >= min_elements
 
 
 def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContext) -> bool:

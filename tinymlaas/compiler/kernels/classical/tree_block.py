@@ -1,4 +1,9 @@
-"""Writes the kernel of the trees in an updatable module. See `packers.trees` for their form."""
+"""Writes the kernel of the trees in an updatable module, which can later take retrained trees.
+
+The trees are one array of words, in which a branch is a threshold and a link. The link holds the
+numbers of the feature and of both children; `packers.trees` has the details. The *capacity* is the
+bytes reserved for that array. A *vote* is the weight that a leaf adds to one of the output scores.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +34,20 @@ _ROUNDED = (
 def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return a tree ensemble's kernel, whose C depends on the capacity but not on the trees."""
     ensemble = layer.ensemble
-    several = layer.ensemble.columns > 1
-    rounds = context.traits.rounds_votes and context.traits.tiled and layer.labelled and several
+    has_several_scores = layer.ensemble.columns > 1
+    # Votes may be rounded to 16 bits only for a classifier (`labelled`) with several scores, and
+    # not for the objective flash (`tiled` is then off). Nor are they rounded if the ensemble treats
+    # a missing vote differently from a vote of 0 (`counts_absence`).
+    rounds = (
+        context.traits.rounds_votes
+        and context.traits.tiled
+        and layer.labelled
+        and has_several_scores
+    )
     rounds &= not ensemble.counts_absence
 
     def count_keys(capacity: int) -> int:
+        # A feature has one key if all branches send NaN the same way, and otherwise two.
         return layer.features * min(2, capacity // (_BYTES_PER_KEY * layer.features))
 
     def parameters(capacity: int) -> dict[str, object]:
@@ -52,11 +66,13 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
         traits=context.traits,
         key_room=count_keys(stored.capacity),
         rounds=rounds,
+        # Whether a leaf may be a whole row, with a weight for every score.
         has_rows=ensemble.columns <= MAX_ROW,
         in_integers=adds_in_integers(ensemble, context.traits),
         feature_bits=feature_bits,
         child_bits=child_bits,
         together=_TOGETHER,
+        # The names of the numbers that describe the stored trees, such as their count.
         FACTS=trees.FACTS,
         LeafForm=trees.LeafForm,
         WIDE_CHILD_BITS=trees.WIDE_CHILD_BITS,
@@ -64,10 +80,11 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
     return KernelCode(
         prefix,
         body,
+        # A branch's two words are loaded together, so the trees are aligned for such pairs.
         tuple(replace(array, paired=array.name.endswith("_trees")) for array in stored.constants),
         scratch_bytes=4 * count_keys(stored.capacity),
         alignment=8 if layer.labelled else 4,
         library=("nn_tree_block.h",),
-        code_bytes=_CODE_BYTES + several * _MORE_BYTES,
+        code_bytes=_CODE_BYTES + has_several_scores * _MORE_BYTES,
         notes=(stored.note, *[_ROUNDED] * rounds),
     )

@@ -54,10 +54,10 @@ def _build_table(
 ) -> TreeCode:
     """Return the table. If leaves are not `shared` between trees, their numbers need fewer bits."""
     ensemble = layer.ensemble
-    sides = nan_directions(layer.ensemble)
+    nan_sides = nan_directions(layer.ensemble)
     numbered, votes, counts = _number_leaves(trees, coding, shared=shared)
     has_sets = any(branch.members is not None for tree in trees for branch in tree)
-    feature_bits = (layer.features * len(sides) - 1 + has_sets).bit_length()
+    feature_bits = (layer.features * len(nan_sides) - 1 + has_sets).bit_length()
     # A child's field must hold the index of any branch or leaf, and a sign bit.
     max_nodes = max(
         *map(len, trees), *(1 + max(numbers.values()) for numbers in numbered[: len(counts)])
@@ -66,16 +66,18 @@ def _build_table(
     bits = next(width for width in _LINK_BITS if feature_bits + 2 * child_bits <= width)
     # With sets or negative thresholds, each key is moved by an offset that depends on the side to
     # which its branch sends NaN.
-    moved = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
+    offsets_keys = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
     keys = list[int]()
     links = list[int]()
     sets = list[int]()
     for tree, leaves in zip(trees, numbered, strict=True):
-        places = {branch: index for index, branch in enumerate(tree)}
+        branch_indices = {branch: index for index, branch in enumerate(tree)}
         thresholds = order_keys(node.threshold + 0.0 for node in tree)  # 0 for both zeros
         for branch, key in zip(tree, thresholds, strict=True):
-            feature = 2 * branch.feature + branch.missing_left if len(sides) > 1 else branch.feature
-            offset = moved * (NANS_PER_SIGN if branch.missing_left else -NANS_PER_SIGN)
+            feature = (
+                2 * branch.feature + branch.missing_left if len(nan_sides) > 1 else branch.feature
+            )
+            offset = offsets_keys * (NANS_PER_SIGN if branch.missing_left else -NANS_PER_SIGN)
             keys.append(key + offset if branch.members is None else len(sets))
             if branch.members is not None:
                 zeros = (0.0, -0.0) if 0 in branch.members else ()
@@ -83,28 +85,36 @@ def _build_table(
                 sets += (feature, len(members), *(member + offset for member in members))
                 feature = (1 << feature_bits) - 1
             left, right = (
-                (~leaves[child] if isinstance(child, VotingLeaf) else places[child])
+                (~leaves[child] if isinstance(child, VotingLeaf) else branch_indices[child])
                 % (1 << child_bits)
                 for child in (branch.left, branch.right)
             )
+            # The children fill the link's top bits, and the feature its lowest.
             links.append((right << child_bits | left) << (bits - 2 * child_bits) | feature)
     columns = ensemble.tree_columns if coding.kind == "weight" and ensemble.columns > 1 else None
     # For each tree: its number of branches; its number of leaf entries, unless leaves are shared;
     # and its output column, if that is needed.
-    facts = np.array([[*map(len, trees)], *([] if shared else [counts]), *filter(None, [columns])])
+    tree_headers = np.array(
+        [[*map(len, trees)], *([] if shared else [counts]), *filter(None, [columns])]
+    )
     arrays = _branch_arrays(keys, links, bits) | {
-        "trees": facts.T.astype(np.min_scalar_type(facts.max())),
+        "trees": tree_headers.T.astype(np.min_scalar_type(tree_headers.max())),
         "votes": votes,
         **({"sets": np.array(sets, np.int32)} if sets else {}),
     }
     # An estimate of the branches that one inference visits, as if the trees were balanced.
     visits = sum(len(tree).bit_length() for tree in trees)
-    key_count = layer.features * len(sides)
+    key_count = layer.features * len(nan_sides)
     key_count = 0 if traits.small or key_count * _VISITS_PER_KEY > visits else key_count
     values = {
         **{"link_bits": bits, "child_bits": child_bits, "feature_bits": feature_bits},
-        **{"sides": sides, "has_sets": has_sets, "key_count": key_count, "shared_leaves": shared},
-        "order": "nn_order" if moved else "nn_order_positive",
+        **{
+            "sides": nan_sides,
+            "has_sets": has_sets,
+            "key_count": key_count,
+            "shared_leaves": shared,
+        },
+        "order": "nn_order" if offsets_keys else "nn_order_positive",
         "adds_in_integers": adds_in_integers(ensemble, traits) and has_ordinary_votes(ensemble),
         **{"coding": coding, "traits": traits, "arrays": arrays},
     }

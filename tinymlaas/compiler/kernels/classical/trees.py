@@ -43,6 +43,7 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
                 f"{prefix}_{key}",
                 data,
                 is_far,
+                # A row of two words, such as a threshold and its link, is loaded at once.
                 paired=data.shape[1:] == (2,) and data.itemsize == 4,
             )
             for key, data in form.arrays.items()

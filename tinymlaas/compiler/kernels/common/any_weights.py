@@ -3,6 +3,9 @@
 The kernel is generated for a placeholder layer (`StandIn`) with typical scales, and reads its zero
 points from C variables. If the real weights or scales do not suit the kernel, the packer sets a
 flag. The kernel checks that flag first, and then calls a slower, general routine.
+
+A packer is the function that arranges a layer's trained values for a kernel. Its array ``numbers``
+holds the input's and the output's zero point, the activation's two bounds, and that flag.
 """
 
 from __future__ import annotations
@@ -283,6 +286,8 @@ def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
 
 def _count_delayed_results(g: Geometry) -> int:
     """Return how many results an in-place kernel must buffer, so as not to overwrite its input."""
+    # For each output pixel, find the first input pixel that its window reads. The output is ahead
+    # of that input by the difference of their indices.
     y, x = np.divmod(pixels := np.arange(g.pixels), g.out_width)
     first_read = (y * g.step_y - g.top).clip(0) * g.width + (x * g.step_x - g.left).clip(0)
     return int((pixels - first_read).max())

@@ -1,4 +1,8 @@
-"""Builds the parts that all kernels of layers with weights share: constants and requantisation."""
+"""Builds the parts that all kernels of layers with weights share: constants and requantisation.
+
+A *folded* layer has its input's zero point added into the bias. It is *narrow* if its sums and
+shifts allow the short requantisation. It *saturates* if its activation's bounds are those of int8.
+"""
 
 from __future__ import annotations
 
@@ -57,10 +61,12 @@ class KernelBuilder:
             name += "_wide"
         if not (folded.saturates or vectors):
             name += "_clamped"
-        int8 = partial(requant.vector_expression if vectors else requant.expression, folded)
+        write_requantisation = partial(
+            requant.vector_expression if vectors else requant.expression, folded
+        )
         bounds = "" if folded.saturates else ", int32_t low, int32_t high"
         return render_shared(
-            template, name, int8=int8, bounds=bounds, narrow=folded.narrow, **values
+            template, name, int8=write_requantisation, bounds=bounds, narrow=folded.narrow, **values
         )
 
     def operands(self, *, uniform: bool = False) -> str:
@@ -73,10 +79,12 @@ class KernelBuilder:
 
     def ending(self, *output: str) -> str:
         """Return a kernel's last arguments: its `output`, the zero point and the bounds."""
-        f = self.folded
+        folded = self.folded
         if self.family is Family.MVE:
-            return ", ".join((*output, f"{f.output_zero}, {f.low}, {f.high}"))
-        return ", ".join((str(f.zero), *output)) + ("" if f.saturates else f", {f.low}, {f.high}")
+            return ", ".join((*output, f"{folded.output_zero}, {folded.low}, {folded.high}"))
+        return ", ".join((str(folded.zero), *output)) + (
+            "" if folded.saturates else f", {folded.low}, {folded.high}"
+        )
 
     def code(
         self, body: Body, kernels: Sequence[Snippet], layout: Mapping[str, object], **fields: Any
@@ -86,12 +94,12 @@ class KernelBuilder:
         narrow = self.folded.narrow
         constants = store(name, pack_compact, self.folded, **layout)
         if self.family is Family.MVE:
-            needed = requant.vector_snippets(narrow, self.isa)
+            helpers = requant.vector_snippets(narrow, self.isa)
             fields["includes"] = requant.HELIUM
         else:
-            pairs = dsp_snippets() if self.family is Family.DSP else ()
-            needed = (*pairs, *requant.snippets(narrow, self.isa))
-        code = KernelCode(name, body, constants, snippets=(*needed, *kernels), **fields)
+            dsp_helpers = dsp_snippets() if self.family is Family.DSP else ()
+            helpers = (*dsp_helpers, *requant.snippets(narrow, self.isa))
+        code = KernelCode(name, body, constants, snippets=(*helpers, *kernels), **fields)
         return finish(code, self.folded)
 
 

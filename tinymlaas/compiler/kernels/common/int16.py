@@ -2,6 +2,9 @@
 
 An updatable module gets the kernel that such a layer usually has, and the wide one for weights
 that do not suit that.
+
+A layer's scaling is `short` if it follows the rule of int8 layers, as TFLite does for a bias of
+int32. Otherwise its multipliers have 15 bits, and are applied to a sum of 64 bits.
 """
 
 from __future__ import annotations
@@ -37,8 +40,8 @@ from tinymlaas.compiler.packers import int16 as packers
 from tinymlaas.compiler.strides import Shape
 
 INT16_IN_AND_OUT = "(const int16_t *)in, (int16_t *)out"
-# In an updatable module. So many int16 inputs sum to less than 2^31 if the weights' magnitudes
-# average less than 64, as trained ones do.
+# The most inputs of a result with which an updatable module gets the narrow kernel. So many int16
+# inputs sum to less than 2^31 if the weights' magnitudes average less than 64, as trained ones do.
 _MAX_NARROW_TAPS = 1024
 
 
@@ -150,6 +153,7 @@ def _call_wide_kernel(
     (bias, *scales) = packed_constants(prefix, packers.pack_scaling, layer, context)
     if not context.updatable and (bias.data.astype(np.int32) == scaling.bias).all():
         bias = replace(bias, data=bias.data.astype(np.int32))
+    # The C struct has one pointer for biases of int32, and one for biases of int64.
     biases = f"{bias.name}, 0" if bias.data.dtype == np.int32 else f"0, {bias.name}"
     factors = f"{prefix}_m, {f'{prefix}_s' if scaling.short else 0}"
     numbers = braces(biases, factors, scaling.activation_min, scaling.activation_max)

@@ -60,16 +60,18 @@ def isa_of(target: CapabilityClass) -> Isa:
     family = (
         Family.MVE if target.mve is not Mve.NONE else Family.DSP if target.dsp else Family.PLAIN
     )
-    paired = core.dual_issue and family is Family.DSP
+    dual_issue = core.dual_issue and family is Family.DSP
     mac16 = runs_on_xtensa(target)
     rv32 = core.family is CoreFamily.RV32 and not mac16
+    # PIE is Espressif's name for the vector unit. Only a core that has it names, in `without_pie`,
+    # the core whose kernels it takes otherwise.
     pie = mac16 and bool(core.without_pie)
     return Isa(
         family=family,
         long_multiply=core.long_multiply,
         registers=core.loop_registers,
         signed_loads=core.signed_loads,
-        dual_issue=paired,
+        dual_issue=dual_issue,
         mac16=mac16,
         rv32=rv32,
         pie=pie,
@@ -89,7 +91,8 @@ def without_vector_unit(target: CapabilityClass) -> CapabilityClass:
 def choose_kernel_target(target: CapabilityClass, switches: Switches) -> CapabilityClass:
     """Return `target`, without its vector unit if the options rule that out.
 
-    The ESP32-P4's vector kernels have three ways each, so they are not for a small module.
+    Each vector kernel of the ESP32-P4 holds two encodings of its assembly, and plain C as well. So
+    they are not for a small module.
     """
     keeps_vector_unit = switches.vector_unit and (switches.for_speed or target.cpu != ESP32_P4)
     return target if keeps_vector_unit else without_vector_unit(target)

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from jinja2 import Environment
 
 _COMPILED = FOLDER / "__pycache__"
+# Few modules need these templates, so `load` takes them only once their compiled form is cached.
 _RARE_FOLDERS = (
     "banded/",
     "classical/",

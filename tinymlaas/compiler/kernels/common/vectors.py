@@ -95,6 +95,7 @@ class SimdSet:
 
 
 _LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
+# The arguments are `name`, `base`, `lanes`, `sums` and `weights`.
 _SCALAR = Tier("one", "one", 1, 1, 1)
 _AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True, unrolled=True)
 _AVX_VNNI = Tier("dot", "vec", 8, 12, 2, bytes=True)

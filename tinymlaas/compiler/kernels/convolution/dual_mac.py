@@ -3,6 +3,10 @@
 The usual form rescales sums that hold their bias with one multiplication. Where those could
 overflow, the bias is added afterwards, for two more instructions a result. Very long rows and
 extreme scales take a third form, which sums in assembly and rescales in C.
+
+The dual MAC adds two products of int16 in one instruction. Two weights are stored in one int16, so
+its sums are 2^8 times too large. A weight of −128 may *wrap* there, and then needs a *correction*
+at run time; see `packers.weight_pairs`.
 """
 
 from __future__ import annotations
@@ -55,8 +59,10 @@ def write_product(
     corrected = bool(wrapped.any())
     late_bias = folded.narrow and pairs.sums_fit_24_bits(weights)
     if len(weights) <= _MAX_CHANNELS and (scale or late_bias):
-        late = np.column_stack([folded.multipliers, 2 * folded.bias, folded.right - 1])
-        bias, numbers = (folded.bias, scale.numbers) if scale else (0 * folded.bias, late)
+        late_bias_numbers = np.column_stack([folded.multipliers, 2 * folded.bias, folded.right - 1])
+        bias, numbers = (
+            (folded.bias, scale.numbers) if scale else (0 * folded.bias, late_bias_numbers)
+        )
         words = pairs.pack_weight_pairs(weights, bias)
         stream = lay_out_conv(words, numbers, wrapped if corrected else None)
         snippets = _write_in_assembly(folded, scale, context.isa, corrected=corrected, brief=brief)
@@ -96,9 +102,11 @@ def _write_in_assembly(
     # The loop must fit a 1 KiB instruction cache, as on STM32. With `brief`, its caller must fit
     # too. Dual-issue cores have larger caches.
     brief &= not isa.dual_issue
-    plain = scale and folded.saturates and not scale.signed
+    has_short_rescaling = scale and folded.saturates and not scale.signed
     # The largest unroll factor, in groups of four taps. Longer rescaling code leaves less room.
-    max_unroll = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)
+    max_unroll = (
+        4 if brief else (8 if has_short_rescaling else 6) - (corrected and not isa.dual_issue)
+    )
     kind += "_brief" * brief + "_corrected" * corrected
     code = render_shared(
         "convolution/fast_product_2x4_s8.c.j2",

@@ -1,4 +1,10 @@
-"""The fast CONV_2D kernel: copies the windows of four pixels (a quad), then multiplies matrices."""
+"""The fast CONV_2D kernel: copies the windows of four pixels (a quad), then multiplies matrices.
+
+This is im2col, for one *tile* of output pixels at a time. A *tap* is one input of a window, and a
+*column* is a pixel's window in scratch. The columns' layout depends on the core: ``pairs`` for
+Arm's dual MAC, ``vectors`` for Helium, ``halves`` for cores without fast signed loads, ``bytes``
+for those with many registers, and ``packed``, with two pixels in a word, for RV32.
+"""
 
 from __future__ import annotations
 
@@ -176,21 +182,21 @@ def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
 
 def _choose_tile(matmul: _Matmul, g: Geometry, context: KernelContext) -> tuple[int, int]:
     """Return how many output pixels a convolution computes at a time, and its scratch bytes."""
-    quad = 4 * matmul.quad_words
+    quad_bytes = 4 * matmul.quad_words
     room = context.budget.bytes_to_use(_WORTH_RAM)
     if matmul.layout == "vectors":  # a column is the window itself, and the product takes any count
-        tile = max(1, min(4 * room // quad, g.pixels, 4 * matmul.max_quads))
-        return tile, tile * quad // 4
+        tile = max(1, min(4 * room // quad_bytes, g.pixels, 4 * matmul.max_quads))
+        return tile, tile * quad_bytes // 4
     taps = g.window_height * g.window_width * g.channels
     # Loads that run ahead read a word beyond the columns.
-    window = round_up(taps, 4) if g.padded else 4 * context.isa.dual_issue
+    extra_bytes = round_up(taps, 4) if g.padded else 4 * context.isa.dual_issue
     if matmul.layout == "packed":
-        return _packed_tile(matmul, g, room, context.budget.free_bytes, window)
-    quads = max(1, min((room - window) // quad, g.pixels // 4, matmul.max_quads))
+        return _packed_tile(matmul, g, room, context.budget.free_bytes, extra_bytes)
+    quads = max(1, min((room - extra_bytes) // quad_bytes, g.pixels // 4, matmul.max_quads))
     if quads > _MAX_QUADS:  # as many tiles, in less RAM
         quads = ceil(g.pixels // 4 / ceil(g.pixels // 4 / quads))
-    spare = 4 * g.out_channels if g.pixels % 4 and not _overlaps_last_quad(g) else 0
-    return 4 * quads, max(quads * quad + window, quad + spare)
+    spare_bytes = 4 * g.out_channels if g.pixels % 4 and not _overlaps_last_quad(g) else 0
+    return 4 * quads, max(quads * quad_bytes + extra_bytes, quad_bytes + spare_bytes)
 
 
 def _overlaps_last_quad(g: Geometry) -> bool:
@@ -198,8 +204,12 @@ def _overlaps_last_quad(g: Geometry) -> bool:
 
     It is computed first. In place, its results must not reach the inputs of the other quads.
     """
-    clear = (g.pixels - 4) * g.out_channels >= (g.pixels - g.pixels % 4) * g.channels
-    return g.pointwise and g.out_channels > max(g.channels, _MAX_SPARE_CHANNELS) and clear
+    spares_other_inputs = (g.pixels - 4) * g.out_channels >= (g.pixels - g.pixels % 4) * g.channels
+    return (
+        g.pointwise
+        and g.out_channels > max(g.channels, _MAX_SPARE_CHANNELS)
+        and spares_other_inputs
+    )
 
 
 def _packed_tile(
@@ -210,19 +220,19 @@ def _packed_tile(
     `room` is the scratch that the kernel may use, and `free` the scratch that does not enlarge the
     arena. `window` is the bytes that it needs besides the columns.
     """
-    pair = 4 * matmul.quad_words
-    beyond = window
-    most_pairs = 2 * matmul.max_quads
+    pair_bytes = 4 * matmul.quad_words
+    extra_bytes = window
+    max_pairs = 2 * matmul.max_quads
     if _is_1d_convolution(g):  # its columns overlap
         step = 4 * g.step_x * g.channels
-        pair, beyond = step, pair - step
+        pair_bytes, extra_bytes = step, pair_bytes - step
     if matmul.is_cached:  # then longer tiles save next to nothing
         room = min(room, max(free, _WORTH_RAM_IF_CACHED))
-        most_pairs = _MAX_QUADS
-    pairs = max(1, min((room - beyond) // pair, most_pairs))
+        max_pairs = _MAX_QUADS
+    pairs = max(1, min((room - extra_bytes) // pair_bytes, max_pairs))
     tiles = ceil(g.pixels / (2 * pairs))
     pairs = ceil(g.pixels / (2 * tiles))  # as many tiles, in less RAM
-    return 2 * pairs, pairs * pair + beyond
+    return 2 * pairs, pairs * pair_bytes + extra_bytes
 
 
 def _estimate_rv32_cycles(matmul: _Matmul, g: Geometry, context: KernelContext) -> float:
@@ -407,8 +417,12 @@ def _packed_pixels_matmul(
     if taps > packed_pixels.MAX_TAPS:
         return None
     # Trained rows of 16 taps need about one correction, and long ones one for every 40 taps.
-    room = channels * (2 + taps // 16) if context.updatable else None
-    if not (constants := store(function, packed_pixels.pack_weights, folded, corrections=room)):
+    max_corrections = channels * (2 + taps // 16) if context.updatable else None
+    if not (
+        constants := store(
+            function, packed_pixels.pack_weights, folded, corrections=max_corrections
+        )
+    ):
         return None
     code = render_shared(
         "convolution/fast_product_packed_s8.c.j2",
@@ -419,8 +433,8 @@ def _packed_pixels_matmul(
     )
     arguments = taps, channels, folded.output_zero, folded.low, folded.high
     snippets = (types_snippet(), code)
-    spare = 3 * (room or 0) // 2
-    return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare)
+    spare_bytes = 3 * (max_corrections or 0) // 2
+    return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare_bytes)
 
 
 def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:

@@ -1,4 +1,9 @@
-"""Writes the kernels of convolutions and dense layers with float32 outputs."""
+"""Writes the kernels of convolutions and dense layers with float32 outputs.
+
+A *tile* is the pixels and channels whose sums are in registers together, and a *tap* is one input
+of a window. A *direct* product reads its windows where they lie. A *pairwise* one adds partial sums
+in a tree, which loses less precision in a long sum.
+"""
 
 from __future__ import annotations
 
@@ -123,10 +128,11 @@ def conv_f32(
     compacts = not (context.traits.tiled or integer or context.updatable)
     # Scaling the sum instead of each weight may change the last bit.
     may_scale = (compacts or layer.int8_weights) and not (pairwise or layer.in_order)
-    int8 = compact.factor_int8(rows) if may_scale else None
-    rows = int8[0] if int8 else rows
-    half = compacts and not int8 and compact.fits_float16(rows)
-    itemsize = 1 if int8 else 2 if half else 4
+    int8_factors = compact.factor_int8(rows) if may_scale else None
+    # The first of the factors is the weights as int8.
+    rows = int8_factors[0] if int8_factors else rows
+    stores_float16 = compacts and not int8_factors and compact.fits_float16(rows)
+    itemsize = 1 if int8_factors else 2 if stores_float16 else 4
     sparse = (
         compact.encode_sparse(rows, itemsize) if compacts and groups == 1 and not pairwise else None
     )
@@ -139,22 +145,24 @@ def conv_f32(
         indirect=indirect,
         ending=activation_for_bounds(layer.bounds),
         residual=layer.residual,
-        int8=int8 is not None,
-        half=half,
+        int8=int8_factors is not None,
+        half=stores_float16,
         in_order=layer.in_order and context.traits.multiply_add == "fused" and not integer,
         sparse=sparse is not None,
         zero_points=layer.zero_points is not None,
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
     )
-    plain = not (integer or int8 or pairwise or layer.in_order)
-    if context.traits.helium and context.traits.may_fuse and plain and channels >= 4:
+    sums_plain_floats = not (integer or int8_factors or pairwise or layer.in_order)
+    if context.traits.helium and context.traits.may_fuse and sums_plain_floats and channels >= 4:
         run = depth if indirect else taps
         unroll = min(run, _VECTOR_UNROLL)
         tile = replace(tile, vectors=True, unroll=unroll, odd=run % unroll)
-    if context.traits.xtensa_fpu and not (integer or int8 or pairwise):
+    if context.traits.xtensa_fpu and not (integer or int8_factors or pairwise):
         tile = fit_xtensa_registers(tile, context.traits, in_order=layer.in_order)
-    tuned = bool(context.traits.multiply_add) and not (integer or int8 or pairwise or tile.in_order)
-    if tuned and direct and pixels * rows.size >= _LARGE:
+    uses_assembly = bool(context.traits.multiply_add) and not (
+        integer or int8_factors or pairwise or tile.in_order
+    )
+    if uses_assembly and direct and pixels * rows.size >= _LARGE:
         tiles = _split_into_assembly_tiles(tile, pixels, taps, channels)
     else:
         tiles = _split_into_tiles(tile, pixels)
@@ -163,7 +171,7 @@ def conv_f32(
         for start, end, range_tile in tiles
         if start < end
     ]
-    facts = {
+    template_values = {
         "integer": integer,
         "direct": direct,
         "indirect": indirect,
@@ -171,10 +179,10 @@ def conv_f32(
         "taps": taps,
         "groups": groups,
     }
-    stored = {"block": tile.channels, "groups": groups, "int8": int8 is not None}
-    weights, bias = weight_arrays(prefix, pack_conv, layer, context, **stored)
+    packer_options = {"block": tile.channels, "groups": groups, "int8": int8_factors is not None}
+    weights, bias = weight_arrays(prefix, pack_conv, layer, context, **packer_options)
     weights = replace(weights, data=sparse[0]) if sparse else weights
-    constants = [as_float16(weights) if half else weights, bias]
+    constants = [as_float16(weights) if stores_float16 else weights, bias]
     if sparse:
         constants.append(Constant(f"{prefix}_gaps", sparse[1], far=bool(context.traits.flash)))
     if indirect and any(layer.padding):
@@ -187,7 +195,7 @@ def conv_f32(
             layer=layer,
             runs=runs,
             unrolled=context.traits.vfp,
-            **facts,
+            **template_values,
         ),
         tuple(constants),
         scratch_bytes=0 if direct or indirect else tile.pixels * taps * (2 if integer else 4),

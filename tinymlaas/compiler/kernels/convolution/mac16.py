@@ -28,7 +28,7 @@ from tinymlaas.compiler.layers import ConvLayer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.mac16 import BITS, pack_mac16
 
-_MAX_TILE_PIXELS = 64  # in a tile; widening the weights then takes 1/40 of the time of the MACs
+_MAX_TILE_PIXELS = 64  # with so many, widening the weights takes 1/40 of the time of the MACs
 _LONG_TAPS = 96  # from here on, a shorter rescaling for ReLUs is not worth a second loop
 _MAX_ACCUMULATOR = 1 << 23  # 256 times as much fits the accumulator's low word
 
@@ -48,6 +48,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     room = min((context.budget.max_bytes - 4) // (2 * taps) - 1, _MAX_TILE_PIXELS)
     if room < 1:
         return None
+    # Take the fewest tiles that fit, and make them equally long.
     tiles = -(-g.pixels // room)
     tile = -(-g.pixels // tiles)
     # The widening loop reads whole words, so other inputs are first copied side by side.
@@ -92,12 +93,15 @@ def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> 
     render = partial(render_shared, "convolution/fast_mac16_product.c.j2", taps=taps)
     if context.updatable:
         long_sums = 255 * 128 * taps >= _MAX_ACCUMULATOR
-        both = taps < _LONG_TAPS
-        return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=both)
+        has_relu_loop = taps < _LONG_TAPS
+        return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=has_relu_loop)
     if (scale := scale_of(folded, BITS)) is None:
         return UNSUITED_SCALE
-    wide = folded.weights.astype(np.int64)
-    reach = 255 * max(wide.clip(min=0).sum(axis=1).max(), -wide.clip(max=0).sum(axis=1).min())
-    if reach >= _MAX_ACCUMULATOR:
+    weights = folded.weights.astype(np.int64)
+    # Inputs are 0 to 255, so a sum is largest if they meet only the weights of one sign.
+    max_sum = 255 * max(
+        weights.clip(min=0).sum(axis=1).max(), -weights.clip(max=0).sum(axis=1).min()
+    )
+    if max_sum >= _MAX_ACCUMULATOR:
         return "its sums need more than 24 bits"
     return render(f"tk_mac16_{taps}{scale.name}", scale=scale, long_sums=False, both=False)

@@ -39,39 +39,44 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
         return context.decline(reason)
     g = geometry_of(layer)
     taps = layer.weights[0].size
-    row = pad_column(taps)
-    window = 2 * row
-    sums = 2 * SUM_BYTES
-    fixed = max(0, window - sums) + VECTOR_BYTES  # the split needs room for one more window
-    if window + sums + fixed > context.budget.max_bytes:
+    row_bytes = pad_column(taps)
+    window_bytes = 2 * row_bytes
+    sum_bytes = 2 * SUM_BYTES
+    # The split needs room for one more window.
+    fixed_bytes = max(0, window_bytes - sum_bytes) + VECTOR_BYTES
+    if window_bytes + sum_bytes + fixed_bytes > context.budget.max_bytes:
         return None
     tile = choose_tile(
-        g, row, window + sums, context.budget.free_bytes - fixed, context.budget.max_bytes - fixed
+        g,
+        row_bytes,
+        window_bytes + sum_bytes,
+        context.budget.free_bytes - fixed_bytes,
+        context.budget.max_bytes - fixed_bytes,
     )
-    windows_at = max(0, tile * sums - window)
+    windows_at = max(0, tile * sum_bytes - window_bytes)
     in_bytes = replace(g, channels=2 * g.channels)
     copies, gather = plan_gather(in_bytes, copy_snippet())
-    dots = dot_snippets(row)
+    dots = dot_snippets(row_bytes)
     body = render_body(
         "convolution/fast_pie_layer_s16.c.j2",
         function=function,
         g=in_bytes,
         tile=tile,
         taps=2 * taps,
-        column=window,
+        column=window_bytes,
         windows_at=windows_at,
         dot=dots[-1].name,
         zero=0,
         short_sums=layer.scaling.short,
         **gather,
     )
-    spare = count_spare_bytes(row, g.out_channels)
+    spare = count_spare_bytes(row_bytes, g.out_channels)
     return KernelCode(
         function,
         body,
-        vector_constants(function, pack_conv_s16, layer, context, column=row, spare=spare),
+        vector_constants(function, pack_conv_s16, layer, context, column=row_bytes, spare=spare),
         # The dot products of long columns load a vector beyond the last.
-        scratch_bytes=windows_at + (tile + 1) * window + VECTOR_BYTES,
+        scratch_bytes=windows_at + (tile + 1) * window_bytes + VECTOR_BYTES,
         snippets=(*base_snippets(), *copies, _split_snippet(), int16_rescale_snippet(), *dots),
         alignment=4 if g.out_channels % LANES else VECTOR_BYTES,
         library=("nn_scaling_s16.h",),
@@ -80,7 +85,10 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
 
 @cache
 def _split_snippet() -> Snippet:
-    sixteen = [
+    """Return the C that splits each window of int16 into its high and its low bytes."""
+    # Unzipping 16 inputs puts their low bytes into q0, and their high bytes into q1. The XOR makes
+    # the low bytes signed, by subtracting 128.
+    split_vector = [
         "ee.vld.128.ip q0, a2, 16",
         "ee.vld.128.ip q1, a2, 16",
         "ee.vunzip.8 q0, q1",
@@ -88,7 +96,7 @@ def _split_snippet() -> Snippet:
         "ee.vst.128.ip q1, a3, 16",
         "ee.vst.128.ip q0, a4, 16",
     ]
-    window = ["add a4, a3, a8", *repeat("a6", sixteen), "sub a3, a2, a9", "sub a2, a3, a9"]
+    window = ["add a4, a3, a8", *repeat("a6", split_vector), "sub a3, a2, a9", "sub a2, a3, a9"]
     statement = write_statement(
         ["ee.vld.128.ip q2, a3, 0", *repeat("a5", window)],
         a2="end - 2 * column",

@@ -32,6 +32,7 @@ def kernels(draft: KernelBuilder, g: Geometry, *, small: bool) -> Iterator[Kerne
     if draft.isa.family is not Family.PLAIN:
         pairs = replace(draft, family=Family.DSP)
         yield from (_dsp_kernel(pairs, g, n, small) for n in (4, 2, 1) if n <= g.pixels)
+    # In plain C, a tile of two pixels needs twelve registers.
     if draft.isa.registers >= 12 and g.pixels >= 2:
         yield _byte_im2col_kernel(draft, g, 2)
     yield _byte_im2col_kernel(draft, g, 1)
@@ -43,6 +44,7 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
     They are stored as x + 128 if the core loads unsigned bytes faster.
     """
     taps = draft.folded.weights.shape[1]
+    # XOR with 0x80 turns an int8 x into the unsigned byte x + 128.
     flip = 0 if draft.isa.signed_loads else 0x80
     step = taps if g.pointwise else round_up(taps, 4)
     layout: dict[str, object] = {}
@@ -109,12 +111,14 @@ def _dsp_kernel(draft: KernelBuilder, g: Geometry, pixels: int, small: bool) -> 
         )
         calls[n] = f"{product.name}(columns, {draft.operands()}, {numbers});"
     # Rows of a window that are not whole words are first collected in a buffer of bytes.
-    unit = g.channels * (1 if g.padded or g.dilation_x > 1 else g.window_width)
-    columns = pixels * groups * 8
-    buffer = 4 * groups if not g.pointwise and unit % 4 else 0
-    source = _loop(draft, g, calls, pairs=True, zero=folded.input_zero, buffer=buffer, end=columns)
+    run_bytes = g.channels * (1 if g.padded or g.dilation_x > 1 else g.window_width)
+    column_bytes = pixels * groups * 8
+    buffer_bytes = 4 * groups if not g.pointwise and run_bytes % 4 else 0
+    source = _loop(
+        draft, g, calls, pairs=True, zero=folded.input_zero, buffer=buffer_bytes, end=column_bytes
+    )
     layout = {"run": 4, "params": "packed" if packed else "rows"}
-    scratch = columns + buffer
+    scratch = column_bytes + buffer_bytes
     return draft.code(source, snippets, layout, scratch_bytes=scratch, in_place=g.pointwise)
 
 

@@ -143,17 +143,17 @@ def _stride_phases(layer: Transposed, axis: int, *, apart: bool) -> list[Phases]
     window = layer.weights.shape[1 + axis]
     stride = layer.stride[axis]
     size = layer.output_shape[1 + axis]
-    cut = layer.padding[axis]
-    longer = window % stride if apart and window > stride else 0
+    padding = layer.padding[axis]
+    longer_phases = window % stride if apart and window > stride else 0
     return [
         Phases(
             first,
             end - first,
-            -(-(window - first) // stride),
-            -(-(cut - end + 1) // stride),
-            (size - 1 + cut - first) // stride + 1,
+            -(-(window - first) // stride),  # the taps of the first phase
+            -(-(padding - end + 1) // stride),  # the first step that reaches the output
+            (size - 1 + padding - first) // stride + 1,  # the step after the last that does
         )
-        for first, end in ((0, longer), (longer, stride))
+        for first, end in ((0, longer_phases), (longer_phases, stride))
         if first < end
     ]
 
@@ -178,6 +178,7 @@ def _phase_conv(
         return [round_up(itemsize * h * w * c, 16) for _, h, w, c in shapes(tile)]
 
     def cost(tile: tuple[int, int]) -> float:
+        """Estimate the work of all tiles: multiplying, four pixels at a time, and copying."""
         count = -(-steps[0] // tile[0]) * -(-steps[1] // tile[1])
         return count * ((round_up(tile[0] * tile[1], 4) + 0.5) * weights.size + sizes(tile)[0])
 
@@ -196,9 +197,14 @@ def _phase_conv(
         quant = replace(q, multipliers=each(q.multipliers), shifts=each(q.shifts))
         conv = ConvLayer(source, target, weights, each(layer.bias), quant)
     else:
-        s = layer.scaling
-        s = replace(s, bias=each(s.bias), multipliers=each(s.multipliers), shifts=each(s.shifts))
-        conv = ConvS16Layer(source, target, weights, s)
-    left = room - patch - results
-    code = inner(conv, function, left) if left >= 0 else None
+        scaling = layer.scaling
+        scaling = replace(
+            scaling,
+            bias=each(scaling.bias),
+            multipliers=each(scaling.multipliers),
+            shifts=each(scaling.shifts),
+        )
+        conv = ConvS16Layer(source, target, weights, scaling)
+    inner_bytes = room - patch - results
+    code = inner(conv, function, inner_bytes) if inner_bytes >= 0 else None
     return SubConvolution(rows, columns, tile, patch, results, code) if code else None

@@ -102,6 +102,8 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     kernel = ConvKernel(
         depthwise, scaling.numbers, pixels, width, _PARAMS[scaling.numbers], dots, wide
     )
+    # A window is read in runs of adjacent inputs: a whole row, or one pixel if the layer is
+    # depthwise or dilated. `offsets` has the start of each run in the plane.
     columns = range(g.window_width if depthwise or g.dilation_x > 1 else 1)
     step = padded_input_layout(g).step
     offsets = [
@@ -109,22 +111,28 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         for y in range(g.window_height)
         for x in columns
     ]
-    depth = layer.weights.size // g.out_channels // len(offsets)
+    run_length = layer.weights.size // g.out_channels // len(offsets)
     integer = scaling.numbers != "f32"
     # Integer weights are multiplied in pairs, so a run of odd length gets one more tap.
-    odd = depth % 2 if integer and not depthwise else 0
-    beyond = -g.channels % width if depthwise else odd  # read, but unused
-    plane = padded_input_layout(g, beyond, copied=scaling.numbers == "s8")
-    facts = {"runs": len(offsets), "depth": depth + odd, "plane": plane, "g": g, "k": kernel}
-    facts["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
+    odd = run_length % 2 if integer and not depthwise else 0
+    overread = -g.channels % width if depthwise else odd  # read, but unused
+    plane = padded_input_layout(g, overread, copied=scaling.numbers == "s8")
+    template_values = {
+        "runs": len(offsets),
+        "depth": run_length + odd,
+        "plane": plane,
+        "g": g,
+        "k": kernel,
+    }
+    template_values["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
     shared = render(
         "convolution/vector_windows.c.j2", k=kernel, lanes=vectors.lanes, fused=context.fused_simd
     )
-    form = {"depthwise": depthwise, "runs": len(offsets), "width": width}
+    packer_options = {"depthwise": depthwise, "runs": len(offsets), "width": width}
     if folded is None:
-        constants = packed_constants(function, pack_floats, layer, context, **form)
+        constants = packed_constants(function, pack_floats, layer, context, **packer_options)
     else:
-        constants = store(function, pack_int8, folded, **form, modest=modest)
+        constants = store(function, pack_int8, folded, **packer_options, modest=modest)
     code = KernelCode(
         function,
         render_body(
@@ -132,7 +140,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
             name=function,
             layer=scaling,
             updatable=context.updatable,
-            **facts,
+            **template_values,
         ),
         (*constants, Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True)),
         scratch_bytes=plane.size * (2 if integer else 4) + ALIGNING if plane.copied else 0,
@@ -177,8 +185,9 @@ def pixels_per_thread_chunk(g: Geometry, weights: int, tile: int) -> int:
     """Return how many output pixels of a convolution a thread computes at a time, in
     whole tiles.
     """
-    share = -(-_SHARE_MACS // (weights * tile)) * tile
-    return share if 4 * share <= g.pixels else g.pixels
+    chunk_pixels = -(-_SHARE_MACS // (weights * tile)) * tile
+    # A layer of fewer than four chunks is not split among threads.
+    return chunk_pixels if 4 * chunk_pixels <= g.pixels else g.pixels
 
 
 def vector_geometry(layer: Weighted) -> Geometry:

@@ -1,7 +1,8 @@
 """3×3 CONV_2D with stride 1 by Winograd's F(2×2, 3×3) (Lavin and Gray, 2016), for the dual MAC.
 
 With twice the usual matrix G all numbers are integers, and the result is exactly four times the
-accumulator. Nine int8 weights become sixteen int16.
+accumulator. Nine int8 weights become sixteen int16. A tile of 2×2 results is computed from 4×4
+inputs, with 16 multiplications instead of 36. The kernel works on four tiles at a time.
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.packers.int8_dual_mac import lay_out_winograd, pack_winograd
 
 _CHANNELS = range(12, 1024, 4)  # with fewer, the transforms cost what the products save
-_SUMS_BYTES = 16 * 8 * 4
+_SUMS_BYTES = 16 * 8 * 4  # an int32 for each of 16 positions, in four tiles and two channels
 
 
 def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the Winograd kernel of a 3×3 convolution; None if unsuited or over the budget."""
     g = geometry_of(layer)
+    # The transformed inputs of four tiles take 4 × 16 int16 for each channel.
     scratch = 128 * g.channels + max(_SUMS_BYTES, 16 * g.channels)
     if (
         context.isa.family is not Family.DSP
@@ -34,6 +36,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     ):
         return None
     folded = fold_layer(layer, context)
+    # The scale allows for sums that are 2^2 times the accumulator.
     scale = any_scale(2, signed=True) if context.updatable else scale_of(folded, 2)
     if scale is None:
         return None

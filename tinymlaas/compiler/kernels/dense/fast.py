@@ -1,4 +1,9 @@
-"""The fast int8 dense kernel for Arm's DSP instructions: eight channels share each input load."""
+"""The fast int8 dense kernel for Arm's DSP instructions: eight channels share each input load.
+
+A *tap* is one input. Two weights are stored in one int16, so the sums are 2^8 times too large. A
+weight of −128 may *wrap* there, and then needs a *correction* at run time. If a layer has no
+one-step `scale` for such sums, its rows are summed in *parts*. `packers.weight_pairs` has details.
+"""
 
 from __future__ import annotations
 

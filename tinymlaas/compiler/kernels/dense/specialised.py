@@ -38,15 +38,17 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     weights = pad_taps(folded.weights, 4)
     channels, taps = weights.shape
     scratch = taps if taps != folded.weights.shape[1] else 0
-    turn = gcd(taps // 4, 4)
+    unroll = gcd(taps // 4, 4)
     blocks = channel_blocks(channels)
-    name = f"tk_dense_{'_and_'.join(map(str, blocks))}_by_{4 * turn}{'_uniform' if uniform else ''}"
+    name = (
+        f"tk_dense_{'_and_'.join(map(str, blocks))}_by_{4 * unroll}{'_uniform' if uniform else ''}"
+    )
     product = draft.kernel(
-        "dense/product_4x1_s8.c.j2", name, unroll=turn, blocks=blocks.items(), uniform=uniform
+        "dense/product_4x1_s8.c.j2", name, unroll=unroll, blocks=blocks.items(), uniform=uniform
     )
     call = (
         f"{product.name}({'row' if scratch else 'in'}, {draft.operands(uniform=uniform)}, "
-        f"{taps // 4 // turn}, {channels}, {draft.ending('out')});"
+        f"{taps // 4 // unroll}, {channels}, {draft.ending('out')});"
     )
     source = render_body(
         "dense/dense_rows_s8.c.j2", draft=draft, batch=batch, call=call, padded=scratch

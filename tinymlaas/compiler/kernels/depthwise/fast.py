@@ -14,7 +14,8 @@ from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel
 from tinymlaas.compiler.layers import DepthwiseLayer
 from tinymlaas.compiler.packers.int8_dual_mac import lay_out_depthwise, pack_depthwise
 
-# An instruction's offset has 12 bits. Beyond the near channels, a pointer walks the outputs.
+# These limits come from the 12 bits of an instruction's offset. With more channels than
+# `_MAX_NEAR_CHANNELS`, offsets do not reach the outputs, so a pointer walks along them.
 _MAX_WIDTH = 512
 _MAX_NEAR_CHANNELS = 512
 _MAX_CHANNELS = 4095
@@ -27,9 +28,9 @@ def dsp_3x3_kernel(
     g = geometry_of(layer)
     plane = PaddedChannel(g, align=2)
     scratch = 2 * plane.width * plane.height
-    window = (g.window_height, g.window_width) == (3, 3) and max(layer.stride) <= 2
-    window &= layer.dilation == (1, 1)
-    if not window or scratch > context.budget.max_bytes:
+    suits_window = (g.window_height, g.window_width) == (3, 3) and max(layer.stride) <= 2
+    suits_window &= layer.dilation == (1, 1)
+    if not suits_window or scratch > context.budget.max_bytes:
         return None
     if g.channels != g.out_channels:
         return context.decline("it has a depth multiplier")
@@ -38,6 +39,7 @@ def dsp_3x3_kernel(
             f"it has over {_MAX_CHANNELS:,} channels, or is over {_MAX_WIDTH} wide"
         )
     folded = fold_layer(layer, context)
+    # The kernel's sums are scaled by 2^2, which lets one multiplication requantise them.
     scale = any_scale(2, signed=None) if context.updatable else scale_of(folded, 2)
     if scale is None:
         return context.decline(UNSUITED_SCALE)

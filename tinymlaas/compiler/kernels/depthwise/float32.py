@@ -24,21 +24,25 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
     """Return a depthwise convolution that computes neighbouring channels together."""
     layer = unmasked(layer)
     channels = layer.output_shape[3]
-    integer = layer.scales is not None
-    together = context.traits.tiled and channels == layer.input_shape[3]
-    if together and not integer and (code := _weights_in_registers_kernel(layer, prefix, context)):
+    sums_integers = layer.scales is not None
+    groups_channels = context.traits.tiled and channels == layer.input_shape[3]
+    if (
+        groups_channels
+        and not sums_integers
+        and (code := _weights_in_registers_kernel(layer, prefix, context))
+    ):
         return code
-    if together and not integer and context.traits.helium and channels >= _LANES:
+    if groups_channels and not sums_integers and context.traits.helium and channels >= _LANES:
         return _helium_kernel(layer, prefix, context)
-    max_width = 1 if not together else 4 if integer or context.traits.soft_float else 8
+    max_width = 1 if not groups_channels else 4 if sums_integers or context.traits.soft_float else 8
     width = next(n for n in range(max_width, 0, -1) if channels % n == 0)
     facts: dict[str, object] = {
-        "integer": integer,
+        "integer": sums_integers,
         "width": width,
-        "vfp": context.traits.vfp and not integer,
+        "vfp": context.traits.vfp and not sums_integers,
     }
     # The compiler flags decide on fused multiply-add: a later dynamic-range layer may forbid it.
-    unfused = context.traits.multiply_add == "unfused" and not integer and width > 1
+    unfused = context.traits.multiply_add == "unfused" and not sums_integers and width > 1
     facts["assembly"] = "unfused" if unfused else ""
     source = render_body(
         "depthwise/depthwise_f32.c.j2",
@@ -71,6 +75,7 @@ def _weights_in_registers_kernel(
     """
     channels = layer.output_shape[3]
     taps = prod(layer.weights.shape[1:3])
+    # Besides its weights, a channel takes a register each for its bias, its input and its sum.
     widths = [n for n in (4, 2) if channels % n == 0 and n * (taps + 3) <= _REGISTERS]
     few = prod(layer.output_shape[1:3]) < _MIN_OUTPUT_PIXELS
     if context.traits.multiply_add != "unfused" or few or not widths:

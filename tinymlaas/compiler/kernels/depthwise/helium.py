@@ -3,6 +3,9 @@
 The taps that lie within one vector's length of a plane are a run. A channel's runs of weights stay
 in registers, so an output costs one load and one `vmladav` for each. The planes hold a band of
 rows, of which the next band keeps those that it needs too.
+
+A plane is the padded image of one channel, in scratch. A tap is one weight of the window. A `sweep`
+is the layer as the kernel passes over it: as it is, or with height and width exchanged.
 """
 
 from __future__ import annotations
@@ -126,10 +129,14 @@ class RowBand:
         g = self.sweep.g
         sweep = self.sweep
         step, gap = (g.step_y, sweep.reads[0]) if self.column else (g.step_x, sweep.reads[1])
-        near = step <= _REACH and gap * sweep.itemsize < _GATHERED
-        behind = g.out_width <= g.width and g.top < self.kept + g.step_y
-        in_order = self.whole or not g.output_fits or (behind and (self.column or not sweep.turned))
-        return near and in_order and len(self.runs) <= _MAX_WEIGHT_VECTORS
+        offsets_fit = step <= _REACH and gap * sweep.itemsize < _GATHERED
+        writes_behind_reads = g.out_width <= g.width and g.top < self.kept + g.step_y
+        in_order = (
+            self.whole
+            or not g.output_fits
+            or (writes_behind_reads and (self.column or not sweep.turned))
+        )
+        return offsets_fit and in_order and len(self.runs) <= _MAX_WEIGHT_VECTORS
 
     @property
     def cycles(self) -> int:
@@ -145,8 +152,9 @@ def _choose_band(sweep: DepthwiseView, room: int) -> RowBand:
     `room` bytes.
     """
     height = sweep.g.out_height
-    heights = range(min(height, _MAX_SUMS_PER_CHANNEL // sweep.g.out_width), 1, -1)
-    rows = next((n for n in heights if RowBand(sweep, n).scratch <= room), 1)
+    band_heights = range(min(height, _MAX_SUMS_PER_CHANNEL // sweep.g.out_width), 1, -1)
+    rows = next((n for n in band_heights if RowBand(sweep, n).scratch <= room), 1)
+    # Keep the number of bands, but make them equally tall.
     return RowBand(sweep, -(-height // -(-height // rows)))
 
 
@@ -165,18 +173,20 @@ def kernel(
     band = min((b for b in bands if b.is_supported), key=lambda b: b.cycles, default=None)
     if band is None:
         return context.decline("its window or its rows are too large")
-    n = sweep.numbers
+    numbers = sweep.numbers
     g = sweep.g
     span = band.runs[-1].first + band.runs[-1].length
     # Find the run that holds each tap, and from that the tap's place among the packed weights.
-    starts = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
-    places = np.array([run.first - run.offset for run in band.runs])[starts] + band.plane.taps
-    if isinstance(n, FoldedLayer):
-        layout = {"places": places.tolist(), "turned": band.sweep.turned_rows}
-        constants = store(function, pack_depthwise_vectors, n, **layout)
+    run_of_tap = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1
+    weight_offsets = (
+        np.array([run.first - run.offset for run in band.runs])[run_of_tap] + band.plane.taps
+    )
+    if isinstance(numbers, FoldedLayer):
+        layout = {"places": weight_offsets.tolist(), "turned": band.sweep.turned_rows}
+        constants = store(function, pack_depthwise_vectors, numbers, **layout)
         in_and_out = "in, out"
     elif sweep.layer:
-        layout = {"places": places.tolist(), "turned": band.sweep.turned}
+        layout = {"places": weight_offsets.tolist(), "turned": band.sweep.turned}
         constants = store_s16(function, sweep.layer, "runs", context, **layout)
         in_and_out = INT16_IN_AND_OUT
     name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
@@ -197,4 +207,4 @@ def kernel(
         in_place=g.output_fits,
     )
     code = finish_s16(code, sweep.layer, context) if sweep.layer else code
-    return finish(code, n) if isinstance(n, FoldedLayer) else code
+    return finish(code, numbers) if isinstance(numbers, FoldedLayer) else code

@@ -39,6 +39,9 @@ def _describe_unit() -> VectorUnit:
 
 def _write_windows(g: Geometry) -> str:
     """Return the inline assembly that computes the sums of several output rows."""
+    # a0 and a1 walk through a window's inputs and weights, and t4 counts a row's pixels down.
+    # The steps in bytes are: a4 to the next tap of a row, a5 from its last tap to the next row,
+    # t2 to the next window, and t3 from the end of an output row to the start of the next.
     pitch = count_band_pitch(g)
     row = ["mv t4, t5", *p4.repeat("t4", [*_sum_window(g), "add t0, t0, t2"]), "add t0, t0, t3"]
     return p4.write_statements(

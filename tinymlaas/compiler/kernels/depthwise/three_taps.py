@@ -3,6 +3,9 @@
 A kernel walks along each line of the image, with one channel or, on Helium, with four. Each input
 is loaded once, and added to the sums of all outputs that see it. So no scratch is needed, and a
 result may overwrite the input at its place.
+
+A *tap* is one weight of the window. A *turn* is one iteration of the walk: it takes as many new
+inputs as the stride, and finishes one output.
 """
 
 from __future__ import annotations
@@ -48,16 +51,17 @@ def _plan_walk(g: Geometry, first_output: int, early: bool) -> Walk:
     """Plan the walk from `first_output` on; an `early` one loads each input a turn ahead."""
     outputs = len(range(first_output, g.out_width, g.dilation_x))
     count = (outputs - 1) * g.step_x + _TAPS
-    places = [first_output - g.left + n * g.dilation_x for n in range(count)]
-    loaded = [0 <= place < g.width for place in places] + [False] * early
-    ahead = _TAPS - g.step_x + early
+    input_positions = [first_output - g.left + n * g.dilation_x for n in range(count)]
+    loaded = [0 <= place < g.width for place in input_positions] + [False] * early
+    preloaded = _TAPS - g.step_x + early
     turns = list[tuple[int, tuple[bool, ...]]]()
-    for start in range(ahead, len(loaded), g.step_x):
-        new = tuple(loaded[start : start + g.step_x])
-        before = turns.pop()[0] if turns and turns[-1][1] == new else 0
-        turns.append((before + 1, new))
-    first_input = next((place for place in places if 0 <= place < g.width), 0)
-    return Walk(first_input, tuple(loaded[:ahead]), tuple(turns))
+    for start in range(preloaded, len(loaded), g.step_x):
+        new_inputs = tuple(loaded[start : start + g.step_x])
+        # Run-length encoding: equal turns in a row become one loop.
+        repeats = turns.pop()[0] if turns and turns[-1][1] == new_inputs else 0
+        turns.append((repeats + 1, new_inputs))
+    first_input = next((place for place in input_positions if 0 <= place < g.width), 0)
+    return Walk(first_input, tuple(loaded[:preloaded]), tuple(turns))
 
 
 def _plan_walks(g: Geometry, *, early: bool) -> list[tuple[int, int, Walk]]:
@@ -78,13 +82,18 @@ def _is_suited(g: Geometry, isa: Isa) -> bool:
     """Return whether the taps lie in a row that is long enough, on a core that gains from this."""
     in_a_row = (g.window_height, g.window_width) == (1, _TAPS)
     same_rows = g.top == 0 and g.out_height == g.height and (g.step_y == 1 or g.height == 1)
-    steps = g.step_x == 1 or (g.step_x, g.dilation_x) == (2, 1)
+    suits_stride = g.step_x == 1 or (g.step_x, g.dilation_x) == (2, 1)
     if not isa.long_multiply or (isa.family is Family.MVE and g.channels % _LANES):
         return False
     # With dual issue, tiles across many short lines are as fast.
-    across = isa.dual_issue and g.height >= _MANY_LINES
-    long = g.out_width >= (_MIN_OUTPUTS_WITH_DUAL_ISSUE if across else _MIN_OUTPUTS) * g.dilation_x
-    return in_a_row and same_rows and steps and long and g.channels == g.out_channels
+    has_many_lines = isa.dual_issue and g.height >= _MANY_LINES
+    is_long_enough = (
+        g.out_width
+        >= (_MIN_OUTPUTS_WITH_DUAL_ISSUE if has_many_lines else _MIN_OUTPUTS) * g.dilation_x
+    )
+    return (
+        in_a_row and same_rows and suits_stride and is_long_enough and g.channels == g.out_channels
+    )
 
 
 def _works_in_place(sweep: DepthwiseView) -> bool:

@@ -2,6 +2,10 @@
 
 Neighbouring outputs of a row share each load of a weight and of an input. For the dual MAC the
 plane is of int16, and a channel's weights are first spread into the pairs that meet its words.
+
+The plane is the padded image of one channel, in scratch. The dual MAC is Arm's instruction that
+adds two products of int16. A `sweep` is the layer as the kernel passes over it: as it is, or with
+height and width exchanged.
 """
 
 from __future__ import annotations
@@ -108,12 +112,12 @@ class Tile:
         or one.
         """
         height = self.sweep.g.window_height
-        few = self.spare < 3
-        short = (
+        has_few_registers = self.spare < 3
+        fits_unrolled = (
             height * len(self._build_instructions(1)) <= _MAX_UNROLLED
             and height * self.pitch < _FARTHEST
         )
-        return height if short and not few else 1
+        return height if fits_unrolled and not has_few_registers else 1
 
     @cached_property
     def steps(self) -> list[Load | Multiply]:
@@ -137,12 +141,17 @@ class Tile:
         """
         g = self.sweep.g
         turns = self.sweep.g.window_height // self.rows
+        # In half cycles: 3 for a load, 2 for a dual MAC, and 4 for a plain multiply and add.
         turn_cycles = (
             sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
         )
-        tile = turns * (turn_cycles + (6 if turns > 1 else 0)) + 12
-        spread = 3 * g.window_height * len(self.words) if self.pairs else 0
-        return g.out_height * (-(-g.out_width // self.outputs) * tile + 6) + 6 * g.height + spread
+        tile_cycles = turns * (turn_cycles + (6 if turns > 1 else 0)) + 12
+        spreading_cycles = 3 * g.window_height * len(self.words) if self.pairs else 0
+        return (
+            g.out_height * (-(-g.out_width // self.outputs) * tile_cycles + 6)
+            + 6 * g.height
+            + spreading_cycles
+        )
 
 
 def _order_instructions(products: Sequence[Product], registers: int) -> Iterator[Load | Multiply]:
@@ -208,9 +217,9 @@ def kernel(
     scratch = size + (4 * g.window_height * len(tile.words) if tile.pairs else 0)
     if scratch > context.budget.max_bytes:
         return None
-    flipped = sweep.itemsize == 1 and not context.isa.signed_loads
+    unsigned_input = sweep.itemsize == 1 and not context.isa.signed_loads
     if isinstance(numbers, FoldedLayer):
-        layout = {"turned": tile.sweep.turned_rows, "unsigned_input": flipped}
+        layout = {"turned": tile.sweep.turned_rows, "unsigned_input": unsigned_input}
         constants = store(function, pack_compact, numbers, **layout)
         in_and_out = "in, out"
     elif sweep.layer:
@@ -221,7 +230,7 @@ def kernel(
         f"tk_depthwise_{tile.sweep.name}",
         tile=tile,
         size=size,
-        flipped=flipped,
+        flipped=unsigned_input,
         unroll=copy_unroll_factor(g.width),
     )
     arguments = (

@@ -60,25 +60,29 @@ def binary(
     same_shapes = isinstance(layer, AddLayer)
     original_layer = layer
     layer = as_elementwise_layer(layer)
-    wide = layer.dtypes[0] is DType.INT16
-    linear = layer.kind in ("add", "sub")
+    is_int16 = layer.dtypes[0] is DType.INT16
+    is_sum = layer.kind in ("add", "sub")
     prelu = layer.kind == "prelu"
     if context.updatable and not prelu:
-        if wide:
+        if is_int16:
             return (
-                _for_any_scales(original_layer, function, pack_sum_s16, context) if linear else None
+                _for_any_scales(original_layer, function, pack_sum_s16, context) if is_sum else None
             )
         return _for_any_scales(
-            original_layer, function, pack_weighted_sum if linear else pack_product, context
+            original_layer, function, pack_weighted_sum if is_sum else pack_product, context
         )
     if (prelu and not _suits_prelu(layer, context)) or layer.shifts[-1] >= 0:
         return None
     # Scalar kernels double what they scale, and twice a product of int16 may not fit.
     has_plain_scaling = max(layer.shifts) <= 0 and not any(layer.input_zero_points)
-    if wide and not (has_plain_scaling and (linear or context.isa.family is Family.MVE)):
+    if is_int16 and not (has_plain_scaling and (is_sum or context.isa.family is Family.MVE)):
         return None
-    weighted = weighted_sum_factors(layer) if linear and not wide else None
-    return None if same_shapes and weighted is None else _render(layer, context, function, weighted)
+    sum_factors = weighted_sum_factors(layer) if is_sum and not is_int16 else None
+    return (
+        None
+        if same_shapes and sum_factors is None
+        else _render(layer, context, function, sum_factors)
+    )
 
 
 def _suits_prelu(layer: ElementwiseLayer, context: KernelContext) -> bool:
@@ -132,26 +136,33 @@ def _for_any_scales(
 ) -> KernelCode:
     """Return the kernel of an updatable module, which leaves odd scales to the generic one."""
     weighted = packer is pack_weighted_sum
-    shape = as_elementwise_layer(layer)
+    elementwise = as_elementwise_layer(layer)
     names = WEIGHTED_SUM if weighted else PRODUCT
-    n: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
-    if wide := packer is pack_sum_s16:
-        n |= {"zero0": 0, "zero1": 0, "output_zero": 0}
-    clamps = wide or context.isa.family is Family.PLAIN
+    variables: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
+    if is_int16 := packer is pack_sum_s16:
+        variables |= {"zero0": 0, "zero1": 0, "output_zero": 0}
+    clamps = is_int16 or context.isa.family is Family.PLAIN
+    # The kernel is written for a layer whose trained numbers are the names of C variables.
     stand_in = replace(
-        shape,
-        input_zero_points=(n["zero0"], n["zero1"]),
-        output_zero_point=n["output_zero"],
-        multipliers=(n["multiplier0"], n["multiplier1"], n["multiplier"]),
-        shifts=(n["shift0"], n["shift1"], n["shift"]),
-        activation_min=n["low"] if clamps else -128,
-        activation_max=n["high"] if clamps else 127,
+        elementwise,
+        input_zero_points=(variables["zero0"], variables["zero1"]),
+        output_zero_point=variables["output_zero"],
+        multipliers=(variables["multiplier0"], variables["multiplier1"], variables["multiplier"]),
+        shifts=(variables["shift0"], variables["shift1"], variables["shift"]),
+        activation_min=variables["low"] if clamps else -128,
+        activation_max=variables["high"] if clamps else 127,
     )
-    code = _render(stand_in, context, function, n if weighted else None, (n["unit0"], n["unit1"]))
+    code = _render(
+        stand_in,
+        context,
+        function,
+        variables if weighted else None,
+        (variables["unit0"], variables["unit1"]),
+    )
     (numbers,) = packed_constants(function, packer, layer, context)
     code = declare_numbers(replace(code, constants=(numbers,)), names)
     if not clamps:
-        code = with_clamp_pass(code, context.isa.family, prod(shape.shape), numbers.name)
+        code = with_clamp_pass(code, context.isa.family, prod(elementwise.shape), numbers.name)
     write = add_s8 if isinstance(layer, AddLayer) else from_template("elementwise/binary.c.j2")
     return with_general_kernel(
         code, layer, write, f"{numbers.name}[{names.index('general')}]", context

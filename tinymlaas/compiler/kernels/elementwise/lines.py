@@ -31,6 +31,7 @@ from tinymlaas.compiler.packers.int8_lines import LINES, pack_lines
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.contract.tensors import DType
 
+# Maps a layer's kind to that of its kernel: a difference is a sum with a negative factor.
 _KINDS = {"prelu": "prelu", "mul": "mul", "add": "add", "sub": "add"}
 _MIN_SCALAR_ROWS = 8
 _HELIUM_LANES = 4
@@ -70,11 +71,16 @@ class Columns:
 
     def in_tiles(self, lanes: int) -> Columns:
         """Return these columns with a further loop over tiles of whole vectors, if any such fit."""
-        unit = lcm(self.width, lanes) // self.width
-        even = [n * unit for n in _TILE_ROWS if self.rows % (n * unit) == 0]
-        if self.size <= _TILE_BYTES or self.width == 1 or not even:
+        rows_per_step = lcm(self.width, lanes) // self.width
+        dividing_heights = [
+            n * rows_per_step for n in _TILE_ROWS if self.rows % (n * rows_per_step) == 0
+        ]
+        if self.size <= _TILE_BYTES or self.width == 1 or not dividing_heights:
             return self
-        rows = max((n for n in even if n * self.width <= _TILE_BYTES), default=even[0])
+        rows = max(
+            (n for n in dividing_heights if n * self.width <= _TILE_BYTES),
+            default=dividing_heights[0],
+        )
         if rows == self.rows:
             return self
         outer = (*self.outer, self.rows // rows)
@@ -227,6 +233,9 @@ def _helium_snippet(kind: str, step: int) -> Snippet:
 
 @cache
 def _pie_column_snippet() -> Snippet:
+    """Return the ESP32-S3's C that applies the lines to a column, 16 elements at a time."""
+    # The bytes are sign-extended into q0 and q1, and each half has its own part of the table. The
+    # last step, −304 bytes, leads back to the first. Unzipping keeps the results' high bytes.
     *loads, align = load_unaligned("a2", "a8", "a9")
     vector = [*loads, "ee.zero.q q2", align, "ee.vcmp.lt.s8 q1, q0, q2", "ee.vzip.8 q0, q1"]
     vector += [*_apply_lines("q0", last_step=16), *_apply_lines("q1", last_step=-304)]

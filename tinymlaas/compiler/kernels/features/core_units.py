@@ -3,6 +3,10 @@
 The results stay the same. Helium computes spectrograms, log-mel, MFCC and the FFT of motion in
 float, from an FFT of 16 points. `micro` needs an FFT of at least 32 points with Helium, 8 with the
 DSP extension (Cortex-M4, M7 and M33), and 64 with the ESP32-S3's vector unit.
+
+A front end computes a network's input features from raw samples; `micro` is the integer one of
+TensorFlow Lite Micro. Its FFT takes N real samples as N/2 complex points. The *splitters* are the
+factors that turn the result into the real signal's spectrum.
 """
 
 from __future__ import annotations
@@ -83,8 +87,10 @@ def _make_pie_turns(plan: MicroPlan) -> Array:
     """Return the splitters and then each stage's twiddles, as vectors of cosines and of sines."""
     parts = [plan.splitters[::-1]]
     for length in list_stage_lengths(plan):
-        places = np.arange(max(length, _PIE_LANES)) % length * (plan.points // _RADIX // length)
-        parts += [plan.twiddles[places * part] for part in range(1, _RADIX)]
+        twiddle_indices = (
+            np.arange(max(length, _PIE_LANES)) % length * (plan.points // _RADIX // length)
+        )
+        parts += [plan.twiddles[twiddle_indices * part] for part in range(1, _RADIX)]
     return np.concatenate(parts).reshape(-1, _PIE_LANES, 2).swapaxes(1, 2).ravel()
 
 

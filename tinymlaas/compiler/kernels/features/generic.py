@@ -1,4 +1,8 @@
-"""Writes the C of front ends, of Fourier transforms, and of sparse filters."""
+"""Writes the C of front ends, of Fourier transforms, and of sparse filters.
+
+A front end computes a network's input features from raw samples. Its `Plan` holds the tables for
+that. A *conversion* turns a computed feature into the type and scale of the network's input.
+"""
 
 from __future__ import annotations
 
@@ -50,22 +54,22 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     """Return the C that turns raw sensor samples into the network's input features, frame
     by frame.
     """
-    end = layer.front_end
-    definition = end.features.definition
+    front_end = layer.front_end
+    definition = front_end.features.definition
     plan = make_plan(definition)
-    fixed = definition.arithmetic == "fixed"
-    frame_stride, delta_stride, feature_stride = end.strides
-    template, scratch, library = _choose_template(plan, end.frames)
+    is_fixed_point = definition.arithmetic == "fixed"
+    frame_stride, delta_stride, feature_stride = front_end.strides
+    template, scratch, library = _choose_template(plan, front_end.frames)
     core_unit = core_units.choose_unit(definition, context.traits)
 
     def number(value: float) -> str:
-        return str(int(value)) if fixed else float_literal(float(value))
+        return str(int(value)) if is_fixed_point else float_literal(float(value))
 
     def energy(parts: Array) -> str:
-        return f"(nn_fixed_energy){braces(*parts)}" if fixed else number(parts[0])
+        return f"(nn_fixed_energy){braces(*parts)}" if is_fixed_point else number(parts[0])
 
     def factors(table: Array) -> Array:
-        return table.astype(np.uint16) if fixed else table
+        return table.astype(np.uint16) if is_fixed_point else table
 
     packed = list[Constant]()
 
@@ -73,7 +77,9 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         """Pack a conversion for an updatable module, and add its arrays to `packed`."""
         arrays = packed_constants(name, pack_conversion, layer, context, units=units.tolist())
         packed.extend(arrays)
-        return _StoredConversion(name, end.feeds.dtype, arrays[0].data.dtype.kind == "i", column)
+        return _StoredConversion(
+            name, front_end.feeds.dtype, arrays[0].data.dtype.kind == "i", column
+        )
 
     def conversions(axis: int) -> Sequence[InputConversion | _StoredConversion]:
         """Return the conversions of an axis's first three motion features; else an empty list."""
@@ -83,27 +89,27 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         if context.updatable:
             first = stored(f"{prefix}_axis{axis}", units, 0)
             return [replace(first, column=column) for column in range(len(units))]
-        return [InputConversion.for_input(definition, unit, end.feeds) for unit in units]
+        return [InputConversion.for_input(definition, unit, front_end.feeds) for unit in units]
 
     values: dict[str, Any] = {
         "plan": plan,
         "definition": definition,
-        "frames": end.frames,
-        "samples": end.samples,
+        "frames": front_end.frames,
+        "samples": front_end.samples,
         "kept": layer.kept,
         "outputs": 1 + len(layer.state_buffers),
         "conversions": conversions(0),
         "conversion": stored(prefix, plan.units, "column")
         if context.updatable and not isinstance(plan, MotionPlan)
-        else for_frames(definition, tuple(plan.units.tolist()), end.feeds),
+        else for_frames(definition, tuple(plan.units.tolist()), front_end.feeds),
         # The distances in the result between frames, orders of deltas, and features of a frame.
         "along": frame_stride,
         "between": delta_stride,
         "across": feature_stride,
-        "T": "int32_t" if fixed else "float",
-        "factor": "uint16_t" if fixed else "float",
-        "result": C_TYPES[end.feeds.dtype],
-        "unroll": "" if fixed else "NN_UNROLL ",
+        "T": "int32_t" if is_fixed_point else "float",
+        "factor": "uint16_t" if is_fixed_point else "float",
+        "result": C_TYPES[front_end.feeds.dtype],
+        "unroll": "" if is_fixed_point else "NN_UNROLL ",
         "unit": core_unit,
         "updatable": context.updatable,
         "core_units": core_units,
@@ -122,7 +128,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     code = render_kernel(
         template, layer, prefix, number=number, energy=energy, factors=factors, **values
     )
-    if end.continuous:
+    if front_end.continuous:
         library += ("nn_samples_mve.h" if core_unit == "mve" else "nn_samples.h",)
     code = core_units.add_requirements(code, core_unit)
     code = replace(code, constants=(*code.constants, *packed))
@@ -136,10 +142,12 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
     definition = plan.found
     spectrum = f"nn_spectrum_{plan.arithmetic.name}.h"
     if isinstance(plan, MelPlan):
-        logs = plan.levels * (frames if definition.top_db or definition.relative else 1)
-        stored = definition.plane * frames if definition.deltas or definition.subtract_mean else 0
+        log_words = plan.levels * (frames if definition.top_db or definition.relative else 1)
+        feature_words = (
+            definition.plane * frames if definition.deltas or definition.subtract_mean else 0
+        )
         spectrum = f"nn_spectrum_{plan.fourier.arithmetic.name}.h"
-        buffered_features = 0 if definition.log == "none" else logs + stored
+        buffered_features = 0 if definition.log == "none" else log_words + feature_words
         return "features/mel.c.j2", 4 * (2 * plan.fourier.buffer + buffered_features), (spectrum,)
     if isinstance(plan, MotionPlan):
         scratch = 8 * (plan.fourier.buffer + len(definition.bins))
@@ -153,7 +161,9 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
 
 def fourier_f32(layer: FourierLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the kernel that computes the float FFT of each frame of a signal."""
-    f = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
-    window = None if layer.window is None else layer.window / np.float32(1 + f.halved)
-    code = render_kernel("features/fourier_f32.c.j2", layer, prefix, f=f, window=window, unit="")
-    return replace(code, scratch_bytes=8 * f.buffer)
+    fourier = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
+    window = None if layer.window is None else layer.window / np.float32(1 + fourier.halved)
+    code = render_kernel(
+        "features/fourier_f32.c.j2", layer, prefix, f=fourier, window=window, unit=""
+    )
+    return replace(code, scratch_bytes=8 * fourier.buffer)

@@ -19,29 +19,29 @@ def camera_preprocessing_kernel(
     """Return the camera preprocessing kernel, which decodes only the needed pixels, without a
     buffer.
     """
-    keys = layer.front_end.features
-    feeds = layer.front_end.feeds
-    plan = ImagePlan(keys, feeds)
-    planar = keys.layout == "channels-first"
-    down, across = keys.spans
+    image_features = layer.front_end.features
+    network_input = layer.front_end.feeds
+    plan = ImagePlan(image_features, network_input)
+    planar = image_features.layout == "channels-first"
+    down, across = image_features.spans
     tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(
         "features/image.c.j2",
         layer,
         prefix,
-        keys=keys,
+        keys=image_features,
         tables=[table.name for table in tables],
         plan=plan,
         down=down,
         along=across,
-        yuv=YuvFactors.for_features(keys),
+        yuv=YuvFactors.for_features(image_features),
         luma=LUMA,
         bits=WEIGHT_BITS,
         blends=bool(plan.rows.weights.any() or plan.columns.weights.any()),
-        result=C_TYPES[feeds.dtype],
+        result=C_TYPES[network_input.dtype],
         # The distances in the result between two pixels, and between two channels of one.
-        step=1 if planar else keys.depth,
-        plane=feeds.size // keys.depth if planar else 1,
+        step=1 if planar else image_features.depth,
+        plane=network_input.size // image_features.depth if planar else 1,
     )
     return replace(
         code, constants=(*tables, *code.constants), includes=(*code.includes, "<string.h>")

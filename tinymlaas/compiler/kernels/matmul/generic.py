@@ -17,6 +17,7 @@ def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCod
     """Return the generic BATCH_MATMUL kernel, for int8, int16 or float32."""
     if isinstance(layer, MatMulF32Layer) and layer.pairwise:
         return render_kernel("matmul/pairwise_f32.c.j2", layer, prefix)
+    # The most rows and columns of a tile.
     max_side = (
         4
         if layer.dtype is DType.FLOAT32 and context.traits.tiled and not context.traits.soft_float
@@ -26,10 +27,10 @@ def matmul(layer: MatMulLayer, prefix: str, context: KernelContext) -> KernelCod
     vectors = context.traits.helium and max_side > 1 and layer.columns >= 4
     if vectors:
         tile = unroll_factor(layer.rows, 6), 4
-    short, constants = (
+    multiplier_and_shift, constants = (
         short_factor(layer, prefix, context) if layer.dtype is DType.INT16 else ((), ())
     )
     code = render_kernel(
-        "matmul/matmul.c.j2", layer, prefix, tile=tile, short=short, vectors=vectors
+        "matmul/matmul.c.j2", layer, prefix, tile=tile, short=multiplier_and_shift, vectors=vectors
     )
     return replace(code, constants=constants)

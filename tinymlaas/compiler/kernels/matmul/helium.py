@@ -25,8 +25,9 @@ _RIGHT_SHIFTS = range(1, 23)  # so that the zero point, shifted left, fits besid
 
 def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the kernel, or None if the specialised one suits the layer or the module better."""
-    sizes = layer.depth in _DEPTHS and layer.rows in _ROWS
-    if not (sizes and _COLUMNS <= layer.columns <= _MAX_COLUMNS) or layer.turned[0]:
+    suits_sizes = layer.depth in _DEPTHS and layer.rows in _ROWS
+    # The rows are read where they lie, so the first operand must not be transposed (`turned`).
+    if not (suits_sizes and _COLUMNS <= layer.columns <= _MAX_COLUMNS) or layer.turned[0]:
         return None
     if context.updatable or not context.switches.for_speed or -layer.factor[1] not in _RIGHT_SHIFTS:
         return None

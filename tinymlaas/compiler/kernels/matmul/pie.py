@@ -85,13 +85,15 @@ def _dot_snippet(line: int) -> Snippet:
 @cache
 def _centre_snippet() -> Snippet:
     """Return the C function that widens rows of int8 to int16, and subtracts their zero point."""
+    # A row is read in pieces of 16 bytes. Comparing with the zeros in q2 and zipping sign-extends
+    # them, and adding q3 takes the zero point off.
     widen = ["ee.vcmp.lt.s8 q1, q0, q2", "ee.vzip.8 q0, q1", "ee.vadds.s16 q0, q0, q3"]
-    sixteen = [*load_unaligned("a2", "a8", "a9"), *widen, "ee.vadds.s16 q1, q1, q3"]
-    sixteen += ["ee.vst.128.ip q0, a3, 16", "ee.vst.128.ip q1, a3, 16"]
+    full_piece = [*load_unaligned("a2", "a8", "a9"), *widen, "ee.vadds.s16 q1, q1, q3"]
+    full_piece += ["ee.vst.128.ip q0, a3, 16", "ee.vst.128.ip q1, a3, 16"]
     # If the last piece has only one vector, its first store is overwritten by the second.
-    last = [*load_unaligned("a2", "a6", "a9"), *widen, "ee.vadds.s16 q1, q1, q3"]
-    last += ["add a12, a3, a10", "ee.vst.128.ip q1, a12, 0", "ee.vst.128.xp q0, a3, a11"]
-    line = ["loopnez a5, 1f", *sixteen, "1:", *last]
+    last_piece = [*load_unaligned("a2", "a6", "a9"), *widen, "ee.vadds.s16 q1, q1, q3"]
+    last_piece += ["add a12, a3, a10", "ee.vst.128.ip q1, a12, 0", "ee.vst.128.xp q0, a3, a11"]
+    line = ["loopnez a5, 1f", *full_piece, "1:", *last_piece]
     statement = write_statement(
         ["ee.vld.128.ip q3, a3, 0", "ee.zero.q q2", *repeat("a4", line)],
         a2="from",

@@ -79,7 +79,7 @@ def _int16(
     if not context.isa.long_multiply:
         columns = 1
     rows, columns = min(layer.rows, rows), min(layer.columns, columns)
-    short, constants = short_factor(layer, function, context)
+    multiplier_and_shift, constants = short_factor(layer, function, context)
     copied = [width > layer.depth or layer.steps(n)[1] > 1 for n in (0, 1)]
     values: dict[str, Any] = {
         "family": context.isa.family,
@@ -87,7 +87,7 @@ def _int16(
         "width": width,
         "copied": copied,
         "long_multiply": context.isa.long_multiply,
-        "short": short,
+        "short": multiplier_and_shift,
         "updatable": context.updatable,
     }
     for band in _choose_bands(layer, width, columns) if copied[1] else (layer.columns,):

@@ -23,7 +23,10 @@ _MIN_HELIUM_SIZE = 3 * _LANES  # so many vectors are under way at once
 
 
 def is_wanted(context: KernelContext) -> bool:
-    """Return whether a module may have these kernels. An updatable one keeps its released steps."""
+    """Return whether a module may have these kernels, which fuse several steps into one.
+
+    An updatable module may not: it must keep the steps that earlier releases gave it.
+    """
     switches = context.switches
     allowed = switches.is_on("specialise") and switches.is_on("activation-fusion")
     same_steps = switches.updatable or switches.stepwise
@@ -55,6 +58,7 @@ def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> Kernel
         in_place=True,
         family=family,
         weighted=weighted_sum_factors(layer.difference),
+        # Rotated, so that an int8 indexes the table as an unsigned byte.
         squares=np.roll(layer.squares, 128),
     )
     pairs = dsp_snippets() if family is Family.DSP else ()

@@ -64,14 +64,19 @@ class PrefixCode:
         # the end.
         values = self._sorted_symbols()
         words = np.zeros(256, np.uint8)
+        # In a canonical code, each word begins where the range of the one before ends.
         spans = 256 >> self.lengths[values]
         words[values] = np.cumsum(spans) - spans
         fields = []
         widths = []
         for start, coded, plain in _split_into_runs(self.lengths > 0, data):
-            few, rest = np.split(data[start : start + coded + plain], [coded])
-            fields += [np.array([coded // 2, plain // 2], np.uint8), words[few], rest]
-            widths += [np.full(2, 8), self.lengths[few], np.full(plain, 8)]
+            coded_bytes, plain_bytes = np.split(data[start : start + coded + plain], [coded])
+            fields += [
+                np.array([coded // 2, plain // 2], np.uint8),
+                words[coded_bytes],
+                plain_bytes,
+            ]
+            widths += [np.full(2, 8), self.lengths[coded_bytes], np.full(plain, 8)]
         bits = np.unpackbits(np.concatenate(fields)[:, None], axis=1)
         return np.packbits(bits[np.arange(8) < np.concatenate(widths)[:, None]])
 
@@ -83,8 +88,10 @@ def build_optimal_code(data: Bytes, widest: int) -> PrefixCode:
     codes = []
     for width in range(_NARROWEST, widest + 1):
         # A much rarer byte is cheaper outside the code: its word would lengthen the others'.
-        worth = int((counts >= max(len(data) >> width + 3, 3)).sum())
-        has_word = np.isin(np.arange(256), frequent[: min(max(worth, 2), (1 << width) - 1)])
+        frequent_count = int((counts >= max(len(data) >> width + 3, 3)).sum())
+        has_word = np.isin(
+            np.arange(256), frequent[: min(max(frequent_count, 2), (1 << width) - 1)]
+        )
         runs = [data[start : start + coded] for start, coded, _ in _split_into_runs(has_word, data)]
         used = np.bincount(np.concatenate(runs), minlength=256)
         lengths = np.zeros(256, np.int64)

@@ -1,7 +1,8 @@
 """Makes any kernel read its constants from scratch, into which they are unpacked first.
 
-The scratch begins with the constants. Behind them is the kernel's own scratch, which until the
-kernel runs holds the table of the code.
+In flash they are packed in a Huffman code. The scratch begins with the unpacked constants. Behind
+them is the kernel's own scratch, which until the kernel runs holds the decoder's lookup table. To
+save RAM, a layer can be unpacked and computed in *slices* of a few output channels.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ class UnpackingKernel:
         """The kernel's constants that can move to scratch, since no helper or static names them."""
         body = self.kernel.body
         lines = body.statements.splitlines()
-        fixed = body.helpers + "".join(line for line in lines if "static " in line)
-        return [c for c in self.kernel.constants if c.name not in fixed]
+        pinning_source = body.helpers + "".join(line for line in lines if "static " in line)
+        return [c for c in self.kernel.constants if c.name not in pinning_source]
 
     @cached_property
     def data(self) -> Bytes:
@@ -148,7 +149,9 @@ def unpack_in_slices_kernel(
     """
     channels = output_channels_per_group(layer)
     pixels = count_output_pixels(layer)
-    kinds: dict[str, UnpackingKernel] = {}  # by their C: parts seldom differ in more than constants
+    kernels_by_source: dict[
+        str, UnpackingKernel
+    ] = {}  # by their C: parts seldom differ in more than constants
     # Consecutive slices that share a kernel, each with its packed constants. A group becomes one C
     # array, whose size is limited if it is `in_far_flash`.
     groups: list[tuple[UnpackingKernel, list[Bytes]]] = []
@@ -159,15 +162,17 @@ def unpack_in_slices_kernel(
             return None
         text = unpacked.reading_from_scratch().source()
         packed = code.pack(unpacked.data)
-        if text not in kinds:
-            kinds[text] = UnpackingKernel(write(part, f"{name}_part{len(kinds)}"), alignment)
-        same = groups and groups[-1][0] is kinds[text]
-        if not same or (
+        if text not in kernels_by_source:
+            kernels_by_source[text] = UnpackingKernel(
+                write(part, f"{name}_part{len(kernels_by_source)}"), alignment
+            )
+        continues_group = groups and groups[-1][0] is kernels_by_source[text]
+        if not continues_group or (
             in_far_flash and sum(map(len, (*groups[-1][1], packed))) > MAX_OBJECT_BYTES - 4
         ):
-            groups.append((kinds[text], []))
+            groups.append((kernels_by_source[text], []))
         groups[-1][1].append(packed)
-    kernels = [kind.reading_from_scratch() for kind in kinds.values()]
+    kernels = [kind.reading_from_scratch() for kind in kernels_by_source.values()]
     body = body_of([*_write_slice_loops(name, groups, channels, pixels, count)])
     streams = (
         _as_stream(f"{name}_packed{n}", slices, in_far_flash=in_far_flash)
@@ -177,7 +182,9 @@ def unpack_in_slices_kernel(
         name,
         replace(body, helpers="".join(f"{k.source('NN_SHARED')}\n" for k in kernels)),
         (Constant(f"{name}_code", code.to_bytes(), in_far_flash), *streams),
-        scratch_bytes=max(kind.scratch_bytes(code, pixels * count) for kind in kinds.values()),
+        scratch_bytes=max(
+            kind.scratch_bytes(code, pixels * count) for kind in kernels_by_source.values()
+        ),
         includes=tuple(dict.fromkeys(header for k in kernels for header in k.includes)),
         snippets=tuple(snippet for k in kernels for snippet in k.snippets),
         alignment=max(k.alignment for k in kernels),

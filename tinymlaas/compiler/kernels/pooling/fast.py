@@ -74,13 +74,16 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
         return None
     layer = _with_whole_rows_joined(layer)
     taps = prod(layer.window)
-    fewest = (_fewest_taps(layer, 0), _fewest_taps(layer, 1))
+    min_window = (_fewest_taps(layer, 0), _fewest_taps(layer, 1))
     unit, lanes = _choose_unit(layer, isa, itemsize)
     choices = (_LONG_BITS,) if unit == "vector" else (_SHORT_BITS, _LONG_BITS)
+    # The n of the module's docstring; 0 if no such factor is exact.
     bits = next((n for n in choices if _is_exact(taps, itemsize, n)), 0)
     # Padding cuts windows short. These are the numbers of inputs that a window can have, indexed by
     # its rows and columns.
-    counts = np.outer(range(fewest[0], layer.window[0] + 1), range(fewest[1], layer.window[1] + 1))
+    counts = np.outer(
+        range(min_window[0], layer.window[0] + 1), range(min_window[1], layer.window[1] + 1)
+    )
     code = render_kernel(
         "pooling/fast_pool.c.j2",
         layer,
@@ -89,7 +92,7 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
         unit=unit,
         lanes=lanes,
         dsp=isa.family is not Family.PLAIN,
-        fewest=fewest,
+        fewest=min_window,
         unrolled=taps <= _MAX_UNROLLED_TAPS,
         bits=bits,
         inverses=np.minimum((1 << bits) // counts + 1, (1 << 31) - 1).astype(np.int32),
@@ -97,8 +100,10 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
     if unit == "vector":
         return replace(code, includes=requant.HELIUM, snippets=(types_snippet(),))
     if unit == "scalar":
-        high = layer.kind == "average" and bits == _LONG_BITS
-        return replace(code, snippets=requant.snippets(True, isa) if high else (types_snippet(),))
+        uses_high_multiply = layer.kind == "average" and bits == _LONG_BITS
+        return replace(
+            code, snippets=requant.snippets(True, isa) if uses_high_multiply else (types_snippet(),)
+        )
     words = render_shared("pooling/fast_words.c.j2", "tk_pool_words")
     return replace(code, snippets=(*dsp_snippets(), words))
 
@@ -116,9 +121,11 @@ def _choose_unit(layer: PoolLayer, isa: Isa, itemsize: int) -> tuple[str, int]:
     if isa.family is Family.MVE and channels >= _MIN_VECTOR_CHANNELS:
         return "vector", 4 if average else 16 // itemsize
     dsp = isa.family is not Family.PLAIN
-    pixel = channels * itemsize
-    gains = itemsize == 1 and _is_exact(taps, 1, _SHORT_BITS) if average else dsp or itemsize == 1
-    if gains and (pixel % 4 == 0 or (dsp and pixel > 4)):
+    pixel_bytes = channels * itemsize
+    gains_from_words = (
+        itemsize == 1 and _is_exact(taps, 1, _SHORT_BITS) if average else dsp or itemsize == 1
+    )
+    if gains_from_words and (pixel_bytes % 4 == 0 or (dsp and pixel_bytes > 4)):
         return "word", 4 // itemsize
     return "scalar", 1 if taps <= _MAX_UNROLLED_TAPS else min(channels, 4)
 

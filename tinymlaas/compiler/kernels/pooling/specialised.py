@@ -57,8 +57,11 @@ def has_empty_windows(layer: PoolLayer) -> bool:
     _, height, width, _ = layer.input_shape
     _, out_height, out_width, _ = layer.output_shape
     top, left = layer.padding[:2]
-    reach_y = (out_height - 1) * layer.stride[0] - top
-    reach_x = (out_width - 1) * layer.stride[1] - left
+    last_top = (out_height - 1) * layer.stride[0] - top
+    last_left = (out_width - 1) * layer.stride[1] - left
     return (
-        top >= layer.window[0] or left >= layer.window[1] or reach_y >= height or reach_x >= width
+        top >= layer.window[0]
+        or left >= layer.window[1]
+        or last_top >= height
+        or last_left >= width
     )

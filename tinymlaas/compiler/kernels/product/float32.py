@@ -134,9 +134,8 @@ def split_channels(full_tile: Matmul, channels: int) -> list[ChannelRange]:
         ChannelRange(full_tile, 0, blocks),
         ChannelRange(replace(full_tile, channels=rest), channels - rest, 1),
     ]
-    if (
-        full_tile.vectors and rest % 4
-    ):  # it is scalar code, which would be long if it were as unrolled
+    if full_tile.vectors and rest % 4:
+        # The rest is scalar code, which would be long if it were unrolled as far.
         unroll = 2 - full_tile.unroll % 2
         scalar = replace(parts[1].product, vectors=False, unroll=unroll, odd=full_tile.odd % unroll)
         parts[1] = replace(parts[1], product=scalar)
@@ -145,6 +144,7 @@ def split_channels(full_tile: Matmul, channels: int) -> list[ChannelRange]:
 
 def choose_tile(traits: CoreTraits, pixels: int, taps: int, *, integer: bool = False) -> Matmul:
     """Return the float matrix product with a tile whose accumulators fit the core's registers."""
+    # The arguments of `Matmul` are pixels, channels, taps in a turn, and taps that are left over.
     if not traits.tiled:
         return Matmul(1, 1, 1, 0)
     if integer:

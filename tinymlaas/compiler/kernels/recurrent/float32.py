@@ -2,6 +2,9 @@
 
 All float products of a layer go through one function, so that its loop fits a small cache of code.
 Rows of zeros fill its last block.
+
+A matrix is *rounded* if its weights are int8 and its inputs are rounded to 16 bits; it then has a
+product function of its own. The *curves* are the gates' activations, logistic and tanh.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import count_first_rows, gate_matrices, pack_recurrent
 from tinymlaas.compiler.packers.int8_weights import is_rounded, pack_rounded_recurrent
 
-# that stay in registers
+# The most sums that stay in registers: as single floats, and as Helium vectors.
 _MAX_ACCUMULATORS = 12
 _MAX_VECTORS = 6
 _MAX_ARM_ACCUMULATORS = 24  # beside these, Arm's FPU has registers for a few weights at a time
@@ -44,7 +47,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
     layer = unmasked(layer)
     rows, size = layer.weights[1].shape
-    first = count_first_rows(layer)
+    first_rows = count_first_rows(layer)
     matrices = gate_matrices(layer, joined=context.traits.scalar_arm)
     rounded = {
         name: write_product(context.traits, weights.shape, layer.steps * layer.batch)
@@ -52,24 +55,27 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         if is_rounded(layer, name)
     }
     shapes = [x.shape for name, (x, _) in matrices.items() if name not in rounded and x.size]
-    half = not (context.traits.tiled or context.updatable or rounded) and compact.fits_float16(
-        *layer.weights
-    )
-    width, product = _choose_matvec(context.traits, shapes, half) if shapes else (1, None)
-    stored = {"block": width, "joined": context.traits.scalar_arm}
+    stores_float16 = not (
+        context.traits.tiled or context.updatable or rounded
+    ) and compact.fits_float16(*layer.weights)
+    width, product = _choose_matvec(context.traits, shapes, stores_float16) if shapes else (1, None)
+    packer_options = {"block": width, "joined": context.traits.scalar_arm}
     if rounded:
-        arrays = tiled_arrays(prefix, pack_rounded_recurrent, layer, context, **stored)
+        arrays = tiled_arrays(prefix, pack_rounded_recurrent, layer, context, **packer_options)
     else:
-        arrays = weight_arrays(prefix, pack_recurrent, layer, context, **stored)
+        arrays = weight_arrays(prefix, pack_recurrent, layer, context, **packer_options)
     if layer.takes_products:
         arrays = tuple(array for array in arrays if not array.name.startswith(f"{prefix}_input_"))
     constants = [
-        as_float16(array) if half and array.name.endswith("_weights") else array for array in arrays
+        as_float16(array) if stores_float16 and array.name.endswith("_weights") else array
+        for array in arrays
     ]
-    back_at = rows
-    back = round_up(first, width)
+    # Scratch has the gates' sums, and then a buffer for the product with the hidden state. Offsets
+    # and sizes are in floats.
+    state_sums_offset = rows
+    state_sums_size = round_up(first_rows, width)
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
-        back = 0  # the state's product goes straight into the gates' sums
+        state_sums_size = 0  # the state's product goes straight into the gates' sums
     functions: dict[str, Snippet]
     if context.traits.scalar_arm:
         lanes = 4 if context.traits.dual_issue else 2
@@ -79,11 +85,11 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
                 "recurrent/exponentials_f32.c.j2", _EXPONENTIALS, **values
             )
         }
-        back = max(back, round_up(size, lanes))
+        state_sums_size = max(state_sums_size, round_up(size, lanes))
         if layer.peepholes is not None:
             # The input and forget gates are written `lanes` floats at a time. The second scratch
-            # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
-            back_at = max(rows, size + round_up(2 * size, lanes))
+            # buffer, at `state_sums_offset`, must lie beyond the last of these writes.
+            state_sums_offset = max(rows, size + round_up(2 * size, lanes))
     elif context.traits.helium and rounded and _suits_vector_cell(layer):
         functions = {
             "whole_cell": render_shared("recurrent/lstm_cell_mve_f32.c.j2", "nn_lstm_cell4")
@@ -96,11 +102,16 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         }
     if product is not None:
         functions["product"] = product
-    floats = joined = max(back_at + back, round_up(rows, width))
+    floats = joined = max(state_sums_offset + state_sums_size, round_up(rows, width))
     if "input" not in matrices:
         floats += matrices["gates"][0].shape[1]
-    facts = {"first": first, "width": width, "joined": joined, "paired": context.traits.dual_issue}
-    facts["back_at"] = back_at
+    facts = {
+        "first": first_rows,
+        "width": width,
+        "joined": joined,
+        "paired": context.traits.dual_issue,
+    }
+    facts["back_at"] = state_sums_offset
     scratch_bytes = 4 * floats
     snippets = tuple(functions.values())
     if rounded:
@@ -129,7 +140,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         tuple(constants),
         scratch_bytes=scratch_bytes,
         snippets=snippets,
-        library=(*library, compact.HALF_LIBRARY) if half else library,
+        library=(*library, compact.HALF_LIBRARY) if stores_float16 else library,
     )
 
 
@@ -165,13 +176,14 @@ def _choose_matvec(
         ]
     if traits.scalar_arm:
         width = min(range(1, _MAX_ARM_ACCUMULATORS + 1), key=partial(_estimate_matvec_cost, shapes))
-        together = min(width, (29 - width) // 2 * 2)  # the input and two products take three
+        # Of the FPU's 32 registers, the input and two products take three.
+        weights_per_load = min(width, (29 - width) // 2 * 2)
     else:
         lanes, max_registers = (4, _MAX_VECTORS) if traits.helium else (1, _MAX_ACCUMULATORS)
-        width = together = lanes * unroll_factor(-(-rows // lanes), max_registers)
+        width = weights_per_load = lanes * unroll_factor(-(-rows // lanes), max_registers)
     # On a dual-issue core the input load is a larger share of an iteration, so unroll by two.
     paired = traits.scalar_arm and traits.dual_issue and all(taps % 2 == 0 for _, taps in shapes)
-    values = {"count": width, "together": together, "unroll": 1 + paired, "traits": traits}
+    values = {"count": width, "together": weights_per_load, "unroll": 1 + paired, "traits": traits}
     name = f"nn_gates_{width}x2" if paired else f"nn_gates_{width}"
     return width, render_shared("recurrent/gates_f32.c.j2", name, **values)
 

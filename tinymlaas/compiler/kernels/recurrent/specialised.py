@@ -2,6 +2,10 @@
 
 Each step copies the input and the hidden state into scratch, in the form that the core multiplies
 fastest. Weights lie in the order in which they are read.
+
+The two *sides* are the weights for the input and those for the hidden state. The form ``pairs`` is
+for Arm's dual MAC, where a weight of −128 may *wrap* and must then be *corrected*; see
+`packers.weight_pairs`. The form ``vectors`` is for Helium, and the other two are for plain C.
 """
 
 from __future__ import annotations
@@ -56,13 +60,13 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
     corrected = [not context.updatable and bool(int8_lstm.find_wrapped(s).any()) for s in sides]
     arrays = int8_lstm.lay_out(sides, form, corrected)
     constants = tuple(Constant(f"{function}_{key}", array) for key, array in arrays.items())
-    places = {key: f"{function}_{key}" for key in arrays}
+    addresses = {key: f"{function}_{key}" for key in arrays}
     numbers = dict[str, object]()
     if context.updatable:
         constants = packed_constants(function, int8_lstm.pack_lstm, layer, context, form=form)
         start = arrays["bias"].size if "bias" in arrays else 0
         ctype = str(arrays["weights"].dtype)
-        places = {
+        addresses = {
             "bias": f"(const int32_t *){function}_weights",
             "weights": f"(const {C_TYPES[ctype]} *)({function}_weights + {start})",
         }
@@ -76,8 +80,8 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
         corrected=corrected,
         unsigned=form == "unsigned",
         numbers=numbers,
-        weights=places["weights"],
-        bias=places.get("bias"),
+        weights=addresses["weights"],
+        bias=addresses.get("bias"),
     )
     pairs = dsp_snippets() if form == "pairs" else ()
     code = replace(

@@ -33,20 +33,23 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
     if (shape := _find_shape(layer)) is None:
         return context.decline("its axes are not adjacent")
     outer, terms, results = shape
-    columns = results > 1
-    if not columns:
+    # If axes follow the reduced ones, each lane sums a column. Otherwise a result's terms are
+    # adjacent, and each such row is summed by a dot product with ones.
+    sums_columns = results > 1
+    if not sums_columns:
         outer, results = 1, outer
     # A whole vector of results gains so much in its rescaling that it needs fewer terms.
-    fills_vectors = columns and results >= VECTOR_BYTES and context.switches.for_speed
-    least = _MIN_INPUTS // 2 if fills_vectors else _MIN_INPUTS
-    few_inputs = min(results, VECTOR_BYTES) * terms < least
-    if few_inputs or (columns and results < _MIN_COLUMNS):
+    fills_vectors = sums_columns and results >= VECTOR_BYTES and context.switches.for_speed
+    min_inputs = _MIN_INPUTS // 2 if fills_vectors else _MIN_INPUTS
+    few_inputs = min(results, VECTOR_BYTES) * terms < min_inputs
+    if few_inputs or (sums_columns and results < _MIN_COLUMNS):
         return context.decline("it has too few channels, or too few terms")
     if context.budget.max_bytes < _SCRATCH_BYTES:
         return None
     rescale = rescale_snippets(requantisation_of(layer), context)
     constants = vector_constants(function, pack_scale, layer, context)
-    if not columns:
+    if not sums_columns:
+        # A whole vector of ones, and one that has ones only for the terms of a row's last vector.
         ones = np.arange(2 * VECTOR_BYTES) <= VECTOR_BYTES + (terms - 1) % VECTOR_BYTES
         name = f"{function}_ones"
         constants += (Constant(name, ones.astype(np.int8), alignment=VECTOR_BYTES, fixed=True),)
@@ -57,10 +60,10 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
         outer=outer,
         terms=terms,
         results=results,
-        columns=columns,
+        columns=sums_columns,
         rescale=rescale[-1].name,
     )
-    snippets = (*base_snippets(), *rescale, _columns_snippet() if columns else _rows_snippet())
+    snippets = (*base_snippets(), *rescale, _columns_snippet() if sums_columns else _rows_snippet())
     return replace(code, constants=constants, snippets=snippets, scratch_bytes=_SCRATCH_BYTES)
 
 

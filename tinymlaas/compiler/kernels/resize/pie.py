@@ -87,7 +87,9 @@ def _blend_snippet() -> Snippet:
     """Return the C function that interpolates between two lines, eight elements at a time."""
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
-    eight = [
+    # Each element of a line is a word, which unzipping splits into two digits of 16 bits. q4 to q7
+    # hold the digits' weights. Two weights of 10 bits make the last shift, in a10, 20 bits.
+    blend_vector = [
         *(f"ee.vld.128.ip q{n}, a{2 + n // 2}, 16" for n in range(4)),
         "ee.vunzip.16 q0, q1",
         "ee.vunzip.16 q2, q3",
@@ -104,7 +106,7 @@ def _blend_snippet() -> Snippet:
         "ee.vunzip.8 q0, q1",
         "ee.vst.l.64.xp q0, a4, a11",
     ]
-    lines = [*(f"ee.vld.128.ip q{n}, a6, 16" for n in range(4, 8)), *repeat("a5", eight)]
+    lines = [*(f"ee.vld.128.ip q{n}, a6, 16" for n in range(4, 8)), *repeat("a5", blend_vector)]
     registers = {"a2": "upper", "a3": "lower", "a4": "to", "a5": "(count + 7) >> 3"}
     statement = write_statement(
         lines, **registers, a6="weights", a8="constants", a9=0, a10=20, a11=LANES

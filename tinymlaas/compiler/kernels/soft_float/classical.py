@@ -43,8 +43,10 @@ def _write_kernel(
     if isinstance(layer, DistanceLayer) or layer.kernel == "rbf":
         squared = isinstance(layer, SvmLayer) or layer.power == 2
         snippets.append(_distance_snippet(context.core, squared=squared))
-        constants, (top, *gamma) = runtime_numbers(function, pack_fixed_point, layer, context)
-        facts = {"distance": snippets[-1].name, "top": top, "gamma": gamma}
+        constants, (max_exponent, *gamma) = runtime_numbers(
+            function, pack_fixed_point, layer, context
+        )
+        facts = {"distance": snippets[-1].name, "top": max_exponent, "gamma": gamma}
         scratch = 4 * (layer.vectors if isinstance(layer, SvmLayer) else layer.points).shape[1]
     if isinstance(layer, SvmLayer):
         code = svm_kernel(layer, function, context, in_integers=True, **facts)

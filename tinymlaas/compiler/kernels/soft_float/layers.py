@@ -1,4 +1,8 @@
-"""Writes the integer kernels of float dense layers, convolutions, matrix products and gates."""
+"""Writes the integer kernels of float dense layers, convolutions, matrix products and gates.
+
+They are for cores without an FPU. Products are added in fixed point, and only their sum becomes a
+float. `packers.soft_float` explains how the weights are stored for that.
+"""
 
 from __future__ import annotations
 
@@ -48,16 +52,16 @@ def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> K
         run = taps
     # Unless one call computes a pixel, its results start as the biases and each call adds to them.
     accumulates = run < taps or run > MAX_TAPS or layer.residual or _may_have_empty_window(layer)
-    bounding, bounds = _write_clamp_call(layer.bounds)
+    clamp_call, clamp_snippets = _write_clamp_call(layer.bounds)
     facts = {"run": run, "copies": copies, "accumulates": accumulates, "most_taps": MAX_TAPS}
     return KernelCode(
         function,
         render_body(
-            "soft_float/convolution.c.j2", name=function, layer=layer, bounding=bounding, **facts
+            "soft_float/convolution.c.j2", name=function, layer=layer, bounding=clamp_call, **facts
         ),
         constants,
         scratch_bytes=4 * ((channels if accumulates else 0) + (taps if copies else 0)),
-        snippets=(summation_snippet(context.core), _matmul_snippet(context.core), *bounds),
+        snippets=(summation_snippet(context.core), _matmul_snippet(context.core), *clamp_snippets),
         in_place=layer.residual,
         preserved=(0,),
     )
@@ -65,15 +69,15 @@ def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> K
 
 def depthwise(layer: DepthwiseF32Layer, function: str, context: KernelContext) -> KernelCode:
     """Return a depthwise kernel. Channels share no inputs, so it uses no shared exponent."""
-    bounding, bounds = _write_clamp_call(layer.bounds)
+    clamp_call, clamp_snippets = _write_clamp_call(layer.bounds)
     return KernelCode(
         function,
-        render_body("soft_float/depthwise.c.j2", name=function, layer=layer, bounding=bounding),
+        render_body("soft_float/depthwise.c.j2", name=function, layer=layer, bounding=clamp_call),
         packed_constants(function, pack_depthwise, layer, context, block=1),
         snippets=(
             summation_snippet(context.core),
             render_shared("soft_float/dot.c.j2", "nn_dot"),
-            *bounds,
+            *clamp_snippets,
         ),
     )
 
@@ -123,11 +127,11 @@ def summation_snippet(core: CoreRecord) -> Snippet:
 
 def _matmul_snippet(core: CoreRecord) -> Snippet:
     """Return the matrix product, which takes as many inputs at a time as fit the registers."""
-    roomy = core.family is CoreFamily.RV32
-    group = 4 if roomy else 2 if core.long_multiply else 1
+    has_many_registers = core.family is CoreFamily.RV32
+    group = 4 if has_many_registers else 2 if core.long_multiply else 1
     limits = {"most_taps": MAX_TAPS, "least_bits": _MIN_SUM_BITS}
     return render_shared(
-        "soft_float/matrix.c.j2", "nn_multiply", group=group, in_pairs=roomy, **limits
+        "soft_float/matrix.c.j2", "nn_multiply", group=group, in_pairs=has_many_registers, **limits
     )
 
 

@@ -1,4 +1,10 @@
-"""Turns lines of assembly for the ESP32-S3 into a C statement that every assembler takes."""
+"""Turns lines of assembly for the ESP32-S3 into a C statement that every assembler takes.
+
+PIE is Espressif's name for the chip's vector unit, whose instructions begin with ``ee.``. It has
+eight registers of 16 bytes, q0 to q7. ACCX is its accumulator for a whole dot product, and QACC
+has a sum for each lane. After an access, ``.ip`` advances the pointer by a constant, and ``.xp``
+by a register.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +77,7 @@ def repeat(count: str, body: Sequence[str], spare: str | None = None) -> list[st
 
     If a hardware loop is not possible, the loop counts down in `spare`, or else in `count`.
     """
+    # The label differs from those of the loops within the body.
     label = 1 + sum(line.endswith(":") for line in body)
     if fits_hardware_loop(body):
         return [f"loop {count}, {label}f", *body, f"{label}:"]
@@ -92,6 +99,7 @@ def copy_snippet() -> Snippet:
 @cache
 def widen_snippet() -> Snippet:
     """Return the C of ``tk_pie_widen``, which widens rows of int8 to vectors of 16-bit lanes."""
+    # Comparing with the zeros in q2 gives each byte's sign extension; zipping puts it beside it.
     piece = [*_LOAD_UNALIGNED, "ee.vcmp.lt.s8 q1, q0, q2", "ee.vzip.8 q0, q1"]
     row = [*repeat("a4", [*piece, "ee.vst.128.ip q0, a3, 16"]), "add a3, a3, a9"]
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "rows", "a9": "gap"}
@@ -114,5 +122,6 @@ def load_unaligned(
     ]
 
 
+# The registers `last` and `rest` of `load_unaligned`, for runs of `bytes` that are `step` apart.
 _PIECE = {"a5": "bytes - 1", "a6": "step - (bytes - 1)"}
 _LOAD_UNALIGNED = load_unaligned("a2", "a5", "a6")

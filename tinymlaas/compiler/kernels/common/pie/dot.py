@@ -1,4 +1,8 @@
-"""Writes the assembly that multiplies columns of inputs with up to eight rows of weights."""
+"""Writes the assembly that multiplies columns of inputs with up to eight rows of weights.
+
+It is for the ESP32-S3's vector unit. One instruction, `mac` below, adds the dot product of two
+vectors to the accumulator ACCX, and also loads later weights. ``ee.srs.accx`` reads the sum.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +41,9 @@ def write_dot_products(column: int, *, bits: int) -> str:
     mac = f"ee.vmulas.s{bits}.accx.ld.ip"
     registers = {"a2": "columns", "a3": "weights", "a4": "sums", "a5": "pixels", "a6": "count"}
     temporary = {"a8": 0, "a9": 0, "a10": 0}  # the shift, the next weights, and a sum
+    # The loops use further registers. a11 has the bytes of inputs that are loaded again for each
+    # channel, and a12 the bytes of a pixel's eight sums that stay unused. For a long column, a13
+    # counts the channels down, and a14 has the number of pairs of vectors.
     if vectors <= _MAX_UNROLLED_CHANNELS:
         pixel = _unrolled_channels(vectors, mac)
         loop_registers = dict[str, object]()

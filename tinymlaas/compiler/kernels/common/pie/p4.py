@@ -45,13 +45,13 @@ def write_statements(lines: Sequence[str], **registers: object) -> str:
             return line
         return f".word {encode_p4_pie(line, version):#010x} # {line}"
 
-    ways = (
+    branches = (
         f"  if (TK_PIE_VERSION == {version}) {{\n"
         f"{write_statement([encode(line, version) for line in lines], **registers)}\n"
         "  return;\n  }"
         for version in VERSIONS
     )
-    return "\n".join(ways)
+    return "\n".join(branches)
 
 
 def repeat(count: str, body: Sequence[str]) -> list[str]:

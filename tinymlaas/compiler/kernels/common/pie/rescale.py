@@ -1,6 +1,11 @@
 """Rescales sums of eight channels to int8 or int16 on the vector unit, as TFLite rounds them.
 
-`packers.pie` explains the arithmetic.
+The unit is that of the ESP32-S3, which multiplies 16-bit lanes. So a sum is split into two digits
+of 16 bits and its multiplier into three, and the product is formed by long multiplication in the
+lanes' accumulators (QACC). `packers.pie` explains the arithmetic, and lays out the constants.
+
+In the assembly, a2 points to the sums, a3 to the constants of these eight channels, a4 to those of
+the whole layer, and a5 to the results. a9 and a10 hold the shifts 16 and 0.
 """
 
 from __future__ import annotations
@@ -32,8 +37,10 @@ def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Sni
 def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
     setup = [f"ee.vld.128.ip q{n}, a3, 16" for n in (5, 6, 7, 2, 3)] + ["ee.vld.128.ip q4, a4, 32"]
     registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
-    ways = ([*setup, *repeat("a6", _rescale_pixel(signed=signed))] for signed in signs)
-    statements = [write_statement(lines, **registers, a8="step", a9=16, a10=0) for lines in ways]
+    variants = ([*setup, *repeat("a6", _rescale_pixel(signed=signed))] for signed in signs)
+    statements = [
+        write_statement(lines, **registers, a8="step", a9=16, a10=0) for lines in variants
+    ]
     name = RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
     return (
         render_shared(
@@ -57,6 +64,8 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
     It expects the multiplier's digits in q5 to q7, −2^15 in q4, and the biases in q2 and q3.
     `signed` adds the rounding of negative sums, which a ReLU does not need.
     """
+    # `mac` adds a product to each lane's accumulator, and `load` also fetches a constant. `down`
+    # shifts the accumulators right, and copies them to a register with saturation.
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
     down = "ee.srcmb.s16.qacc"
@@ -73,7 +82,7 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
         "ee.vadds.s32 q0, q0, q2",
         "ee.vadds.s32 q1, q1, q3",
         "ee.vunzip.16 q0, q1",  # the low and the high digit
-        "ee.xorq q0, q0, q4",
+        "ee.xorq q0, q0, q4",  # makes the low digit signed; the bias allows for that
         "ee.zero.qacc",
         f"{load} q2, a4, 16, q0, q5",
         f"{down} q3, a9, 0",
