@@ -69,7 +69,7 @@ def decode_tlv(data: bytes) -> dict[int, bytes]:
     If a resource has several instances, the first is returned.
 
     Raises:
-        Malformed: it is no TLV.
+        MalformedPayload: it is no TLV.
     """
     resource_values: dict[int, bytes] = {}
     items = list(_iter_tlv_items(data))

@@ -35,7 +35,7 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
     """Return the newest value of each resource, as LwM2M writes it in text; opaque ones are empty.
 
     Raises:
-        Malformed: it is not in that format.
+        MalformedPayload: it is not in that format.
     """
     try:
         document = json.loads(data) if content_format == JSON else cbor2.loads(data)

@@ -155,7 +155,7 @@ class DeviceService:
         Raises:
             UsageError: an address cannot be used.
             StoreError: the fleet cannot be read at the start.
-            Superseded: another server has taken over the fleet.
+            ServerSuperseded: another server has taken over the fleet.
         """
         try:
             await self._start(addresses)

@@ -163,7 +163,7 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
 
     Raises:
         BadStream: it is damaged, or for another NPU.
-        Unsupported: it has a command that the interpreter does not implement.
+        UnsupportedCommand: it has a command that the interpreter does not implement.
     """
     if payload[:4] != b"COP1" or len(payload) % 4:
         raise BadStream("it is not a payload for Arm's driver")

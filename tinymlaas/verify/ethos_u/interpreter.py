@@ -45,7 +45,7 @@ def execute(operations: Sequence[Operation], regions: Sequence[bytes | bytearray
 
     Raises:
         BadStream: an operation contradicts itself or reaches beyond the regions.
-        Unsupported: it needs what the interpreter does not know.
+        UnsupportedCommand: it needs what the interpreter does not know.
     """
     memory = Memory(regions)
     for op in operations:
