@@ -1,4 +1,8 @@
-"""Measures a detector that gives one score for each sample: AUC, false alarms and recall."""
+"""Measures a detector that gives one score for each sample: AUC, false alarms and recall.
+
+The *original* is the user's model, and the *module* is what was compiled from it. The module's C
+header may state an alarm threshold.
+"""
 
 from __future__ import annotations
 
@@ -70,33 +74,33 @@ def alarm_metrics(
     is the one that firmware would keep.
     """
     normal = np.ones(len(module), bool) if context.labels is None else context.labels == 0
-    in_header = context.header_threshold
+    header_threshold = context.header_threshold
     dependence = context.dependence
 
     def alarms(
         name: MetricName, rows: Array, of_original: float | None, of_module: float
     ) -> Metric:
         before = None if original is None or of_original is None else original[rows] > of_original
-        of_rows = dependence.select(np.flatnonzero(rows), len(rows))
-        return paired_metric(name, output, before, module[rows] > of_module, of_rows)
+        row_dependence = dependence.select(np.flatnonzero(rows), len(rows))
+        return paired_metric(name, output, before, module[rows] > of_module, row_dependence)
 
     # The thresholds that the two models are held to.
-    of_original, of_module = context.original_threshold, in_header
+    of_original, of_module = context.original_threshold, header_threshold
     if normal.any():
         normal_scores = (module if original is None else original)[normal]
         of_original = (
             threshold_for_false_alarms(normal_scores) if of_original is None else of_original
         )
-        if in_header is not None:
-            at_header = alarms(MetricName.FALSE_ALARMS, normal, None, in_header)
-            yield at_header.model_copy(update={"threshold": in_header})
+        if header_threshold is not None:
+            alarms_at_header = alarms(MetricName.FALSE_ALARMS, normal, None, header_threshold)
+            yield alarms_at_header.model_copy(update={"threshold": header_threshold})
         # Without anomalies, only the original's threshold shows that the scores have risen.
-        if in_header is None or (original is not None and normal.all()):
-            at_original = alarms(MetricName.FALSE_ALARMS, normal, of_original, of_original)
-            yield at_original.model_copy(update={"threshold": of_original})
+        if header_threshold is None or (original is not None and normal.all()):
+            alarms_at_original = alarms(MetricName.FALSE_ALARMS, normal, of_original, of_original)
+            yield alarms_at_original.model_copy(update={"threshold": of_original})
         else:
             # Give the original as many false alarms as the module, so that their recalls compare.
-            of_original = threshold_for_false_alarms(normal_scores, at_header.module.value)
+            of_original = threshold_for_false_alarms(normal_scores, alarms_at_header.module.value)
     if (
         not normal.all()
         and (of_module := of_original if of_module is None else of_module) is not None
@@ -111,23 +115,30 @@ def auc_metric(
     output: str, original: Array | None, module: Array, positive: Array, dependence: Dependence
 ) -> Metric:
     """Return the ROC AUC of the scores; there must be both `positive` and negative samples."""
-    sides = [dependence.select(np.flatnonzero(x), len(x)) for x in (~positive, positive)]
+    class_dependences = [
+        dependence.select(np.flatnonzero(x), len(x)) for x in (~positive, positive)
+    ]
 
     def area(negatives: Array, positives: Array, least: float = 0.0) -> Interval:
-        counts = sides[0].count_independent(negatives), sides[1].count_independent(positives)
+        counts = (
+            class_dependences[0].count_independent(negatives),
+            class_dependences[1].count_independent(positives),
+        )
         return intervals.auc(negatives, positives, counts, least)
 
+    # DeLong's method: each sample gets the share of the other class that it is ranked correctly
+    # against. Subtracting these sample by sample gives a paired interval for the loss.
     after = intervals.delong_placements(module[~positive], module[positive])
-    old = loss = None
+    original_auc = loss = None
     if original is not None:
         before = intervals.delong_placements(original[~positive], original[positive])
-        old = area(*before)
+        original_auc = area(*before)
         loss = area(before[0] - after[0], before[1] - after[1], least=-1.0)
     return Metric(
         name=MetricName.AUC,
         output=output,
         samples=len(module),
-        original=old,
+        original=original_auc,
         module=area(*after),
         loss=loss,
     )

@@ -1,4 +1,8 @@
-"""Measures a classifier: accuracy or disagreement, and recall and precision for each class."""
+"""Measures a classifier: accuracy or disagreement, and recall and precision for each class.
+
+The *original* is the user's model, and the *module* is what was compiled from it. Disagreement is
+the share of answers in which the two differ; it is reported if the samples have no labels.
+"""
 
 from __future__ import annotations
 
@@ -65,27 +69,29 @@ def class_metrics(
     class_numbers = np.union1d(answers.truth, np.arange(answers.count))
     if len(class_numbers) > _MAX_CLASSES:
         return
-    parts = [
+    class_names = [
         names[class_number] if 0 <= class_number < len(names) else str(class_number)
         for class_number in class_numbers.tolist()
     ]
     tally = _PerClassCounts(answers.truth, class_numbers, dependence)
-    before = answers.original if answers.labelled else answers.truth
+    original_classes = answers.original if answers.labelled else answers.truth
     right = answers.module == answers.truth
     recalls = tally.recalls(right)
     precisions = tally.precisions(answers.module)
-    blank: list[Interval | None] = [None] * len(class_numbers)
-    old_recalls = list(blank)
-    old_precisions = list(blank)
-    recall_losses = list(blank)
-    if before is not None:
-        was_right = before == answers.truth
+    no_intervals: list[Interval | None] = [None] * len(class_numbers)
+    old_recalls = list(no_intervals)
+    old_precisions = list(no_intervals)
+    recall_losses = list(no_intervals)
+    if original_classes is not None:
+        was_right = original_classes == answers.truth
         recall_losses = [*tally.recall_drops(was_right, right)]
         if answers.labelled:
             old_recalls = [*tally.recalls(was_right)]
-            old_precisions = [*tally.precisions(before)]
+            old_precisions = [*tally.precisions(original_classes)]
     predicted_counts = tally.count_samples_per_class(answers.module)
-    for index, (part, class_number) in enumerate(zip(parts, class_numbers.tolist(), strict=True)):
+    for index, (part, class_number) in enumerate(
+        zip(class_names, class_numbers.tolist(), strict=True)
+    ):
         number = None if part == str(class_number) else class_number
         yield Metric(
             name=MetricName.RECALL,
@@ -100,7 +106,7 @@ def class_metrics(
         if not predicted_counts[index]:  # a class that is never given has no precision
             continue
         # Without labels the original is the truth, so its precision is 1.
-        old = old_precisions[index] or Interval(value=1.0, low=1.0, high=1.0)
+        original_precision = old_precisions[index] or Interval(value=1.0, low=1.0, high=1.0)
         yield Metric(
             name=MetricName.PRECISION,
             output=output,
@@ -109,7 +115,9 @@ def class_metrics(
             samples=int(predicted_counts[index]),
             original=old_precisions[index],
             module=precisions[index],
-            loss=None if before is None else intervals.newcombe_difference(old, precisions[index]),
+            loss=None
+            if original_classes is None
+            else intervals.newcombe_difference(original_precision, precisions[index]),
         )
 
 
@@ -120,10 +128,10 @@ def estimate_accuracy_loss(original: Array, module: Array, dependence: Dependenc
     tie, and a whole sample where the original is sure.
     """
     gaps = original.max(axis=1) - original[np.arange(len(original)), module.argmax(axis=1)]
-    value = float(gaps.mean())
+    mean_gap = float(gaps.mean())
     count = max(dependence.count_independent(gaps), 2.0)
-    half = student_t(count) * float(gaps.std()) / count**0.5
-    return intervals.clamped_interval(value, value - half, value + half)
+    half_width = student_t(count) * float(gaps.std()) / count**0.5
+    return intervals.clamped_interval(mean_gap, mean_gap - half_width, mean_gap + half_width)
 
 
 def paired_metric(
@@ -185,9 +193,9 @@ class _PerClassCounts:
     def count_samples_per_class(self, classes: Array) -> Array:
         """Return for each class the number of samples in which it occurs."""
         ordered = np.sort(classes, axis=1)
-        first = np.ones(ordered.shape, bool)
-        first[:, 1:] = ordered[:, 1:] != ordered[:, :-1]
-        return self._count(ordered[first])
+        is_first_of_class = np.ones(ordered.shape, bool)
+        is_first_of_class[:, 1:] = ordered[:, 1:] != ordered[:, :-1]
+        return self._count(ordered[is_first_of_class])
 
     def recalls(self, right: Array) -> list[Interval]:
         """Return each class's recall, given a mask of the predictions that are `right`."""
@@ -211,13 +219,13 @@ class _PerClassCounts:
     def _count_independent(self, classes: Array, results: Array) -> Array:
         """Return for each class how many independent samples the `results` of its samples equal."""
         samples = self.count_samples_per_class(classes)
-        if classes.shape[1] > 1:  # a map has all classes in most samples
+        if classes.shape[1] > 1:  # a segmentation has all classes in most samples
             return samples / self._dependence.design_effect(_mean_per_sample(results))
         order = np.argsort(classes[:, 0], kind="stable")
         counts = samples.astype(np.float64)
-        firsts = np.searchsorted(classes[order, 0], self._class_numbers)
+        class_starts = np.searchsorted(classes[order, 0], self._class_numbers)
         for index in np.flatnonzero(samples > 1).tolist():
-            rows = order[firsts[index] : firsts[index] + samples[index]]
+            rows = order[class_starts[index] : class_starts[index] + samples[index]]
             class_dependence = self._dependence.select(rows, len(classes))
             counts[index] = class_dependence.count_independent(results[rows, 0])
         return counts
@@ -225,9 +233,10 @@ class _PerClassCounts:
     def _count(self, classes: Array) -> Array:
         """Return how often each class occurs in `classes`; numbers of no class are ignored."""
         flat = classes.ravel()
-        places = np.minimum(
+        class_indices = np.minimum(
             np.searchsorted(self._class_numbers, flat), len(self._class_numbers) - 1
         )
         return np.bincount(
-            places[self._class_numbers[places] == flat], minlength=len(self._class_numbers)
+            class_indices[self._class_numbers[class_indices] == flat],
+            minlength=len(self._class_numbers),
         )

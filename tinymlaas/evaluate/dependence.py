@@ -72,7 +72,9 @@ class Dependence:
         # With one run for each class, the file is sorted by class.
         if (count := int(runs[-1]) + 1) == len(shares):
             return Dependence(groups, overlap, strata=runs)
-        is_episodic = 2 * count < len(labels) * (1 - shares @ shares)  # half the runs of chance
+        # In a random order, two neighbours differ with the probability 1 − Σ share². The classes
+        # come in episodes if there are fewer than half as many runs as that would give.
+        is_episodic = 2 * count < len(labels) * (1 - shares @ shares)
         return Dependence(groups, overlap, episode=len(labels) / count if is_episodic else 1.0)
 
     def select(self, rows: Array, total: int) -> Dependence:
@@ -115,6 +117,7 @@ class Dependence:
         squares = residuals**2
         # If a few samples are wrong and the rest are right, this is about the number of wrong ones.
         error_count = float(squares.sum() ** 2 / (squares @ squares))
+        # The fewer errors there are, the more the assumed effect weighs against the measured one.
         blended = (error_count * measured + _PRIOR_ERRORS * assumed) / (error_count + _PRIOR_ERRORS)
         return min(max(measured, blended), count)
 
@@ -191,6 +194,7 @@ def _effect_of_order(residuals: Array) -> float:
     while 2 * blocks <= count:
         sums = np.diff(totals[np.arange(blocks + 1) * count // blocks])
         ratio = _variance_ratio(sums, residuals, blocks)
+        # For independent samples, the ratio has the mean 1 and the variance 2 / (blocks − 1).
         if ratio > 1 + _SIGNIFICANT * sqrt(2 / (blocks - 1)):
             significant_ratios.append(ratio)
         if blocks <= _MAX_LONG_BLOCKS:

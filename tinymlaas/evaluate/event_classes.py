@@ -61,9 +61,12 @@ class DetectorClasses:
         """Return the class that `label` names; -1 for the negative class of a single score."""
         # A single score is class 0 here, but the user's second name, or the label 1.
         shift = int(self.count == 1 and len(self.names) == 2)
-        for spell in (str, _normalise):
-            if spell(label) and spell(label) in (names := list(map(spell, self.names))):
-                return names.index(spell(label)) - shift
+        # An exact match is preferred to one that ignores case and punctuation.
+        for normaliser in (str, _normalise):
+            if normaliser(label) and normaliser(label) in (
+                names := list(map(normaliser, self.names))
+            ):
+                return names.index(normaliser(label)) - shift
         if not re.fullmatch("[0-9]{1,4}", label):
             return None
         number = int(label) - int(self.count == 1)
@@ -75,6 +78,7 @@ class DetectorClasses:
         If the class names are numbers, a label is read as a name, unless it only fits as an index.
         """
         numbers = {label: int(label) for label in rows if _NUMBER.fullmatch(label)}
+        # A single score is class 0 here, but the label 1 for the user.
         shift = int(self.count == 1)
         names = list(self.names)
         fit_as_indices = all(0 <= number < self.count + shift for number in numbers.values())
@@ -106,19 +110,21 @@ class DetectorClasses:
             UsageError: it is not clear which labels are events, or `positive` fits none.
         """
         labels = sorted({*marked, *folders, *filter(None, rows)})
-        numbered = self._map_numeric_labels(rows)
+        class_of_row_label = self._map_numeric_labels(rows)
         stated_classes = self._map_positives(labels, positive)
         class_of_label = dict[str, int | None]()
         unknown = []
-        numbers = {text for text in labels if text.isdecimal() and text not in self.names}
-        numbers -= numbered.keys()
+        other_numeric_labels = {
+            text for text in labels if text.isdecimal() and text not in self.names
+        }
+        other_numeric_labels -= class_of_row_label.keys()
         # If some number is no class, then labels such as 1, 2, 3 only count the events.
-        numbers_count_events = any(self._lookup(digits) is None for digits in numbers)
+        numbers_count_events = any(self._lookup(digits) is None for digits in other_numeric_labels)
         for label in labels:
             by_label = (
                 None
-                if numbers_count_events and label in numbers
-                else numbered.get(label, self._lookup(label))
+                if numbers_count_events and label in other_numeric_labels
+                else class_of_row_label.get(label, self._lookup(label))
             )
             number = stated_classes.get(label, by_label)
             if (

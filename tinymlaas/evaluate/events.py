@@ -1,5 +1,8 @@
 """Compares a detector's hits with marked events: misses, false accepts per hour, and delay.
 
+A *hit* is a detection. A *hop* is one step of the stream, for which the model gives one row of
+scores. *Background* is the time outside all events.
+
 An event is found by the first hit of its class from its start until a tolerance after its end. Each
 hit finds one event at most, the earliest that it can. Every other hit is a false accept.
 """

@@ -1,7 +1,8 @@
 """Simulates the event detector of a module's C header on recorded scores, with any settings.
 
-A hit is a detection. The arithmetic has the same types and order as the C code, so that a score
-exactly at the threshold is treated alike. Tests compare the two.
+A hit is a detection. A hop is one step of the stream, for which the model gives one row of scores.
+The arithmetic has the same types and order as the C code, so that a score exactly at the threshold
+is treated alike. Tests compare the two.
 """
 
 from __future__ import annotations
@@ -102,11 +103,15 @@ class SmoothedScores:
         scale = np.float32(self.scores.scale)
         zero = np.float32(self.scores.zero_point)
         with np.errstate(all="ignore"):
-            least = (np.float32(threshold) / scale + zero) * np.float32(self.smooth)
-        reached = np.flatnonzero(self._sums >= max(float(least), np.finfo(np.float64).min))
-        if not pause or not len(reached):
-            return reached
-        return reached[_suppress_hits_in_pauses(self._calls[reached], self._files[reached], pause)]
+            min_sum = (np.float32(threshold) / scale + zero) * np.float32(self.smooth)
+        candidate_hops = np.flatnonzero(self._sums >= max(float(min_sum), np.finfo(np.float64).min))
+        if not pause or not len(candidate_hops):
+            return candidate_hops
+        return candidate_hops[
+            _suppress_hits_in_pauses(
+                self._calls[candidate_hops], self._files[candidate_hops], pause
+            )
+        ]
 
 
 def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
@@ -117,12 +122,13 @@ def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
     """
     count = len(hops)
     pause = min(pause, int(hops[-1]))
-    begins = np.concatenate([[True], (np.diff(hops) > pause) | (np.diff(files) > 0)])
-    bursts = np.append(np.cumsum(begins), 0)
+    # A burst is a series of hops in one file, each within the pause of the one before it.
+    begins_burst = np.concatenate([[True], (np.diff(hops) > pause) | (np.diff(files) > 0)])
+    bursts = np.append(np.cumsum(begins_burst), 0)
     # Link each hop to the first one after its pause. The index `count` ends a burst's chain.
     following = np.searchsorted(hops, hops + pause, "right")
     following = np.append(np.where(bursts[following] == bursts[:-1], following, count), count)
-    hits = np.flatnonzero(begins)
+    hits = np.flatnonzero(begins_burst)
     while len(further := (after := following[hits])[after < count]):
         hits = np.concatenate([hits, further])
         # Each link now skips twice as many hits.

@@ -54,6 +54,8 @@ def paired_drop_intervals(lost: Floats, won: Floats, count: Floats) -> list[Inte
     n = np.maximum(count, 1e-9)
 
     def score(delta: Floats) -> Floats:
+        # The variance uses q = (root - b) / (4 n), the most likely share of `won` if the true
+        # drop is `delta`. It solves 2 n q² + b q − won × delta × (1 − delta) = 0.
         b = (2 * n - lost + won) * delta - lost - won
         root = np.sqrt(np.maximum(b**2 + 8 * n * won * delta * (1 - delta), 0))
         variance = n * ((root - b) / (2 * n) + delta * (1 - delta))
@@ -114,8 +116,11 @@ def delong_placements(negatives: Floats, positives: Floats) -> tuple[Floats, Flo
 
     def share_below(values: Floats, other_class: Floats) -> Floats:
         ordered = np.sort(other_class)
-        ends = np.searchsorted(ordered, values, "left") + np.searchsorted(ordered, values, "right")
-        return np.asarray(ends / (2 * len(other_class)))
+        # Adding both ends of the equal values makes a tie count as a half.
+        twice_the_rank = np.searchsorted(ordered, values, "left") + np.searchsorted(
+            ordered, values, "right"
+        )
+        return np.asarray(twice_the_rank / (2 * len(other_class)))
 
     return 1 - share_below(negatives, positives), share_below(positives, negatives)
 

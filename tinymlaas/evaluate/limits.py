@@ -1,9 +1,14 @@
 """Checks a model's quality metrics against the user's limits, or against default limits.
 
+A *loss* is how much worse the compiled module is than the original model in a metric. *Damage* is
+a loss above the default threshold that `tasks` gives. A *part* is one class or one predicted value.
+*Truth* means the samples' right answers; without it, the original's answers stand in, and the
+thresholds can be more generous.
+
 A loss above its threshold gets a repair or a warning even if chance could explain it. For that, at
 least two samples must be lost: three for one class's recall, and eight for a precision or among
 more than 32 classes. Without truth, a mean loss is treated likewise if its interval reaches the
-threshold without truth, and lies wholly above the threshold with truth.
+generous threshold, and lies wholly above the one that would apply with truth.
 
 An evaluation is inconclusive if a class could lose 15 points more than its limit unnoticed, but
 only if the class looks lost or has under a fifth of the others' samples.
@@ -36,12 +41,13 @@ DAMAGING_NOISE = 0.25
 """A model is damaged if an output's error exceeds this fraction of its standard deviation."""
 # However small `--max-loss` is, a value's error may reach this fraction of its standard deviation.
 _LOST_NOISE = 0.5
+# The multiple of `--max-loss` that these metrics of an anomaly detector may lose.
 _ALARM_FACTORS = {
     MetricName.AUC: 2,
     MetricName.FALSE_ALARMS: 2,
 }
 _PART_FACTOR = 5
-"""Those metrics, and each class or value, may lose this multiple of `--max-loss`."""
+"""Each class or value may lose this multiple of `--max-loss`."""
 # A class is rare if the others have, on average, over this many times its samples.
 _RARE_CLASS_FACTOR = 5
 _EVENTS_NEED = {
@@ -90,10 +96,16 @@ def overall_loss(evaluation: Evaluation) -> Metric | None:
     # The original has a figure of its own only if the samples have a truth.
     candidates = [metric for metric in main if metric.original is not None]
     if not candidates:
-        clear = {output.output for output in evaluation.outputs if not output.unclear}
-        settled = clear & {metric.output for metric in main}
-        general = (MetricName.DISAGREEMENT, MetricName.ERROR)
-        candidates = main + [m for m in compared if m.name in general and m.output not in settled]
+        outputs_with_clear_task = {
+            output.output for output in evaluation.outputs if not output.unclear
+        }
+        outputs_judged_by_task = outputs_with_clear_task & {metric.output for metric in main}
+        generic_metrics = (MetricName.DISAGREEMENT, MetricName.ERROR)
+        candidates = main + [
+            m
+            for m in compared
+            if m.name in generic_metrics and m.output not in outputs_judged_by_task
+        ]
     return max(candidates, key=lambda metric: _loss_or_zero(metric).value, default=None)
 
 
@@ -202,22 +214,24 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
     for limit in limits:
         if not (matching := _find_limited_metrics(limit, evaluation)):
             unmeasured = True
-            same = [
+            same_name_metrics = [
                 candidate for candidate in evaluation.all_metrics if candidate.name is limit.name
             ]
-            broken.append(_not_measured_message(limit, same))
+            broken.append(_not_measured_message(limit, same_name_metrics))
         is_minimum = limit.name.higher_is_better
-        need = f"{'at least' if is_minimum else 'at most'} {format_value(limit.name, limit.bound)}"
+        requirement = (
+            f"{'at least' if is_minimum else 'at most'} {format_value(limit.name, limit.bound)}"
+        )
         for metric in matching:
             subject = describe_metric(metric, evaluation)
             figure = metric.module
             sign, worst = (-1, figure.low) if is_minimum else (1, figure.high)
             value = format_value(limit.name, figure.value)
             if sign * (figure.value - limit.bound) > _ROUNDING:
-                broken.append(f"{subject} is {value}, and must be {need}")
+                broken.append(f"{subject} is {value}, and must be {requirement}")
             elif sign * (worst - limit.bound) > _ROUNDING:
                 doubts.append(
-                    f"cannot tell whether {subject} is {need}: it is {value} "
+                    f"cannot tell whether {subject} is {requirement}: it is {value} "
                     f"on {count_text(metric)}, "
                     f"which cannot rule out {format_value(limit.name, worst)}"
                 )
@@ -230,8 +244,10 @@ def is_measured(limit: MetricLimit, evaluation: Evaluation) -> bool:
 
 
 def _find_limited_metrics(limit: MetricLimit, evaluation: Evaluation) -> list[Metric]:
-    same = [metric for metric in evaluation.all_metrics if metric.name is limit.name]
-    matching = [metric for metric in _metrics_for_part(limit.part, same) if metric.samples]
+    same_name_metrics = [metric for metric in evaluation.all_metrics if metric.name is limit.name]
+    matching = [
+        metric for metric in _metrics_for_part(limit.part, same_name_metrics) if metric.samples
+    ]
     if (limit.name.of_events or limit.name.of_task) and limit.part is None:
         matching = [metric for metric in matching if metric.part is None]  # all classes together
     if limit.name is MetricName.FALSE_ALARMS:  # at the header's threshold, if there is one

@@ -11,7 +11,9 @@ from tinymlaas.evaluate.text import describe_metric, format_value
 _MIN_SAMPLES = 10
 # A figure up to this multiple of the chance level counts as guessing.
 _NEAR_CHANCE = 1.2
+# The figure that guessing gives, for the metrics in which the number of classes plays no part.
 _CHANCE = {MetricName.AUC: 0.5, MetricName.R2: 0.0, MetricName.MAP: 0.01}
+# What the warning asks the user to check: `_ORDER`, unless `_CHECKS` has a text for the metric.
 _ORDER = "the labels are numbered in the order of the model's classes"
 _CHECKS = {
     MetricName.AUC: "label 0 is the normal class",
@@ -45,12 +47,17 @@ def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:
         return None
     if metric.name not in (MetricName.ACCURACY, MetricName.IOU):
         return _CHANCE.get(metric.name)
-    of_class = MetricName.RECALL if metric.name is MetricName.ACCURACY else metric.name
-    same = (figure for figure in evaluation.all_metrics if figure.output == metric.output)
-    classes = max(sum(figure.name is of_class and figure.part is not None for figure in same), 2)
+    per_class_metric = MetricName.RECALL if metric.name is MetricName.ACCURACY else metric.name
+    output_metrics = (figure for figure in evaluation.all_metrics if figure.output == metric.output)
+    class_count = max(
+        sum(
+            figure.name is per_class_metric and figure.part is not None for figure in output_metrics
+        ),
+        2,
+    )
     if metric.name is MetricName.IOU:  # guessing gives at most this; one class alone, less
-        return 1 / (2 * classes - 1) if classes > 2 else None
-    return 1 / (classes + evaluation.omitted)
+        return 1 / (2 * class_count - 1) if class_count > 2 else None
+    return 1 / (class_count + evaluation.omitted)
 
 
 def _warn_of_wrong_split(evaluation: Evaluation) -> Iterator[str]:
@@ -65,6 +72,12 @@ def _warn_of_wrong_split(evaluation: Evaluation) -> Iterator[str]:
             )
             for name in (MetricName.AUC, MetricName.RECALL)
         )
-        assumed = output.meaning is Meaning.LOGITS and not output.stated
-        if assumed and auc is not None and recall is not None and recall < 0.7 and auc > 0.95:
+        is_assumed_logit = output.meaning is Meaning.LOGITS and not output.stated
+        if (
+            is_assumed_logit
+            and auc is not None
+            and recall is not None
+            and recall < 0.7
+            and auc > 0.95
+        ):
             yield Code.DOUBTFUL_LOGIT(output=output.output[:40])

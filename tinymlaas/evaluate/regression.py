@@ -1,4 +1,8 @@
-"""Measures real numbers as their fields do: MAE and R² of predictions, cosine of embeddings."""
+"""Measures real-valued outputs: MAE and R² of predictions, and cosine similarity of embeddings.
+
+Each figure is computed once for every *replicate*: on all samples, and then without each of the
+`folds` in turn. `jackknife` makes a confidence interval of them.
+"""
 
 from __future__ import annotations
 
@@ -27,15 +31,16 @@ def regression_figures(
     centred = expected - expected.mean(axis=(0, 1))
     sizes = replicate_sums(np.full((len(expected), 1), expected.shape[1]), folds)
     squares = replicate_sums((centred**2).sum(axis=1), folds)
+    # Each replicate has its own mean: Σ (x − mean)² = Σ x² − (Σ x)² / n.
     variation = squares - ratio(replicate_sums(centred.sum(axis=1), folds) ** 2, sizes)
     varies = (variation > _MIN_VARIATION * squares[0]) & (np.ptp(expected, axis=(0, 1)) > 0)
 
     def figures(values: Array) -> tuple[Array, Array]:
-        apart = np.abs(_finite(values).reshape(expected.shape) - expected)
+        absolute_errors = np.abs(_finite(values).reshape(expected.shape) - expected)
         unexplained = ratio(
-            replicate_sums((apart**2).sum(axis=1), folds), np.where(varies, variation, 0)
+            replicate_sums((absolute_errors**2).sum(axis=1), folds), np.where(varies, variation, 0)
         )
-        return 1 - unexplained, ratio(replicate_sums(apart.sum(axis=1), folds), sizes)
+        return 1 - unexplained, ratio(replicate_sums(absolute_errors.sum(axis=1), folds), sizes)
 
     before = (None, None) if original is None else figures(original)
     counts = np.full(columns, len(expected))

@@ -16,16 +16,17 @@ from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.meanings import Array, Context, squeeze_inner
 
 UNKNOWN = -1
-"""The class of a sample that has no label, and that the original was not run on."""
+"""The class of a sample that has neither a label nor a prediction by the user's model."""
 _OF_CLASSES = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.CLASS, Meaning.SCORE)
 _MIN_SAMPLES = 32  # samples; fewer show no pattern
-_MIN_RUNS = 16  # a longer stretch of similar samples is cut, so that it can be split
+# A run of similar samples is cut at 1/16 of all samples, so that the set can still be split.
+_MIN_RUNS = 16
 _COLUMNS = 256  # elements of each input that are compared
 # Two samples are similar below this share of the usual squared distance within their class. That is
 # a correlation of a little above a half.
 _SIMILAR_DISTANCE_SHARE = 0.4
-_MIN_PAIRS = 8
-_PROBED_PAIRS = 16
+_MIN_PAIRS = 8  # random pairs of samples that are needed to estimate a usual distance
+_PROBED_PAIRS = 16  # pairs of neighbours that are searched for a shift; a third must agree on it
 _MAX_TRIED_SHIFTS = 32
 _MIN_DISTINCT_SHARED_VALUES = 4
 _SAMPLES_LOOKED_AT = 1000  # for the overlap of windows
@@ -51,7 +52,9 @@ class SampleRuns:
 
 def with_estimated_overlap(context: Context, samples: Sequence[Sequence[Array]]) -> Context:
     """Return `context` with the `overlap` of the `samples`, if they are sliding windows."""
-    if context.overlap > 1 or len(samples) < _MIN_SAMPLES:  # a folder keeps none after its run
+    # `samples` is empty if they were read from a folder, which does not keep them in memory after
+    # the model has run.
+    if context.overlap > 1 or len(samples) < _MIN_SAMPLES:
         return context
     first = np.stack([sample[0] for sample in samples[:_SAMPLES_LOOKED_AT]])
     return replace(context, overlap=count_overlapping_windows(first))
@@ -79,27 +82,33 @@ def find_correlated_runs(inputs: Sequence[Array], classes: Array) -> SampleRuns 
     count = len(classes)
     if count < _MIN_SAMPLES:
         return None
-    is_next_shifted, overlap = _detect_overlapping_windows(inputs[0])
+    is_next_shifted, windows_per_reading = _detect_overlapping_windows(inputs[0])
     rows = _standardise_samples(inputs)
     thresholds = _similarity_thresholds(rows, classes)
-    if overlap == 1 and not thresholds.any():
+    if windows_per_reading == 1 and not thresholds.any():
         return None
     numbers = np.zeros(count, np.int64)
     joined = [False]
     run_start = 0
     max_run_length = count // _MIN_RUNS
-    overlaps = True
+    overlaps_run_start = True  # whether all samples of the run so far overlap its first one
 
     def similar(anchor: int, other: int) -> bool:
         return bool(_squared_distance(rows[anchor], rows[other]) < thresholds[anchor])
 
     # A run goes on while its samples overlap its first one, or are similar to that one.
     for index in range(1, count):
-        overlaps = overlaps and is_next_shifted[index - 1] and index - run_start < overlap
-        if not overlaps and not (index - run_start < max_run_length and similar(run_start, index)):
+        overlaps_run_start = (
+            overlaps_run_start
+            and is_next_shifted[index - 1]
+            and index - run_start < windows_per_reading
+        )
+        if not overlaps_run_start and not (
+            index - run_start < max_run_length and similar(run_start, index)
+        ):
             joined.append(is_next_shifted[index - 1] or similar(index - 1, index))
             run_start = index
-            overlaps = True
+            overlaps_run_start = True
         numbers[index] = len(joined) - 1
     return SampleRuns(numbers, np.array(joined))
 
@@ -126,27 +135,34 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
     # are.
     labelled_samples = np.random.default_rng(0).permutation(np.flatnonzero(classes != UNKNOWN))
     labelled_samples = labelled_samples[np.argsort(classes[labelled_samples], kind="stable")]
-    same = classes[labelled_samples[1:]] == classes[labelled_samples[:-1]]
-    partners = labelled_samples[1:][same]
-    other = labelled_samples[:-1][same]
+    is_same_class = classes[labelled_samples[1:]] == classes[labelled_samples[:-1]]
+    partners = labelled_samples[1:][is_same_class]
+    other_partners = labelled_samples[:-1][is_same_class]
     if len(partners) < _MIN_PAIRS:
         return np.zeros(len(rows))
-    pair_distances = _squared_distance(rows[partners], rows[other])
-    # The upper quartile is one between recordings, even if a class has only two of them.
-    by_class = np.full(classes.max() + 1, np.quantile(pair_distances, 0.75))
+    pair_distances = _squared_distance(rows[partners], rows[other_partners])
+    # The usual distance should be one between different recordings. If a class has only two
+    # recordings, half of its pairs lie within one, so the upper quartile is used, not the median.
+    usual_distances = np.full(classes.max() + 1, np.quantile(pair_distances, 0.75))
     kinds, starts = np.unique(classes[partners], return_index=True)
     for kind, distances in zip(kinds, np.split(pair_distances, starts[1:]), strict=True):
         if len(distances) >= _MIN_PAIRS:
-            by_class[kind] = np.quantile(distances, 0.75)
+            usual_distances[kind] = np.quantile(distances, 0.75)
     # A sample of unknown class takes that of the latest known one.
-    latest = np.maximum.accumulate(
+    latest_labelled = np.maximum.accumulate(
         np.where(classes != UNKNOWN, np.arange(len(rows)), labelled_samples.min())
     )
-    near = _SIMILAR_DISTANCE_SHARE * by_class[classes[latest]]
-    chance = float(np.mean(pair_distances < near[partners]))
-    of_neighbours = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < near[:-1]))
-    three_sigma = 3 * (chance * (1 - chance) / len(partners)) ** 0.5
-    return near if of_neighbours - chance > (1 - chance) / 3 + three_sigma else np.zeros(len(rows))
+    thresholds = _SIMILAR_DISTANCE_SHARE * usual_distances[classes[latest_labelled]]
+    chance_rate = float(np.mean(pair_distances < thresholds[partners]))
+    neighbour_rate = float(np.mean(_squared_distance(rows[1:], rows[:-1]) < thresholds[:-1]))
+    three_sigma = 3 * (chance_rate * (1 - chance_rate) / len(partners)) ** 0.5
+    # This is a heuristic. Of the pairs that chance leaves dissimilar, over a third must be similar
+    # among neighbours, beyond three standard errors of the rate by chance.
+    return (
+        thresholds
+        if neighbour_rate - chance_rate > (1 - chance_rate) / 3 + three_sigma
+        else np.zeros(len(rows))
+    )
 
 
 def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:

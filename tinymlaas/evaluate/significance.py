@@ -38,10 +38,12 @@ def permutation_test_greater(these: Floats, those: Floats) -> float:
     It assumes no distribution. It uses 2,000 shuffles with a fixed seed, so it is at least 1/2,001.
     """
     pool = np.concatenate([these, those])
-    chance = np.random.default_rng(0)
+    generator = np.random.default_rng(0)
     # Drawing the smaller side is cheaper. Its sum decides the difference of the means.
     side, sign = (these, 1) if len(these) <= len(those) else (those, -1)
-    sums = np.array([chance.choice(pool, len(side), replace=False).sum() for _ in range(_SHUFFLES)])
+    sums = np.array(
+        [generator.choice(pool, len(side), replace=False).sum() for _ in range(_SHUFFLES)]
+    )
     return (int((sign * (sums - side.sum()) >= -1e-12).sum()) + 1) / (_SHUFFLES + 1)
 
 
@@ -69,16 +71,18 @@ def _incomplete_beta(a: float, b: float, x: float) -> float:
     if x > (a + 1) / (a + b + 2):  # where the fraction converges slowly
         return 1 - _incomplete_beta(b, a, 1 - x)
     fraction = 1.0
-    numerators = 1.0
-    denominators = 0.0
+    # Lentz's method keeps the ratios of successive numerators and denominators, not these
+    # themselves. `_TINY` replaces a ratio of zero, which would be divided by.
+    numerator_ratio = 1.0
+    denominator_ratio = 0.0
     for step in range(1, _TERMS):
         m = step // 2
         term = -(a + m) * (a + b + m) if step % 2 else m * (b - m)
         term *= x / ((a + step - 1) * (a + step))
-        denominators = 1 / (1 + term * denominators or _TINY)
-        numerators = 1 + term / numerators or _TINY
-        fraction *= numerators * denominators
-        if abs(numerators * denominators - 1) < 1e-12:
+        denominator_ratio = 1 / (1 + term * denominator_ratio or _TINY)
+        numerator_ratio = 1 + term / numerator_ratio or _TINY
+        fraction *= numerator_ratio * denominator_ratio
+        if abs(numerator_ratio * denominator_ratio - 1) < 1e-12:
             break
-    front = lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)
-    return exp(front) / (a * fraction)
+    log_prefactor = lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)
+    return exp(log_prefactor) / (a * fraction)

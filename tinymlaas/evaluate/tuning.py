@@ -1,5 +1,8 @@
 """Chooses a detector's threshold, smoothing and pause within a limit on false accepts.
 
+A *hop* is one step of the stream, for which the model gives one row of scores. *Smoothing* is a
+moving average of the scores. The *pause* is the time after a detection in which none is reported.
+
 The search tries each threshold with smoothing over up to a second, and with pauses of 0.25 to 2 s,
 or up to two windows if that is longer. Within the limits it takes the fewest misses, then the
 fewest false accepts, then the middle of the widest range of equally good thresholds.

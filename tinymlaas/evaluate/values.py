@@ -49,8 +49,8 @@ def error_metrics(
                     and not _never_fires(expected)
                 ):
                     yield _rms_error(output.output, str(channel), expected, actual, dependence)
-    elif output.meaning is Meaning.BOXES and (joined := score_channels(original)):
-        axis, is_score = joined
+    elif output.meaning is Meaning.BOXES and (score_layout := score_channels(original)):
+        axis, is_score = score_layout
         boxes = (np.compress(~is_score, outputs, axis) for outputs in (original, module))
         yield _rms_error(output.output, "boxes", next(boxes), next(boxes), dependence)
         scores = (np.compress(is_score, outputs, axis) for outputs in (original, module))
@@ -175,6 +175,7 @@ def _rms_error(
         largest = max(largest, float(errors.max()))
     per_sample = max(elements / len(expected), 1e-9)
     squares /= per_sample
+    # The squared error to expect of a sample beyond the observed range, on either side of it.
     unseen = sum(map(_expected_clipping_error, peaks)) / per_sample if largest else 0.0
     error = intervals.rms_interval(squares, dependence, value_range, unseen)
     return Metric(

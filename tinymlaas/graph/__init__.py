@@ -402,6 +402,7 @@ class Graph:
         # Merge each run of axes that are adjacent both before and after the transpose.
         runs = [
             tuple(non_unit[place] for place in places)
+            # Within such a run, rank and position both rise by 1, so their difference is constant.
             for _, places in groupby(range(len(non_unit)), lambda place: ranks[place] - place)
         ]
         sizes = {run: prod(x.shape[axis] for axis in run) for run in sorted(runs)}
@@ -484,6 +485,7 @@ class Graph:
                 new.append(operator)
             else:
                 replaced[old.outputs[0]] = result
+                # The replacement gains the old output's readers, and loses the replaced operator.
                 readers[result] = readers.get(result, 1) + readers.get(old.outputs[0], 0) - 1
         return new.subgraph([replaced.get(x, x) for x in self.outputs])
 

@@ -2,6 +2,9 @@
 
 A sum is bias + Σ weight × (input − zero point). Each term's range includes 0, so the bounds also
 hold for partial sums, at padded borders, and for a bias that has the zero point folded in.
+
+A *tap* is one weight of a channel. To *fit* a channel is to change its weights, bias and scale so
+that its sum stays within int32.
 """
 
 from __future__ import annotations
@@ -65,6 +68,7 @@ class Sums:
 
         For a factor of 1 or more, requantisation first shifts the sum to the left.
         """
+        # The length of that shift is the factor's binary exponent.
         low, high = np.ldexp(self.bounds(), np.frexp(self.factors)[1].clip(0))
         return np.asarray((low < -_MAX_SUM - 1) | (high > _MAX_SUM))
 
@@ -75,26 +79,27 @@ class Sums:
         coarser scale. That cannot help if only the shift to the left overflows.
         """
         # One huge bias would keep the whole layer from the fast kernels.
-        large = self.overflows() | (np.abs(self.bias) > 2 * MAX_BIAS)
+        needs_fitting = self.overflows() | (np.abs(self.bias) > 2 * MAX_BIAS)
         low, high = np.rint(self.bounds() * self.factors).clip(*span_of(target))
-        constant = large & (low == high)
+        is_constant = needs_fitting & (low == high)
         folded = Sums(
-            np.where(constant[:, None], 0, self.rows),
-            np.where(constant, low / _CONSTANT_FACTOR, self.bias),
-            np.where(constant, _CONSTANT_FACTOR, self.factors),
+            np.where(is_constant[:, None], 0, self.rows),
+            np.where(is_constant, low / _CONSTANT_FACTOR, self.bias),
+            np.where(is_constant, _CONSTANT_FACTOR, self.factors),
             self.span,
         )
-        divisors = np.where(large, np.ceil(np.abs(folded.bias) / MAX_BIAS).clip(1), 1)
+        divisors = np.where(needs_fitting, np.ceil(np.abs(folded.bias) / MAX_BIAS).clip(1), 1)
         fitted = folded._divide(divisors)
-        while (beyond := np.abs(fitted.bounds()).max(axis=0) > _MAX_SUM).any():
-            divisors = np.where(beyond, 2 * divisors, divisors)
+        # Double the scale of each channel that still overflows, until none does.
+        while (is_overflowing := np.abs(fitted.bounds()).max(axis=0) > _MAX_SUM).any():
+            divisors = np.where(is_overflowing, 2 * divisors, divisors)
             fitted = folded._divide(divisors)
-        lost = replace(
+        rounding_errors = replace(
             folded,
             rows=folded.rows - fitted.rows * divisors[:, None],
             bias=folded.bias - fitted.bias * divisors,
         )
-        return fitted, float(np.abs(lost.bounds() * lost.factors).max())
+        return fitted, float(np.abs(rounding_errors.bounds() * rounding_errors.factors).max())
 
     def _divide(self, divisors: Array) -> Sums:
         rows = np.rint(self.rows / divisors[:, None]).astype(self.rows.dtype)
@@ -114,14 +119,18 @@ def fit_layer(layer: Operator) -> Operator:
         return layer
     fitted, _ = sums.fit(_affine(layer.outputs[0]))
     scales = _affine(weights).scales * fitted.factors / sums.factors
-    steps = fitted.rows.reshape(weights.data.swapaxes(0, layout.axis).shape).astype(np.int8)
+    integer_weights = fitted.rows.reshape(weights.data.swapaxes(0, layout.axis).shape).astype(
+        np.int8
+    )
     inputs = layer.inputs[: layout.bias]
     inputs[1] = replace(
-        weights, data=steps.swapaxes(0, layout.axis), affine=Affine.symmetric(scales, layout.axis)
+        weights,
+        data=integer_weights.swapaxes(0, layout.axis),
+        affine=Affine.symmetric(scales, layout.axis),
     )
-    units = Affine.symmetric(scales * _affine(inputs[layout.source]).scale)
+    bias_affine = Affine.symmetric(scales * _affine(inputs[layout.source]).scale)
     bias = fitted.bias.astype(np.int32)
-    return replace(layer, inputs=[*inputs, Tensor(bias.shape, bias.dtype, bias, units)])
+    return replace(layer, inputs=[*inputs, Tensor(bias.shape, bias.dtype, bias, bias_affine)])
 
 
 def find_overflows(graph: Graph) -> list[Origin]:
@@ -186,9 +195,9 @@ def _read(operator: Operator) -> Iterator[Sums]:
             yield _read_product(x, inputs[1 + gate], _LSTM_GATE_SCALE, inputs[12 + gate].data)
             yield _read_product(inputs[18], inputs[5 + gate], _LSTM_GATE_SCALE)
     elif name == "SVDF":
-        _, features, times, bias, state = inputs
-        yield _read_product(x, features, _affine(state).scale)
-        filters = _read_product(state, times, scale, bias.data)
+        _, feature_weights, time_weights, bias, state = inputs
+        yield _read_product(x, feature_weights, _affine(state).scale)
+        filters = _read_product(state, time_weights, scale, bias.data)
         yield replace(filters, rows=filters.rows.reshape(result.shape[-1], -1))
 
 

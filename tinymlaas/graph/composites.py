@@ -92,37 +92,40 @@ def _cumulative_sum(graph: Graph, operator: Operator) -> list[Tensor]:
     axis = range(len(x.shape))[axis_operand.data.item()]
     split = (prod(x.shape[:axis]), x.shape[axis], prod(x.shape[axis + 1 :]))
     rows = graph.transpose(graph.reshape(x, split), (1, 0, 2))
-    order = [range(size) for size in rows.shape]
+    row_ranges = [range(size) for size in rows.shape]
     if operator.option("reverse"):
-        order[0] = order[0][::-1]
+        row_ranges[0] = row_ranges[0][::-1]
 
-    before = Tensor(rows.shape[1:], x.dtype)
-    body = Graph([before, replace(before)])
-    after = body.add("ADD", *body.inputs)
-    result_row = before if operator.option("exclusive") else after
-    body.outputs = [after, body.reshape(result_row, (1, *result_row.shape))]
+    # The loop has one state, the running sum, and reads one sequence, the rows.
+    previous_sum = Tensor(rows.shape[1:], x.dtype)
+    body = Graph([previous_sum, replace(previous_sum)])
+    next_sum = body.add("ADD", *body.inputs)
+    result_row = previous_sum if operator.option("exclusive") else next_sum
+    body.outputs = [next_sum, body.reshape(result_row, (1, *result_row.shape))]
 
     sums = Tensor(rows.shape, x.dtype)
-    inputs = [constant(np.zeros(before.shape), x.dtype), graph.slice(rows, order)]
-    loop = make_loop(body, inputs, [replace(before), sums], turns=x.shape[axis], kinds=(1, 1))
+    inputs = [constant(np.zeros(previous_sum.shape), x.dtype), graph.slice(rows, row_ranges)]
+    loop = make_loop(body, inputs, [replace(previous_sum), sums], turns=x.shape[axis], kinds=(1, 1))
     graph.append(replace(loop, origin=graph.origin))
-    return [graph.transpose(graph.slice(sums, order), (1, 0, 2))]
+    return [graph.transpose(graph.slice(sums, row_ranges), (1, 0, 2))]
 
 
 def _embedding_lookup(graph: Graph, operator: Operator) -> list[Tensor]:
-    places, table = operator.inputs
+    row_indices, table = operator.inputs
     (output,) = operator.outputs
     if table.dtype == output.dtype:
-        return [graph.add_move("GATHER", table, places, shape=output.shape)]
+        return [graph.add_move("GATHER", table, row_indices, shape=output.shape)]
     if table.affine is None or table.affine.zero_points.any() or table.data is None:
         raise NotExpandable("a table of integers must be constant, with zero points of 0")
-    steps = constant(table.data.reshape(len(table.data), -1), table.dtype)
-    rows = graph.add("GATHER", steps, places, shape=(*places.shape, steps.shape[1]))
+    integer_table = constant(table.data.reshape(len(table.data), -1), table.dtype)
+    rows = graph.add(
+        "GATHER", integer_table, row_indices, shape=(*row_indices.shape, integer_table.shape[1])
+    )
     scales = constant(table.affine.scales)
     if scales.shape != (1,):
         if table.affine.axis or scales.shape != table.shape[:1]:
             raise NotExpandable("its table must have one scale, or one for each row")
-        scales = graph.add("GATHER", scales, places, shape=(*places.shape, 1))
+        scales = graph.add("GATHER", scales, row_indices, shape=(*row_indices.shape, 1))
     return [graph.add("MUL", graph.add("CAST", rows, dtype=FLOAT), scales)]
 
 
@@ -152,9 +155,9 @@ def _reduce_rows(graph: Graph, name: str, x: Tensor) -> Tensor:
 
 def _log_softmax(graph: Graph, operator: Operator) -> list[Tensor]:
     (x,) = operator.inputs
-    below = graph.add("SUB", x, _reduce_rows(graph, "REDUCE_MAX", x))
-    total = _reduce_rows(graph, "SUM", graph.add("EXP", below))
-    return [graph.add("SUB", below, graph.add("LOG", total))]
+    shifted = graph.add("SUB", x, _reduce_rows(graph, "REDUCE_MAX", x))
+    total = _reduce_rows(graph, "SUM", graph.add("EXP", shifted))
+    return [graph.add("SUB", shifted, graph.add("LOG", total))]
 
 
 def _l2_normalization(graph: Graph, operator: Operator) -> list[Tensor]:
@@ -168,12 +171,12 @@ def _l2_normalization(graph: Graph, operator: Operator) -> list[Tensor]:
 def _floor_mod(graph: Graph, operator: Operator) -> list[Tensor]:
     """Move a remainder that has the other sign than its divisor by that divisor."""
     x, divisor = operator.inputs
-    rest = graph.add("FMOD", x, divisor)
+    remainder = graph.add("FMOD", x, divisor)
     is_negative = graph.add("LESS", divisor, constant(0), dtype=bool)
     sign = graph.add("SELECT_V2", is_negative, constant(-1), constant(1), dtype=FLOAT)
-    is_opposite = graph.add("LESS", graph.add("MUL", rest, sign), constant(0), dtype=bool)
-    moved = graph.add("ADD", rest, divisor)
-    return [graph.add("SELECT_V2", is_opposite, moved, rest, dtype=FLOAT)]
+    is_opposite = graph.add("LESS", graph.add("MUL", remainder, sign), constant(0), dtype=bool)
+    moved = graph.add("ADD", remainder, divisor)
+    return [graph.add("SELECT_V2", is_opposite, moved, remainder, dtype=FLOAT)]
 
 
 def _floor_div(graph: Graph, operator: Operator) -> list[Tensor]:
@@ -189,8 +192,10 @@ def _resize_bilinear(graph: Graph, operator: Operator) -> list[Tensor]:
     batch, height, width, depth = x.shape
     _, new_height, new_width, _ = operator.outputs[0].shape
     lower, upper, shares = _find_neighbours(operator, height, new_height)
-    firsts = height * np.arange(batch)[:, None]
-    sequences = [indices((firsts + neighbours).reshape(-1, 1)) for neighbours in (lower, upper)]
+    image_start_rows = height * np.arange(batch)[:, None]
+    sequences = [
+        indices((image_start_rows + neighbours).reshape(-1, 1)) for neighbours in (lower, upper)
+    ]
     sequences.append(constant(np.tile(shares, batch)[:, None]))
     rows = graph.reshape(x, (batch * height, width * depth))
 
@@ -203,6 +208,7 @@ def _resize_bilinear(graph: Graph, operator: Operator) -> list[Tensor]:
         _interpolate(body, row, indices(lower), indices(upper), constant(shares[:, None]))
     ]
 
+    # The loop has no state. It reads three sequences: the two source rows, and the second's share.
     result = Tensor((batch * new_height, new_width, depth))
     loop = make_loop(body, [*sequences, rows], [result], turns=result.shape[0], kinds=(0, 3))
     graph.append(replace(loop, origin=graph.origin))
@@ -214,8 +220,8 @@ def _find_neighbours(resize: Operator, before: int, after: int) -> tuple[Array, 
     is_aligned = resize.option("align_corners") and after > 1
     scale = np.float32((before - 1) / (after - 1) if is_aligned else before / after)
     half = np.float32(0.5 * resize.option("half_pixel_centers"))
-    places = np.clip((np.arange(after, dtype=FLOAT) + half) * scale - half, 0, before - 1)
-    return np.floor(places), np.ceil(places), places % 1
+    positions = np.clip((np.arange(after, dtype=FLOAT) + half) * scale - half, 0, before - 1)
+    return np.floor(positions), np.ceil(positions), positions % 1
 
 
 def _interpolate(graph: Graph, rows: Tensor, lower: Tensor, upper: Tensor, share: Tensor) -> Tensor:

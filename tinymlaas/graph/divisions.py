@@ -1,4 +1,8 @@
-"""Finds the int8 divisions for which TFLite's kernel gives wrong quotients."""
+"""Finds the int8 divisions for which TFLite's kernel gives wrong quotients.
+
+The kernel shifts the dividend to the left for precision, and the quotient back to the right. The
+result is wrong if that second shift exceeds 31 bits.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from tinymlaas.graph import Affine, Graph, Operator, Origin
 
 
 def division_factor(dividend: Affine, divisor: Affine, quotient: Affine) -> float:
-    """Return what a quotient of steps is multiplied by. TFLite computes it in float32."""
+    """Return the scale factor for a quotient of quantised values. TFLite computes it in float32."""
     with np.errstate(all="ignore"):
         return float(dividend.scale / (divisor.scale * quotient.scale))
 
@@ -29,12 +33,13 @@ def _shifts_too_far(operator: Operator) -> bool:
     if operator.name != "DIV" or len(operator.inputs) != 2:
         return False
     tensors = (*operator.inputs, *operator.outputs)
-    scales = [x.affine for x in tensors if x.affine and x.dtype == np.int8]
-    if len(scales) != 3:
+    affines = [x.affine for x in tensors if x.affine and x.dtype == np.int8]
+    if len(affines) != 3:
         return False
-    dividend, divisor, quotient = scales
-    stored = operator.inputs[1].data
-    values = np.array([-128, 127]) if stored is None else stored.astype(int)
-    largest = int(np.abs(values - divisor.zero_point).max())
-    # The dividends 0 and -1 are first shifted left by 31 bits.
-    return largest.bit_length() - 1 > frexp(division_factor(dividend, divisor, quotient))[1]
+    dividend, divisor, quotient = affines
+    constant_divisors = operator.inputs[1].data
+    divisors = np.array([-128, 127]) if constant_divisors is None else constant_divisors.astype(int)
+    largest_divisor = int(np.abs(divisors - divisor.zero_point).max())
+    # The dividends 0 and -1 are first shifted left by 31 bits. The shift back is longer by the
+    # divisor's exponent (left side), and shorter by the factor's exponent (right side).
+    return largest_divisor.bit_length() - 1 > frexp(division_factor(dividend, divisor, quotient))[1]

@@ -33,14 +33,19 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     (x,) = operator.inputs
     target = operator.outputs[0].affine
     assert target is not None  # noqa: S101 - for the type checker
-    line = _add_clamped(graph, x, operator.options["results"], operator.options["table"], target)
-    if line is not None or operator.options["function"] is None:
-        return line
+    clamped_linear = _add_clamped(
+        graph, x, operator.options["results"], operator.options["table"], target
+    )
+    if clamped_linear is not None or operator.options["function"] is None:
+        return clamped_linear
     function = expanded(operator.options["function"])
-    steps = [op for op in function.operators if op.name != "RESHAPE"]
-    if len(steps) == 1 == len(steps[0].inputs) and DType.INT8 in traits(steps[0].name).types:
-        kernel_affine = traits(steps[0].name).fixed_scale.get(DType.INT8, target)
-        result = _add_int8(graph, steps[0].name, kernel_affine, x, **steps[0].options)
+    operators = [op for op in function.operators if op.name != "RESHAPE"]
+    if (
+        len(operators) == 1 == len(operators[0].inputs)
+        and DType.INT8 in traits(operators[0].name).types
+    ):
+        kernel_affine = traits(operators[0].name).fixed_scale.get(DType.INT8, target)
+        result = _add_int8(graph, operators[0].name, kernel_affine, x, **operators[0].options)
         return (
             result if kernel_affine.equals(target) else _add_int8(graph, "QUANTIZE", target, result)
         )
@@ -57,6 +62,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
 
 def expand_relabel(graph: Graph, operator: Operator) -> Tensor | None:
     """Return the tensor that replaces a RELABEL, or None to keep the operator.
+
+    A RELABEL keeps the integers of its input, and gives them another scale and zero point.
 
     If the input is a plain integer tensor, such as a graph input, it is given the target
     quantisation in place. So are the tensors before it that must share its scale. If it is int8

@@ -155,6 +155,7 @@ def _add_gru_step(cell: Graph, arrays: Sequence[Array], reset_after: bool) -> li
         )
     from_input = _add_dense(cell, x, weights[2 * size :], bias[2 * size :])
     candidate = cell.add("TANH", cell.add("ADD", from_input, from_hidden))
+    # This is (1 − update) × candidate + update × hidden, with one multiplication fewer.
     return [cell.add("ADD", candidate, cell.add("MUL", update, cell.add("SUB", hidden, candidate)))]
 
 

@@ -57,8 +57,8 @@ class _Window(NamedTuple):
     @property
     def is_same_padding(self) -> bool:
         """Whether TFLite's SAME padding gives the same window positions."""
-        reach = (self.number - 1) * self.stride + (self.size - 1) * self.dilation + 1
-        centred = self.pads[0] == max(reach - self.length, 0) // 2
+        covered_length = (self.number - 1) * self.stride + (self.size - 1) * self.dilation + 1
+        centred = self.pads[0] == max(covered_length - self.length, 0) // 2
         return centred and self.number == -(-self.length // self.stride)
 
     @property
@@ -158,10 +158,10 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
         if dilated:
             return _pool_by_strided_slices(graph, padded, windows, "MAXIMUM")
         return graph.add_copy(plain, [padded], shape, padding=VALID)
-    share = np.outer(
+    counted_fractions = np.outer(
         windows[0].tap_fraction(counted_pads[::2]), windows[1].tap_fraction(counted_pads[1::2])
     )
-    if not dilated and (share == 1).all():
+    if not dilated and (counted_fractions == 1).all():
         return graph.add_copy(plain, [_pad(graph, x, windows)], shape, padding=VALID)
 
     def corrected(real: Tensor) -> Tensor:
@@ -172,7 +172,7 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
         else:
             result = graph.add(plain.name, padded, shape=shape, padding=VALID, **pool_options)
             terms = 1
-        return graph.add("MUL", result, constant(1 / (terms * share)[None, :, :, None]))
+        return graph.add("MUL", result, constant(1 / (terms * counted_fractions)[None, :, :, None]))
 
     return compute_in_float(graph, x, x.affine, corrected)
 

@@ -179,10 +179,11 @@ def _softplus(graph: Graph, x: Tensor) -> Tensor:
     approximates it to within 0.0002.
     """
     u = graph.add("LOGISTIC", graph.add("MINIMUM", x, multiply(graph, x, -1)))
-    rest = multiply(graph, u, _LOGARITHM[0])
+    # Evaluate the polynomial by Horner's rule.
+    polynomial = multiply(graph, u, _LOGARITHM[0])
     for coefficient in _LOGARITHM[1:]:
-        rest = graph.add("MUL", plus(graph, rest, coefficient), u)
-    return graph.add("ADD", graph.add("RELU", x), rest)
+        polynomial = graph.add("MUL", plus(graph, polynomial, coefficient), u)
+    return graph.add("ADD", graph.add("RELU", x), polynomial)
 
 
 def _rule_from_formula(function: Callable[..., Tensor]) -> Rule:

@@ -90,21 +90,22 @@ def _fuse_dilated(graph: Graph, operator: Operator) -> Tensor | None:
         return None
     x = to_batch.inputs[0]
     result = operator.outputs[0]
-    rows = (1,) * (2 - len(block))
+    # A 1-D signal is convolved as an image of height 1. For a 2-D one, this is empty.
+    unit_height = (1,) * (2 - len(block))
     plain = {"padding": VALID, "stride_h": 1, "stride_w": 1} | dict.fromkeys(_DILATIONS, 1)
     (batch, *sizes) = to_batch.outputs[0].shape
     padding = np.zeros((4, 2), int)
     padding[3 - len(block) : 3] = pads - crops
-    expected = (batch, *rows, *sizes)
+    expected = (batch, *unit_height, *sizes)
     if (
         conv.options | plain != conv.options
         or conv.inputs[0].shape != expected
         or padding.min() < 0
     ):
         return None
-    image = graph.reshape(x, (x.shape[0], *rows, *x.shape[1:]))
-    shape = (x.shape[0], *rows, *result.shape[1:])
-    options = conv.options | dict(zip(_DILATIONS, (*rows, *block.tolist()), strict=True))
+    image = graph.reshape(x, (x.shape[0], *unit_height, *x.shape[1:]))
+    shape = (x.shape[0], *unit_height, *result.shape[1:])
+    options = conv.options | dict(zip(_DILATIONS, (*unit_height, *block.tolist()), strict=True))
     if shape[1:3] == image.shape[1:3] and (padding[:, 0] == padding.sum(axis=1) // 2).all():
         options["padding"] = SAME
     else:
@@ -243,11 +244,12 @@ def _fold_transpose(graph: Graph, operator: Operator) -> Tensor | None:
         return None
     size = prod(x.shape)
     depth = weights.shape[1]
-    places = np.arange(size).reshape(transpose.inputs[0].shape).transpose(order)
-    rows = places.reshape(-1, depth) - np.arange(0, size, depth)[:, None]
-    if (rows != rows[0]).any() or rows.max() >= depth:
+    # Transpose the elements' own indices, to see from which column of its row each one comes.
+    source_indices = np.arange(size).reshape(transpose.inputs[0].shape).transpose(order)
+    source_columns = source_indices.reshape(-1, depth) - np.arange(0, size, depth)[:, None]
+    if (source_columns != source_columns[0]).any() or source_columns.max() >= depth:
         return None
-    shuffled = constant(weights[:, np.argsort(rows[0])], weights.dtype)
+    shuffled = constant(weights[:, np.argsort(source_columns[0])], weights.dtype)
     shuffled.affine = operator.inputs[1].affine
     inputs = [graph.reshape(transpose.inputs[0], x.shape), shuffled]
     return _copy_with_activation(

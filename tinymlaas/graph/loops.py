@@ -81,18 +81,18 @@ def _unroll_loop(
         for x in operands[:state_count]
     ]
 
-    # `places` is assigned in the loop below. It numbers the operators of each iteration.
+    # `positions` is assigned in the loop below. It numbers the operators of each iteration.
     def add(
         name: str, inputs: list[Tensor], outputs: list[Tensor], turn: int, **options: object
     ) -> None:
-        origin = replace(loop.origin, turn=LoopIteration(number, turn, next(places)))
+        origin = replace(loop.origin, turn=LoopIteration(number, turn, next(positions)))
         flat.append(Operator(name, inputs, outputs, options, origin))
 
     def as_row(x: Tensor) -> Tensor:
         return replace(x, shape=(1, *x.shape[1:]), data=None, source=None, number=None)
 
     for turn in range(loop.option("turns")):
-        places = count()
+        positions = count()
         copies = dict(zip(body.inputs, [*states, *operands[state_count:]], strict=True))
         for inner, sequence in zip(
             body.inputs[state_count:],
@@ -258,14 +258,16 @@ class _LoopReroller:
         loop.origin = replace(self._operators[0].origin, turn=None)
         # Insert the loop right after the last operator that produces one of its inputs. No reader
         # of its results may come before that point.
-        place = max(
+        loop_index = max(
             (index + 1 for index, op in enumerate(outer_operators) if {*op.outputs} & {*outer}),
             default=0,
         )
-        if any({*op.inputs} & {*loop.outputs} for op in outer_operators[:place]):
+        if any({*op.inputs} & {*loop.outputs} for op in outer_operators[:loop_index]):
             raise _CannotRoll
         return Graph.of(
-            graph.inputs, [*outer_operators[:place], loop, *outer_operators[place:]], graph.outputs
+            graph.inputs,
+            [*outer_operators[:loop_index], loop, *outer_operators[loop_index:]],
+            graph.outputs,
         )
 
 

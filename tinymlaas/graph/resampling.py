@@ -80,16 +80,17 @@ def weight_matrix(axis: ResizeAxis, sampling: SamplingSettings) -> Array:
         matrix[rows, _nearest_index(positions, axis, sampling.nearest_mode)] = 1.0
         return matrix
     kernel, support = _interpolation_kernel(sampling)
+    # To avoid aliasing, a reduction widens the kernel by the factor 1 / scale.
     stretch = min(axis.scale, 1.0) if sampling.antialias else 1.0
-    reach = int(np.ceil(support / stretch)) + 1
-    neighbours = np.floor(positions)[:, None] + np.arange(-reach, reach + 1)[None, :]
-    values = kernel(np.abs(neighbours - positions[:, None]) * stretch)
+    radius = int(np.ceil(support / stretch)) + 1
+    neighbours = np.floor(positions)[:, None] + np.arange(-radius, radius + 1)[None, :]
+    weights = kernel(np.abs(neighbours - positions[:, None]) * stretch)
     if sampling.exclude_outside:
-        values[(neighbours < 0) | (neighbours >= axis.before)] = 0.0
+        weights[(neighbours < 0) | (neighbours >= axis.before)] = 0.0
     if sampling.exclude_outside or sampling.antialias:
-        values /= values.sum(axis=1, keepdims=True)
+        weights /= weights.sum(axis=1, keepdims=True)
     columns = np.clip(neighbours, 0, axis.before - 1).astype(int)
-    np.add.at(matrix, (rows[:, None], columns), values)
+    np.add.at(matrix, (rows[:, None], columns), weights)
     return matrix
 
 
@@ -115,6 +116,7 @@ def _interpolation_kernel(sampling: SamplingSettings) -> tuple[Callable[[Array],
     a = sampling.cubic_coeff_a
 
     def cubic(d: Array) -> Array:
+        # Keys' cubic convolution kernel, for the distances 0 to 1 and 1 to 2.
         near = ((a + 2) * d - (a + 3)) * d * d + 1
         outer = ((a * d - 5 * a) * d + 8 * a) * d - 4 * a
         return np.where(d < 1, near, np.where(d < 2, outer, 0.0))

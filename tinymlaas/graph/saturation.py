@@ -6,6 +6,9 @@ of the finite range. So 1 / 0 is a number, and 0 times that is 0.
 
 A clamp costs cycles. It is therefore kept only where an infinity can arrive from ordinary inputs:
 after a division, root or logarithm without a guard against zero, an exponential, or a mask.
+
+A *guard* is a positive constant, such as the epsilon in log(x + epsilon). It is recognised by
+propagating what is known about signs. A tensor is *huge* if it may be infinite or close to that.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A complex tensor becomes a float32 one with a last axis of 2, as in ONNX. ``tf.signal.stft`` is a
 GATHER of frames, a MUL by the window, a PAD and an RFFT2D. FOURIER does all four, so the frames
 and their indices are never stored.
+
+FOURIER's option ``points`` is the length of the transform. ``taken`` is the number of samples that
+are read from each frame, and ``step`` the distance between frames.
 """
 
 from __future__ import annotations
@@ -167,6 +170,7 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
     positions = _evaluate_positions(graph, gather.inputs[1], _MAX_FRAMED_VALUES // max(block, 1))
     if positions is None or not positions.size or positions.size * block % length:
         return None
+    # The GATHER is a framing if frame n has the consecutive samples from n × step on.
     sample_indices = np.add.outer(positions.astype(np.int64) * block, np.arange(block)).reshape(
         -1, length
     )
@@ -182,7 +186,10 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
 
 
 def _evaluate_positions(graph: Graph, x: Tensor, limit: int) -> Array | None:
-    """Return up to `limit` constant indices. With an open batch they are a sum of two constants."""
+    """Return the constant indices `x`; None if they are computed or more than `limit`.
+
+    In a model that was exported without a fixed batch size, they are a sum of two constants.
+    """
     add = _find_binary_producer(graph, x, "ADD")
     starts, offsets = (term.data for term in add.inputs) if add else (x.data, np.array(0))
     if starts is None or offsets is None or np.broadcast(starts, offsets).size > limit:

@@ -90,10 +90,11 @@ def erf(graph: Graph, x: Tensor) -> Tensor:
 
     This is the tanh formula of GELU (Hendrycks and Gimpel, 2016).
     """
-    near = clip(graph, x, -_ERF_IS_ONE, _ERF_IS_ONE)
+    clipped = clip(graph, x, -_ERF_IS_ONE, _ERF_IS_ONE)
+    # erf(x) ≈ tanh(2/√π × (x + 2 × 0.044715 × x³))
     slope = 2 / sqrt(np.pi)
-    square = multiply(graph, graph.add("MUL", near, near), 2 * 0.044715 * slope)
-    return graph.add("TANH", graph.add("MUL", near, plus(graph, square, slope)))
+    square = multiply(graph, graph.add("MUL", clipped, clipped), 2 * 0.044715 * slope)
+    return graph.add("TANH", graph.add("MUL", clipped, plus(graph, square, slope)))
 
 
 def _gelu(graph: Graph, operator: Operator) -> Tensor:
@@ -200,14 +201,14 @@ def _elu(graph: Graph, x: Tensor) -> Tensor:
     """Compute ELU without exp: below 0, eˣ − 1 is 2t ÷ (1 − t) for t = tanh(x ÷ 2)."""
     t = graph.add("TANH", multiply(graph, clip(graph, x, -np.inf, 0), 0.5))
     root = graph.add("RSQRT", graph.add("SUB", constant(1), t))
-    below = graph.add("MUL", multiply(graph, t, 2), graph.add("MUL", root, root))
-    return graph.add("ADD", graph.add("RELU", x), below)
+    negative_part = graph.add("MUL", multiply(graph, t, 2), graph.add("MUL", root, root))
+    return graph.add("ADD", graph.add("RELU", x), negative_part)
 
 
 def _prelu(graph: Graph, operator: Operator) -> Tensor:
     x, slopes = operator.inputs
-    below = graph.add("MUL", clip(graph, x, -np.inf, 0), slopes)
-    return graph.add("ADD", graph.add("RELU", x), below)
+    negative_part = graph.add("MUL", clip(graph, x, -np.inf, 0), slopes)
+    return graph.add("ADD", graph.add("RELU", x), negative_part)
 
 
 def _l2_normalization(graph: Graph, x: Tensor) -> Tensor:
@@ -302,8 +303,8 @@ def concat(graph: Graph, parts: list[Tensor], axis: int) -> Tensor:
 
 
 def _lookup_as_gather(graph: Graph, operator: Operator) -> Tensor:
-    places, table = operator.inputs
-    return graph.add("GATHER", table, places, shape=operator.outputs[0].shape, axis=0)
+    row_indices, table = operator.inputs
+    return graph.add("GATHER", table, row_indices, shape=operator.outputs[0].shape, axis=0)
 
 
 BEFORE_FUSION: dict[str, Rule] = {

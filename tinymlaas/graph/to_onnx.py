@@ -86,6 +86,7 @@ class _Writer:
         dtype = np.int32 if x in self.biases else np.int8
         scale = (
             self.constant(scales.squeeze()),
+            # `0 * scales` repeats the zero point for each scale.
             self.constant(0 * scales.squeeze() + x.affine.zero_point, dtype),
         )
         return self.node(

@@ -13,6 +13,7 @@ from tinymlaas.graph.to_while import loops_to_whiles
 from tinymlaas.models.tflite import editing as tflite_editing
 
 _SCHEMA_VERSION = 3
+# The schema's older field for an operator's code is an int8. It holds 127 for all higher codes.
 _LAST_INT8_CODE = 127
 
 

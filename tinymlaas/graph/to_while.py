@@ -35,38 +35,40 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
         condition.add("LESS", condition.inputs[0], indices([loop.option("turns")]), dtype=bool)
     ]
 
-    step = Graph(list(map(_tensor_like, initial)))
-    counter, *carried = step.inputs
-    inner = carried[: len(body.inputs)]
+    while_body = Graph(list(map(_tensor_like, initial)))
+    counter, *carried = while_body.inputs
+    body_operands = carried[: len(body.inputs)]
     for position in range(states, states + rows):
         sequence = carried[position]
-        inner[position] = _move(
-            step, "GATHER", sequence, counter, shape=(1, *sequence.shape[1:]), axis=0
+        body_operands[position] = _move(
+            while_body, "GATHER", sequence, counter, shape=(1, *sequence.shape[1:]), axis=0
         )
-        inner[position] = _add_reshape(step, inner[position], body.inputs[position].shape)
-    body = body.with_tensors(dict(zip(body.inputs, inner, strict=True)))
+        body_operands[position] = _add_reshape(
+            while_body, body_operands[position], body.inputs[position].shape
+        )
+    body = body.with_tensors(dict(zip(body.inputs, body_operands, strict=True)))
     for operator in body.operators:
-        step.append(operator)
-    step.outputs = [step.add("ADD", counter, indices([1]))]
+        while_body.append(operator)
+    while_body.outputs = [while_body.add("ADD", counter, indices([1]))]
     # Copy each new state to a tensor of its own. Interpreters copy the body's outputs to its inputs
     # one by one, so an output that is also an input could be overwritten before it is read.
-    step.outputs += [_add_reshape(step, x, x.shape) for x in body.outputs[:states]]
-    step.outputs += carried[states : len(body.inputs)]
+    while_body.outputs += [_add_reshape(while_body, x, x.shape) for x in body.outputs[:states]]
+    while_body.outputs += carried[states : len(body.inputs)]
     for sequence, x in zip(carried[len(body.inputs) :], body.outputs[states:], strict=True):
         # Drop the first row of the buffer and append the new one. After the last iteration, row t
         # holds the result of iteration t.
         length, *shape = sequence.shape
         begin = indices([1, *[0] * len(shape)])
         size = indices([length - 1, *shape])
-        older = _move(step, "SLICE", sequence, begin, size, shape=(length - 1, *shape))
-        newest = _add_reshape(step, x, (1, *shape))
-        step.outputs.append(
-            _move(step, "CONCATENATION", older, newest, shape=sequence.shape, axis=0)
+        older = _move(while_body, "SLICE", sequence, begin, size, shape=(length - 1, *shape))
+        newest = _add_reshape(while_body, x, (1, *shape))
+        while_body.outputs.append(
+            _move(while_body, "CONCATENATION", older, newest, shape=sequence.shape, axis=0)
         )
 
     unread = list(map(_tensor_like, initial[1 + states : 1 + len(body.inputs)]))
     results = [_tensor_like(initial[0]), *loop.outputs[:states], *unread, *loop.outputs[states:]]
-    return Operator("WHILE", initial, results, {}, loop.origin, (condition, step))
+    return Operator("WHILE", initial, results, {}, loop.origin, (condition, while_body))
 
 
 def _tensor_like(x: Tensor) -> Tensor:

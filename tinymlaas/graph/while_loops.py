@@ -7,6 +7,8 @@ works on rows and states, becomes the body of the LOOP.
 
 In an int8 model the variables stay float, and the body converts whole sequences in every iteration.
 Here only the row is converted, which gives the same numbers.
+
+A *turn* is one iteration. A *slot* is the position of a loop variable among the WHILE's inputs.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ import re
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.text import decode_with_encoding
 
+# An optional UTF-8 byte order mark, then a directive, comment or word: 64 bytes without a NUL.
 _SOURCE_START = re.compile(rb"(?:\xef\xbb\xbf)?\s*+[#/A-Za-z_][^\0]{63}")
 # Windows PowerShell writes the output of `xxd -i model.tflite > model.h` as UTF-16.
 _UTF16_START = re.compile(rb"\xff\xfe|\xfe\xff|\0?(?:[\t-~]\0){8}")
@@ -15,6 +16,7 @@ _UTF16_START = re.compile(rb"\xff\xfe|\xfe\xff|\0?(?:[\t-~]\0){8}")
 _STRING_OR_COMMENT = re.compile(rb'"[^"\n]*+"|//[^\n]*+|/\*.*?(?:\*/|\Z)', re.DOTALL)
 _INITIALISER = re.compile(rb"\{([^{}]*+)(\}?)")
 _ELEMENT = re.compile(rb"[^,\s]++")
+# A TFLite file begins with a 4-byte offset and its 4-byte identifier.
 _HEADER_BYTES = 8
 
 

@@ -1,7 +1,11 @@
 """Keeps the names of a classifier's classes, which its numeric outputs do not show.
 
-They travel as a mark in the text of the model's file, so also through quantisation, and reach the
-module's record. Labels may then be given by name.
+They are embedded in the model's file as a *mark*: plain text that a regular expression finds in
+the file's bytes. Quantisation copies the mark, and the names reach the compiled module's record.
+Labels may then be given by name.
+
+A class's *place* is its index in the list of names. A model's *own* names are those that it had
+before the user gave others.
 """
 
 from __future__ import annotations
@@ -46,7 +50,8 @@ class Decision:
         """Return the text that embeds this in a model file."""
         if self.threshold is None:
             return _DECISION
-        (single,) = array("f", [self.threshold])  # as in the model; nine digits keep it
+        # Round to float32, as in the model. Nine significant digits preserve such a number.
+        (single,) = array("f", [self.threshold])
         return f"{_DECISION} class {self.place:d} from {single:.8e};"
 
 

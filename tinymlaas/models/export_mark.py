@@ -27,6 +27,7 @@ def add_mark(model: bytes, framework: str, inputs: int) -> bytes:
     if model[4:8] == IDENTIFIER:
         return model + mark
     # Protobuf merges an appended field into the message. Each field is a tag, a length, and bytes.
+    # The tags 0x0a and 0x12 are those of the key and of the value.
     entry = b"\x0a%c%b\x12%c%b" % (len(_KEY), _KEY, len(mark), mark)
     return b"%b%b%c%b" % (model, _METADATA_FIELD, len(entry), entry)
 

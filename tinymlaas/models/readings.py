@@ -2,6 +2,8 @@
 
 A trained model's file has metadata with its recordings' axes and rate. So these are still known
 when that file is compiled for another board.
+
+An *axis* here is a channel of the sensor, such as an accelerometer's x.
 """
 
 from __future__ import annotations

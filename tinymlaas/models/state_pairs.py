@@ -1,4 +1,9 @@
-"""Pairs a recurrent model's state inputs with the outputs that hold their next values."""
+"""Pairs a recurrent model's state inputs with the outputs that hold their next values.
+
+A pair is *declared* by special tensor names that our converters give, named by the user with
+``--state``, or guessed from names and shapes. The *signal* is the model's real input, such as
+audio, which must not be mistaken for state.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ Pairs = tuple[tuple[int, int], ...]
 """Positions of an input and an output."""
 
 STARTED = "tinymlaas_started"
-"""A declared state that is 0 only in the first call, for a model whose state begins otherwise."""
+"""A declared state that is 0 only in the first call, for a model whose initial state is not 0."""
 
 ONNX_ORDER_MARK = " (inputs and outputs in the order of ONNX)"
 """In the description of a TFLite file, which must then get the pairs of its ONNX original."""
@@ -61,13 +66,17 @@ def as_original_format(summary: ModelSummary, model: bytes) -> ModelSummary:
 
 def find_declared_pairs(inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> Pairs:
     """Return the pairs that were named by `declare_state`."""
-    places = {spec.name: index for index, spec in enumerate(outputs)}
+    output_indices = {spec.name: index for index, spec in enumerate(outputs)}
     pairs = (
-        (index, places.get(_DECLARED_OUTPUT + spec.name.removeprefix(_DECLARED_INPUT)))
+        (index, output_indices.get(_DECLARED_OUTPUT + spec.name.removeprefix(_DECLARED_INPUT)))
         for index, spec in enumerate(inputs)
         if spec.name.startswith(_DECLARED_INPUT)
     )
-    return tuple((input_index, computed) for input_index, computed in pairs if computed is not None)
+    return tuple(
+        (input_index, output_index)
+        for input_index, output_index in pairs
+        if output_index is not None
+    )
 
 
 def describe_declared_pairs(summary: ModelSummary, pairs: Pairs) -> str:
@@ -94,10 +103,13 @@ def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs
     )
     for input_index, computed in pairs:
         state_input = summary.inputs[input_index]
-        other = summary.outputs[computed]
-        if not _has_compatible_type(state_input, other) or state_input.size != other.size:
+        state_output = summary.outputs[computed]
+        if (
+            not _has_compatible_type(state_input, state_output)
+            or state_input.size != state_output.size
+        ):
             raise UsageError(
-                f"--state: output {_describe(other)} cannot be the next value of input "
+                f"--state: output {_describe(state_output)} cannot be the next value of input "
                 f"{_describe(state_input)}: they differ in size, type or scale"
             )
     for side, specs, indices in zip(
@@ -142,16 +154,18 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
         UsageError: there are none, they can be paired in several ways, or one could be the signal.
     """
     pairs = dict(_pair_similar_names(summary))
-    onnx = summary.format is ModelFormat.ONNX
+    is_onnx = summary.format is ModelFormat.ONNX
     # Exporters put the data first. Only ONNX keeps that order, and so that of the states.
     # So for ONNX the ranges start at 1 (True), which skips the data.
-    inputs = [index for index in range(onnx, len(summary.inputs)) if index not in pairs]
-    outputs = [index for index in range(onnx, len(summary.outputs)) if index not in pairs.values()]
+    inputs = [index for index in range(is_onnx, len(summary.inputs)) if index not in pairs]
+    outputs = [
+        index for index in range(is_onnx, len(summary.outputs)) if index not in pairs.values()
+    ]
     while inputs:
         spec = summary.inputs[inputs[0]]
         alike = [index for index in inputs if _can_pair(spec, summary.inputs[index])] or inputs[:1]
         matches = [index for index in outputs if _can_pair(spec, summary.outputs[index])]
-        if matches and (len(matches) != len(alike) or (len(alike) > 1 and not onnx)):
+        if matches and (len(matches) != len(alike) or (len(alike) > 1 and not is_onnx)):
             raise _ambiguous_pairs_error(summary)
         pairs |= dict(zip(alike, matches, strict=False))
         inputs = [index for index in inputs if index not in alike]

@@ -1,4 +1,7 @@
-"""Finds a static shape for each input of a model: microcontrollers allocate nothing at run time."""
+"""Finds a static shape for each input of a model: microcontrollers allocate nothing at run time.
+
+A dimension is *open* if the model's file gives it no fixed size.
+"""
 
 from __future__ import annotations
 
@@ -156,9 +159,11 @@ def _dynamic_shape_message(declared: DeclaredInput, dims: Sequence[int | str]) -
     if declared.dims is None:
         option = format_shape_option(declared.name, ["…"])
         return f"input {declared.name!r} has unknown rank: fix it with {option}"
-    places = [dim if isinstance(dim, int) else _dim_placeholder(dim) for dim in dims]
-    placeholders = " and ".join(dict.fromkeys(place for place in places if isinstance(place, str)))
-    option = format_shape_option(declared.name, places)
+    suggested_dims = [dim if isinstance(dim, int) else _dim_placeholder(dim) for dim in dims]
+    placeholders = " and ".join(
+        dict.fromkeys(suggestion for suggestion in suggested_dims if isinstance(suggestion, str))
+    )
+    option = format_shape_option(declared.name, suggested_dims)
     return (
         f"input {declared.name!r} has dynamic shape ({_format_dims(declared.dims)}): "
         f"fix it with {option}, a number of your choice for {placeholders}"

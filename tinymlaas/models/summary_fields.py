@@ -12,12 +12,12 @@ from tinymlaas.contract.tensors import DType
 
 def locate_operators(uses: Iterable[tuple[str, DType]]) -> tuple[OperatorUse, ...]:
     """Return the indices of each (operator, dtype) pair in `uses`, sorted by name, then dtype."""
-    places: dict[tuple[str, DType], list[int]] = defaultdict(list)
+    indices_by_use: dict[tuple[str, DType], list[int]] = defaultdict(list)
     for index, use in enumerate(uses):
-        places[use].append(index)
+        indices_by_use[use].append(index)
     return tuple(
         OperatorUse(name=name, dtype=dtype, indices=tuple(indices))
-        for (name, dtype), indices in sorted(places.items())
+        for (name, dtype), indices in sorted(indices_by_use.items())
     )
 
 

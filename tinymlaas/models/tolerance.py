@@ -27,7 +27,10 @@ def float_tolerances(outputs: Sequence[TensorSpec]) -> list[float]:
 
 
 def tolerance(spec: TensorSpec, value_range: Callable[[], float], *, stepped: bool) -> float:
-    """Return how far an output may differ from the reference, as a fraction of its range."""
+    """Return how far an output may differ from the reference, as a fraction of its range.
+
+    `stepped` means that the model quantises between its operators, as ONNX's QDQ form does.
+    """
     if spec.quantization is None or spec.dtype in FLOATS:
         type_tolerance = float_tolerances([spec])[0]
     else:

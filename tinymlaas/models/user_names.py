@@ -1,7 +1,8 @@
 """Keeps the names that the user gave to a framework's inputs and outputs, for the module's header.
 
 The tensors themselves keep the exporter's names, by which options, results and programs know them.
-The user's travel as a mark in the converted model, like the names of classes.
+The user's names are embedded in the converted model as a *mark*: plain text that a regular
+expression finds in the file's bytes.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ _DIRECTORY_ENTRY = b"PK\x01\x02"
 _DIRECTORY_END = b"PK\x05\x06"
 _ZIP64_END = b"PK\x06\x06"
 _ENTRY_LENGTHS = struct.Struct("<28x3H12x")  # of name, extra field and comment
-_MAX_END_BYTES = 22 + 0xFFFF
+_MAX_END_BYTES = 22 + 0xFFFF  # the directory's end record, and the longest comment after it
 _MAX_LISTED_MEMBERS = 10_000
 _SAVED_MODEL_MEMBER = re.compile(rb"saved_model\.pb|variables/variables\.[\w-]+")
 # A ZIP file with such a member is a PyTorch file, a spreadsheet or one of our modules.
@@ -45,7 +45,7 @@ def is_zipped_folder(data: bytes | mmap, name: str = "") -> bool:
     if all(member.endswith(b".npy") for member in members):
         return is_named_zip and any(b"/" in member or b"\\" in member for member in members)
     is_keras = b"config.json" in members and any(x.startswith(b"model.weights.") for x in members)
-    is_uncompressed = data[8:10] == b"\0\0"
+    is_uncompressed = data[8:10] == b"\0\0"  # the first member's compression method
     is_saved_model = is_uncompressed and all(map(_SAVED_MODEL_MEMBER.fullmatch, members))
     is_other_format = any(map(_TELLING_MEMBER.fullmatch, members))
     return not (is_keras or is_saved_model or is_other_format or is_skops_file(data))
@@ -62,6 +62,7 @@ def _list_members(data: bytes | mmap) -> list[bytes]:
     end = data.rfind(_DIRECTORY_END, max(len(data) - _MAX_END_BYTES, 0))
     if end < 0:
         return []
+    # The end record has the directory's offset at byte 16; ZIP64's has it at byte 48.
     offset = int.from_bytes(data[end + 16 : end + 20], "little")
     if offset == 0xFFFFFFFF:  # some programs use ZIP64 for small files too
         end = data.rfind(_ZIP64_END, max(end - _MAX_END_BYTES, 0))

@@ -18,7 +18,7 @@ from tinymlaas.samples.readers.network_inputs import Run
 Outputs = list[list[Array]]
 """A list for each sample, with an array for each output."""
 Play = Callable[[Run], Outputs]
-"""Runs a model on some samples or on a recording, and returns its outputs."""
+"""Takes a model's `Run` function, feeds it some samples or a recording, and returns its outputs."""
 
 
 def with_real_values(run: Run, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> Run:

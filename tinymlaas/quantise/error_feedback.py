@@ -18,10 +18,12 @@ def error_feedback_factors(moments: Array) -> tuple[Array, Array]:
     `moments` are the second moments of the inputs, as [group, input, input]. The inputs with the
     most power come first. The second result is U.
     """
-    backwards = np.argsort(np.einsum("gii->i", moments), kind="stable")
-    lower = np.linalg.cholesky(moments[:, backwards][:, :, backwards])
+    # Cholesky gives a lower triangle. So factorise in the reverse order, scale each column to a
+    # diagonal of 1, and flip both axes to get U.
+    weakest_first = np.argsort(np.einsum("gii->i", moments), kind="stable")
+    lower = np.linalg.cholesky(moments[:, weakest_first][:, :, weakest_first])
     lower /= np.einsum("gii->gi", lower)[:, None, :].copy()
-    return backwards[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
+    return weakest_first[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
 
 
 def round_by_columns(weights: Array, feedback: Array, fixed: Array | None = None) -> Array:

@@ -1,5 +1,7 @@
-"""Compares a quantised model with its float original, and advises on what to do about lost
-accuracy.
+"""Compares a quantised model with its float original, and advises on what to do about a loss.
+
+*Damage* is a loss beyond the default limits of `evaluate.limits`. To *play* is to feed a model all
+samples in order. A model's `boundary` describes its inputs and outputs.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 MAX_SAMPLES = 100_000
 """With so many, the interval of an accuracy is narrower than a third of a point."""
 _MAX_OUTPUT_VALUES = 1 << 23  # of all samples' outputs; the metrics make several copies in float64
-_MAX_PLAYED_WORK = 1e10  # see `Playback.work`
+_MAX_PLAYED_WORK = 1e10  # multiply-accumulates for one pass over a recording; see `Playback.work`
 _MIN_SAMPLES = 16
 # A likely loss of accuracy is reported only if it amounts to at least this many samples.
 _MIN_LIKELY_LOST = 2
@@ -141,8 +143,10 @@ class Evaluator:
     def __call__(self, outputs: Outputs) -> Evaluation:
         """Return the evaluation of a model with these real-valued `outputs` on `samples`."""
         arrays = [
-            np.array(output, want.dtype)
-            for output, want in zip(zip(*outputs, strict=True), self.original, strict=True)
+            np.array(output, original_output.dtype)
+            for output, original_output in zip(
+                zip(*outputs, strict=True), self.original, strict=True
+            )
         ]
         evaluation = evaluate(
             self.original, arrays, self.context, self.criteria.limits, self.meanings
@@ -162,12 +166,12 @@ class Evaluator:
         Without labels, disagreement proves only a far larger loss.
         """
         for index, output_meaning in enumerate(self.meanings):
-            want = squeeze_inner(self.original[index])
-            if output_meaning.meaning is Meaning.PROBABILITIES and want.ndim == 2:
-                actual = np.reshape([sample[index] for sample in outputs], want.shape)
-                loss = estimate_accuracy_loss(want, actual, self.context.dependence)
+            expected = squeeze_inner(self.original[index])
+            if output_meaning.meaning is Meaning.PROBABILITIES and expected.ndim == 2:
+                actual = np.reshape([sample[index] for sample in outputs], expected.shape)
+                loss = estimate_accuracy_loss(expected, actual, self.context.dependence)
                 if (
-                    loss.value * len(want) >= _MIN_LIKELY_LOST
+                    loss.value * len(expected) >= _MIN_LIKELY_LOST
                     and loss.value > TASKS[TaskName.MULTI_CLASS].with_truth.mean
                 ):
                     return loss.value

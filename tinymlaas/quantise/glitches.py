@@ -48,12 +48,13 @@ def find_outlier_samples(samples: Sequence[Sequence[Array]], classes: Array | No
         extremes = list(_sample_extremes(values))
         is_outlier = _outlier_mask(extremes, max_glitches, np.zeros_like(is_glitch))
         if is_outlier.any():
-            real = (
+            is_genuine = (
                 _strong_signal_mask(values, is_outlier)
                 if classes is None
                 else _typical_for_class_mask(classes, is_outlier)
             )
-            is_glitch |= _outlier_mask(extremes, max_glitches, real)
+            is_glitch |= _outlier_mask(extremes, max_glitches, is_genuine)
+    # The limit holds for each direction. With more outliers than that, none is left out.
     return np.flatnonzero(is_glitch).tolist() if is_glitch.sum() <= 2 * max_glitches else []
 
 
@@ -82,6 +83,7 @@ def _outlier_mask(
     for lows, highs in extremes:
         rising = np.sort(lows, axis=0)
         falling = np.sort(highs, axis=0)[::-1]
+        # The ordinary range leaves out the `max_glitches` most extreme samples on each side.
         low = np.minimum(rising[max_glitches], lows[trusted].min(axis=0, initial=np.inf))
         high = np.maximum(falling[max_glitches], highs[trusted].max(axis=0, initial=-np.inf))
         margin = _MARGIN_IN_RANGES * (high - low)

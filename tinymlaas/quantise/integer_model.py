@@ -1,8 +1,15 @@
-"""Quantises a float model to an integer TFLite model: simplifies it, checks it, and rounds it.
+"""Prepares a float model for quantisation, and writes and runs the integer TFLite model.
 
-With 32 samples or more, a model that is off by over 2% of its outputs' standard deviation (before a
-softmax) is also tried with equalised channels and corrected biases. That variant is kept if it is
-clearly better on held-out samples.
+`prepare_and_calibrate` simplifies the float graph, checks it, and measures its tensors' ranges.
+The rounding itself is in `scales`.
+
+Between those steps, `compression.plain` may improve the graph. With 32 samples or more, a model
+that is off by over 2% of its outputs' standard deviation (before a softmax) is also tried with
+equalised channels and corrected biases. That variant is kept if it is clearly better on held-out
+samples.
+
+An *origin* is the name that an operator of the quantised file had in the float model. Reports list
+origins under keys such as ``CONV_2D 3``: the operator's type and its index.
 """
 
 from __future__ import annotations
@@ -38,32 +45,34 @@ from tinymlaas.quantise import deviation
 from tinymlaas.quantise.source_model import FloatModel, pick_probe, reject_different_outputs
 
 Samples = Sequence[Sequence[Array]]
-# they travel in messages
+# The origins are part of a report that is sent in messages, so their number and length are limited.
 _MAX_ORIGINS = 160
 _MAX_ORIGIN_CHARS = 60
 _INT32 = 2
-"""In the schema's ``TensorType``."""
+"""The code of int32 in the ``TensorType`` of TFLite's schema."""
 
 
 def write_quantised_tflite(model: FloatModel, quantised: Graph) -> bytes:
     """Return the TFLite file of a `quantised` graph of `model`, with its inputs and outputs."""
     names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
+    # The description field records that we quantised the model, and carries metadata of the float
+    # model, such as its class names.
     description = MARK + model.boundary.marks
     return to_tflite.write(quantised, names, description)
 
 
 def name_onnx_nodes(model: bytes) -> dict[str, str]:
-    """Return the `QuantisationReport.origins` of an ONNX file that has got unnamed nodes.
+    """Return the origins of an ONNX file into which nodes without names were inserted.
 
-    Each of those counts to the next node that has a name.
+    Such a node gets the name of the next node that has one.
     """
     from tinymlaas.models.onnx.graph import parse_onnx
 
     origins = {}
     name = ""
-    for place, node in reversed(list(enumerate(parse_onnx(model).graph.node[:_MAX_ORIGINS]))):
+    for index, node in reversed(list(enumerate(parse_onnx(model).graph.node[:_MAX_ORIGINS]))):
         if name := node.name or name:
-            origins[f"{node.op_type} {place}"] = one_line(name)[-_MAX_ORIGIN_CHARS:]
+            origins[f"{node.op_type} {index}"] = one_line(name)[-_MAX_ORIGIN_CHARS:]
     return origins
 
 
@@ -76,10 +85,10 @@ def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
         for operator in graph.operators
         if operator.origin.label and operator.outputs
     }
-    written = loops_to_whiles(quantised).operators[:_MAX_ORIGINS]
+    file_operators = loops_to_whiles(quantised).operators[:_MAX_ORIGINS]
     return {
-        f"{operator.name} {place}": one_line(name)[-_MAX_ORIGIN_CHARS:]
-        for place, operator in enumerate(written)
+        f"{operator.name} {index}": one_line(name)[-_MAX_ORIGIN_CHARS:]
+        for index, operator in enumerate(file_operators)
         if (name := names.get(operator.origin))
     }
 
@@ -113,18 +122,18 @@ def prepare_and_calibrate(
     _reject_float_only_operators([x for x in graph.operators if x not in spectra], activations)
     copy_aliased_outputs(graph)
     _narrow_argmax_outputs(graph)
-    tried = pick_probe(samples)
+    probe_sample = pick_probe(samples)
     runnable = graph
-    (outputs,) = float_run.run_samples(graph, [tried])
-    if floats and not all(
-        np.isfinite(output).all() for output in outputs
-    ):  # as for a silent frame's root
+    (outputs,) = float_run.run_samples(graph, [probe_sample])
+    # `simplify` writes a square root as x × RSQRT(x), which in floats is NaN at 0. That happens in
+    # the spectrum of a silent audio frame. The ranges are then measured with real square roots.
+    if floats and not all(np.isfinite(output).all() for output in outputs):
         runnable = substitutes.restore_square_roots(graph)
-        (outputs,) = float_run.run_samples(runnable, [tried])
+        (outputs,) = float_run.run_samples(runnable, [probe_sample])
     ranges = float_run.find_ranges(runnable, samples)
     _reject_negative_rsqrt(graph, ranges)
     spreads = [high - low for low, high in (ranges.get(x, (0, 0)) for x in graph.outputs)]
-    reject_different_outputs(outputs, model.run(tried), model.reference, spreads)
+    reject_different_outputs(outputs, model.run(probe_sample), model.reference, spreads)
     return graph, ranges
 
 
@@ -144,7 +153,8 @@ def share_state_ranges(
 def simplify(graph: Graph, activations: Activations, *, updatable: bool = True) -> Graph:
     """Fold constants, fuse operators, and replace those that have no integer kernel.
 
-    A graph that may be for an `updatable` module keeps the operators that released ones have.
+    An `updatable` module gets new weights without new code, so a retrained model must give the same
+    operators as in earlier releases of tinymlaas. Such a graph skips `fold_across_transpose`.
     """
     for operator in graph.operators:
         bodies = (simplify(body, activations, updatable=updatable) for body in operator.subgraphs)
@@ -162,21 +172,29 @@ def _reject_float_only_operators(operators: Sequence[Operator], activations: Act
     reasons: dict[str, str] = {}
     for operator in operators:
         name = operator.name
-        start = f"{operator.origin}, cannot be quantised"
-        kinds = {x.dtype for x in (*operator.inputs, *operator.outputs) if x.dtype.kind == "f"}
-        if not kinds:
+        message_start = f"{operator.origin}, cannot be quantised"
+        float_types = {
+            x.dtype for x in (*operator.inputs, *operator.outputs) if x.dtype.kind == "f"
+        }
+        if not float_types:
             continue
-        constant = all(x.data is not None for x in operator.inputs[1:])
-        in_floats = traits(name).function or (name in substitutes.IN_FLOATS and constant)
+        has_constant_operands = all(x.data is not None for x in operator.inputs[1:])
+        # An element-wise function (`Traits.function`) can stay in float between a DEQUANTIZE and a
+        # QUANTIZE, so it suits every activation type.
+        in_floats = traits(name).function or (
+            name in substitutes.IN_FLOATS and has_constant_operands
+        )
         types = tuple(DType) if in_floats else traits(name).types
-        if not types or kinds != {FLOAT}:
-            reasons.setdefault(name, f"{start}: {name} has no integer form")
+        if not types or float_types != {FLOAT}:
+            reasons.setdefault(name, f"{message_start}: {name} has no integer form")
         elif activations is Activations.INT16X8 and types == (DType.INT8,):
-            reasons.setdefault(name, f"{start}: {name} has no int16 form; use --activations int8")
+            reasons.setdefault(
+                name, f"{message_start}: {name} has no int16 form; use --activations int8"
+            )
         elif name in WEIGHTED and any(
             x.data is None for x in operator.inputs[WEIGHTED[name].bias :]
         ):
-            reasons.setdefault(name, f"{start}: its bias is not a constant")
+            reasons.setdefault(name, f"{message_start}: its bias is not a constant")
     if reasons:
         raise UnsupportedModel(*reasons.values())
 
@@ -209,7 +227,9 @@ def _narrow_argmax_outputs(graph: Graph) -> None:
 def run_integer_model(
     data: bytes, summary: ModelSummary, play: deviation.Play
 ) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
-    """Have `play` run a quantised model; return its real outputs, the interpreter, and notes.
+    """Run a quantised model; return its dequantised outputs, the interpreter's name, and notes.
+
+    `play` holds the samples: it is given a function that runs the model once, and calls it on each.
 
     Raises:
         UnsupportedModel: neither the exact reference nor LiteRT runs it.

@@ -1,4 +1,8 @@
-"""Rewrites products ``W @ x`` as ``(xᵀ @ Wᵀ)ᵀ``: dense layers, which can have int8 weights."""
+"""Rewrites products ``W @ x``, with a constant matrix on the left, as ``(xᵀ @ Wᵀ)ᵀ``.
+
+That form is a dense layer, whose weights ``--int8-weights`` can round. The ONNX or TFLite file is
+edited directly.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +92,7 @@ def _move_in_tflite(data: bytes) -> bytes:
             is_product = operator.name == "BATCH_MATMUL" and is_float
             if is_product and _append_dense(layer, Appender(tree, edited, before=layer)):
                 edited.operators.remove(layer)
+    # Each rewrite adds a constant, so the number of buffers shows whether anything has changed.
     return pack(tree) if len(tree.buffers) > buffers else data
 
 
@@ -117,7 +122,7 @@ def _append_dense(product: Any, new: Appender) -> bool:
         "FULLY_CONNECTED",
         x,
         new.add_constant(rows.T) if is_transposed else left,
-        -1,
+        -1,  # no bias
         result=add_transposed_tensor(result),
         table="FullyConnectedOptions",
         keepNumDims=True,

@@ -42,15 +42,16 @@ def build_graph(graph: Graph, ranges: Ranges, types: Types) -> Graph:
         operators += typed_part.operators
         reads += zip(part.inputs, typed_part.inputs, strict=True)
         written |= zip(part.outputs, typed_part.outputs, strict=True)
+    # Convert between the parts. A model input has no writer, so its widest reader sets its type.
     for x, read in reads:
         source = written.setdefault(x, read)
         if source is not read:
             operators += _conversion_operators(source, read)
     inputs, outputs = ([written.get(x, x) for x in ends] for ends in (graph.inputs, graph.outputs))
-    real = {x: Tensor(x.shape) for x in _mismatched_states(inputs, outputs)}
-    for x, end in real.items():
+    float_interfaces = {x: Tensor(x.shape) for x in _mismatched_states(inputs, outputs)}
+    for x, end in float_interfaces.items():
         operators += _conversion_operators(end, x) if x in inputs else _conversion_operators(x, end)
-    inputs, outputs = ([real.get(x, x) for x in ends] for ends in (inputs, outputs))
+    inputs, outputs = ([float_interfaces.get(x, x) for x in ends] for ends in (inputs, outputs))
     return Graph.of(inputs, _sort_in_file_order(operators, outputs), outputs).subgraph(outputs)
 
 

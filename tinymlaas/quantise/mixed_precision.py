@@ -1,5 +1,8 @@
 """Repairs a model that int8 damages, by finding the operators that must stay in float or int16.
 
+*Damage* is a loss beyond the default thresholds of `evaluate.tasks`. *Noise* is an output's error
+as a share of its standard deviation. *Work* is counted in multiply-accumulates (MACs).
+
 The search starts from the float model, which is right by definition, and turns blocks of operators
 into integers, the most expensive block first. A block that does harm stays as it was and is split
 in two. So k harmful operators among n take about 2k log n runs, operators that are harmful only
@@ -48,6 +51,7 @@ from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 INT8_RUNS = 48
 INT16_RUNS = 16
 """The most runs over the samples that finding the operators of each type may take."""
+# One run over the samples should cost about this much, but has at least `_MIN_SAMPLES` samples.
 _MACS_PER_RUN = 1e9
 _MIN_SAMPLES = 100
 # A block does harm if a loss exceeds this share of its threshold for damage.
@@ -235,7 +239,7 @@ class _Search:
             return text.format_change(worst, evaluation)
         noisiest = max(evaluation.metrics, key=_noise_of, default=None)
         if noisiest is not None:
-            # What saves next to nothing must not use up the margin.
+            # Quantising a cheap block saves almost no time, so it must not use up the allowed loss.
             cheap = self._block_macs(block) < _CHEAP_WORK_SHARE * self._block_macs(
                 self._graph.operators
             )
@@ -277,8 +281,10 @@ def run_on_real_values(graph: Graph, play: Play) -> Outputs:
 
 
 def _tensor_spec(x: Tensor) -> TensorSpec:
-    steps = x.affine and Quantization(scale=float(x.affine.scale), zero_point=x.affine.zero_point)
-    return TensorSpec(name="x", shape=x.shape, dtype=DType(x.dtype.name), quantization=steps)
+    quantization = x.affine and Quantization(
+        scale=float(x.affine.scale), zero_point=x.affine.zero_point
+    )
+    return TensorSpec(name="x", shape=x.shape, dtype=DType(x.dtype.name), quantization=quantization)
 
 
 def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:

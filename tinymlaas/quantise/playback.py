@@ -1,5 +1,9 @@
 """Plays a recording through a model with state as a device does: in order, with its own state.
 
+A *call* is one inference, which takes one *hop* of new input. All calls are run, to keep the state
+right, but only the outputs of the *judged* calls are evaluated. Of a `Stream`, `given` are the
+inputs that the caller supplies, and `shown` the outputs that are not state.
+
 A recording is too short if the float model has not forgotten its beginning halfway through. To find
 out, the longest file is played twice without a reset; its second half may change by 2% of the
 standard deviation.
@@ -116,6 +120,7 @@ class Playback:
             lengths[longest], max(budget // 2, budget - other_calls, MIN_CALLS, until_judged)
         )
         remaining = max(budget - counts[longest], 0)
+        # Visit the files in a fixed order that is spread evenly over the folder.
         for file_index in np.argsort(np.arange(len(lengths)) * _GOLDEN_RATIO % 1):
             if file_index != longest:
                 counts[file_index] = min(lengths[file_index], remaining)
@@ -208,8 +213,12 @@ def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[st
 def _remembers_beginning(playback: Playback, file: Sequence[Sequence[Array]], run: Run) -> bool:
     """Play `file` twice without a reset; return whether its second half then gets other answers."""
     count = len(file)
-    late = np.arange(count // 2, count, -(-count // MIN_CALLS))
-    twice = replace(playback, files=[[*file, *file]], calls=np.concatenate([late, late + count]))
+    second_half_calls = np.arange(count // 2, count, -(-count // MIN_CALLS))
+    twice = replace(
+        playback,
+        files=[[*file, *file]],
+        calls=np.concatenate([second_half_calls, second_half_calls + count]),
+    )
     for values in stack_outputs(twice.play(run)):
         first, second = np.split(values.astype(np.float64), 2)
         if not np.mean((first - second) ** 2) <= _MAX_FORGOTTEN_CHANGE**2 * first.var():

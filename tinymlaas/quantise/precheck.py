@@ -1,4 +1,8 @@
-"""Checks a float model and samples against each other, before the long quantisation begins."""
+"""Checks a float model and samples against each other, before the long quantisation begins.
+
+The check runs in the sandbox on an `Excerpt`, which holds only some byte ranges of the sample file.
+If it needs more, it returns the missing range. So reading a range also marks it as needed.
+"""
 
 from __future__ import annotations
 

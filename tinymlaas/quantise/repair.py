@@ -1,5 +1,8 @@
 """Quantises a graph, judges the result, and tries mixed precision if it may be damaged.
 
+A model is *damaged* if a loss measurably exceeds the default limits of `evaluate.limits`. To
+*repair* it is to keep its sensitive layers in int16 or float; see `mixed_precision`.
+
 A classifier without labels is repaired if it probably loses more than 2 points of accuracy. For
 that estimate, each changed answer costs as much as the original's probabilities put it below their
 best class.
@@ -122,19 +125,19 @@ def quantise_and_repair(
         best = replace(_evaluate(model, mixed.graph, judges), layers=mixed.layers)
     else:
         best = _evaluate(model, quantise_graph(graph, ranges, activations), judges)
-    tried = None
+    previous_types = None
     is_final = precisions is not None or judges.calibration.criteria.accept_loss
     for margin in () if is_final else _MARGINS:
         if best.is_healthy:
             break
         mixed = search_mixed_precision(graph, ranges, judges.calibration, activations, margin)
-        if mixed is None or (types := [layer.dtype for layer in mixed.layers]) == tried:
+        if mixed is None or (types := [layer.dtype for layer in mixed.layers]) == previous_types:
             continue
-        other = _evaluate(model, mixed.graph, judges)
-        tried = types
-        if other.improves_on(best):
-            best = replace(other, layers=mixed.layers)
-        elif other.only_on_data and best.damaged:
+        candidate = _evaluate(model, mixed.graph, judges)
+        previous_types = types
+        if candidate.improves_on(best):
+            best = replace(candidate, layers=mixed.layers)
+        elif candidate.only_on_data and best.damaged:
             best = replace(best, only_on_data=True)
     return best
 

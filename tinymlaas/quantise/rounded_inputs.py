@@ -42,7 +42,8 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
     tree = unpack(data)
     for graph in tree.subgraphs:
         for layer in list(graph.operators or ()):
-            # The third operand is for an LSTM without an input gate.
+            # Rounded weights are recognised by their name. They are the second operand, or the
+            # third in an LSTM without an input gate.
             operands = (graph.tensors[n] for n in layer.inputs[1:3] if n >= 0)
             rounded = [operand for operand in operands if operand.name == NAME_PREFIX.encode()]
             if rounded:

@@ -43,7 +43,11 @@ _always_shares = ContextVar("always_shares", default=False)
 
 @contextmanager
 def share_scales_always(always: bool) -> Iterator[None]:
-    """Within this, ranges do not decide where tensors are rescaled: all trainings get one graph."""
+    """If `always`, let tensors share scales whatever their ranges, within this context.
+
+    Normally the ranges decide where a QUANTIZE is inserted. Without that, every training of a model
+    gives the same operators.
+    """
     token = _always_shares.set(always)
     try:
         yield
@@ -311,6 +315,7 @@ class _GraphQuantiser:
         else:
             inputs = [self._at_own_scale(x) for x in float_inputs]
         if name in ("ADD", "SUB"):
+            # TFLite's default would assume that int16 scales are powers of two.
             options = options | {"pot_scale_int16": False}
         options = {key: value for key, value in options.items() if key != "quantized_bias_type"}
         integer_operator = Operator(name, inputs, outputs, options, operator.origin)
@@ -343,12 +348,16 @@ class _GraphQuantiser:
                 inputs[1].affine = scale
         else:
             tap_axes = tuple(axis for axis in range(weights.data.ndim) if axis != layout.axis)
-            steps = np.abs(weights.data).max(axis=tap_axes).astype(np.float64) / _MAX_WEIGHT
+            channel_scales = (
+                np.abs(weights.data).max(axis=tap_axes).astype(np.float64) / _MAX_WEIGHT
+            )
             if weights.affine is not None:  # they have been rounded to these steps already
-                steps = weights.affine.scales.astype(np.float64)
+                channel_scales = weights.affine.scales.astype(np.float64)
             if bias is not None:
-                steps = np.maximum(steps, np.abs(bias) / input_scale / _MAX_BIAS[self._activations])
-            scale = Affine.symmetric([_round_scale(step) for step in steps], layout.axis)
+                channel_scales = np.maximum(
+                    channel_scales, np.abs(bias) / input_scale / _MAX_BIAS[self._activations]
+                )
+            scale = Affine.symmetric([_round_scale(step) for step in channel_scales], layout.axis)
             inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
         if bias is not None:
             bias_dtype = np.dtype("int32" if self._dtype == np.int8 else "int64")

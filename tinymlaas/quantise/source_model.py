@@ -1,4 +1,8 @@
-"""The interface that the quantiser needs from a float model of any format, and checks on it."""
+"""The interface that the quantiser needs from a float model of any format, and checks on it.
+
+A model's *boundary* is its `ModelInterface`. A *mark* is a text in a model's file that holds
+metadata, such as class names; the quantised file gets a copy.
+"""
 
 from __future__ import annotations
 
@@ -148,8 +152,8 @@ def max_relative_difference(actual: Array, want: Array, least: float = 0.0) -> f
     actual_floats = actual.astype(np.float64)
     expected_floats = want.astype(np.float64)
     spread = float(np.ptp(expected_floats)) or float(np.abs(expected_floats).max()) or 1.0
-    off = float(np.abs(actual_floats - expected_floats).max()) / max(spread, least)
-    return float("inf") if np.isnan(off) else off
+    difference = float(np.abs(actual_floats - expected_floats).max()) / max(spread, least)
+    return float("inf") if np.isnan(difference) else difference
 
 
 def pick_probe(samples: Sequence[Sequence[Array]]) -> list[Array]:

@@ -1,4 +1,8 @@
-"""Looks up real boards by name in `board_table.tsv`, and gives them the profile of their chip."""
+"""Looks up real boards by name in `board_table.tsv`, and gives them the profile of their chip.
+
+A *profile* describes a board's processor and memory to the compilers. A *part* is a chip that
+`families` recognises by its part number.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,7 @@ from tinymlaas.targets.overrides import Overrides
 
 TABLE = Path(__file__).with_suffix(".tsv")
 _COLUMNS = 8
+# Words in a board's name that select the second core of a dual-core chip.
 _SECOND_CORES = frozenset(("cpunet", "cm4", "m4"))
 _MIN_CHIP_PREFIX_CHARS = 6
 _ZEPHYR_TARGET = re.compile(r"(\w+?)[/_]([a-z][a-z0-9]{5,})(?:[/_]cpuapp)?")
@@ -157,14 +162,14 @@ def derive_profile(boards: Sequence[ListedBoard], part: families.Part) -> Derive
         min(filter(None, values), default=None)
         for values in zip(*(vars(candidate.stated).values() for candidate in boards), strict=True)
     )
-    most_flash = chip.memory[0].length
+    max_flash = chip.memory[0].length
     if part.flash_assumed:  # it is on the board, and not in the chip
-        most_flash = part.family.usable_flash_bytes(flash or most_flash)
-    elif flash and flash < most_flash:
+        max_flash = part.family.usable_flash_bytes(flash or max_flash)
+    elif flash and flash < max_flash:
         assumed.pop("part", None)  # which may say that there is no boot loader
     largest_ram = max(region.length for region in chip.memory if region.kind is MemoryKind.RAM)
     board_overrides = Overrides(
-        clock, flash and min(flash, most_flash), ram if ram and ram < largest_ram else None
+        clock, flash and min(flash, max_flash), ram if ram and ram < largest_ram else None
     )
     names = {"name": derived_profiles.to_board_name(board.id), "title": board.name}
     profile = overrides.apply(chip, board_overrides)[0].model_copy(update=names)

@@ -58,7 +58,7 @@ def leave_out(derivation: Derived, loader: BootLoader | None) -> Derived:
 
 
 def _cut_region(region: MemoryRegion, start: int, end: int) -> MemoryRegion:
-    """Return the part of `region` between two addresses; all of it if they are about another."""
+    """Return the part of `region` between two addresses; all of it if it has no such part."""
     start, end = max(start, region.origin), min(end, region.origin + region.length)
     if start >= end:
         return region

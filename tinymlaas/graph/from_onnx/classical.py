@@ -42,6 +42,7 @@ def svm(values: Values, node: Node) -> None:
         coefficients = coefficients[:0]
     labels = attrs.get("classlabels_ints")
     slopes = attrs.get("prob_a")
+    # A classifier outputs labels and scores, and a regressor only scores.
     dtypes = (np.dtype(np.int64), FLOAT)[-len(node.output) :]
     results = list(map(Tensor, map(values.shape, node.output), dtypes))
     values.append_operator(
@@ -70,6 +71,8 @@ def _collapse_linear_svm(vectors: Array, coefficients: Array, ends: Array) -> Ar
     parts = map(slice, (0, *ends), ends)
     sums = [coefficients[part].T.astype(np.float64) @ vectors[part] for part in parts]
     pairs = combinations(range(len(ends)), 2)
+    # This is libsvm's one-against-one layout. The vectors of a class have a column of coefficients
+    # for each other class, so for i < j, class j is column j - 1 of class i.
     return np.array([sums[i][j - 1] + sums[j][i] for i, j in pairs], np.float32)
 
 

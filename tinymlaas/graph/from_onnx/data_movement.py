@@ -1,6 +1,7 @@
 """Readers for operators that move elements to positions that are known at compile time.
 
-Where possible, they keep the stored element type and axis order of a value.
+Where possible, they keep the stored element type and axis order of a value. In an `order`, entry i
+is the ONNX axis that is stored as axis i. `values.held` maps each ONNX name to its stored form.
 """
 
 from __future__ import annotations
@@ -85,13 +86,13 @@ def _order_after_reshape(order: Shape, before: Shape, after: Shape) -> Shape | N
     if 0 in before:
         return None
     non_unit = [axis for axis in order if before[axis] != 1]
-    places = {}
+    new_axes_by_start = {}
     for old, new in _pair_reshape_axes(before, after):
         start = non_unit.index(old[0])
         if non_unit[start : start + len(old)] != old:
             return None
-        places[start] = new
-    stored = (axis for start in sorted(places) for axis in places[start])
+        new_axes_by_start[start] = new
+    stored = (axis for start in sorted(new_axes_by_start) for axis in new_axes_by_start[start])
     return tuple(axis if size == 1 else next(stored) for axis, size in enumerate(after))
 
 
@@ -129,8 +130,10 @@ def read_depth_space(values: Values, node: Node) -> None:
     (result,) = node.output
     moved = _permute_axis_order(reshape_value(values, values.stored(name), shape), permutation)
     if values.axis_order(name) == channels_last(4):  # keep NHWC, which the next convolution needs
-        last = (0, 4, 5, 1, 2, 3) if node.op_type == "SpaceToDepth" else (0, 2, 3, 4, 5, 1)
-        values.put(result, values.in_order(moved, last), channels_last(4))
+        channels_last_order = (
+            (0, 4, 5, 1, 2, 3) if node.op_type == "SpaceToDepth" else (0, 2, 3, 4, 5, 1)
+        )
+        values.put(result, values.in_order(moved, channels_last_order), channels_last(4))
     else:
         values.held[result] = reshape_value(values, moved, values.shape(result))
 
@@ -140,6 +143,7 @@ def concat(values: Values, node: Node) -> None:
     result = node.output[0]
     dtype = values.dtype(node.output[0])
     names = [name for name in node.input if 0 not in values.shape(name)] or node.input
+    # ONNX's own order is the least tuple, so `max` prefers any other, such as channels last.
     order = max(map(values.axis_order, names))
     parts = [values.get(name, order) for name in names]
     if dtype in (INT8, UINT8) and (quantised := [x for x in parts if x.affine]):

@@ -27,26 +27,33 @@ def dynamic_quantize(values: Values, node: Node) -> None:
     """Read DynamicQuantizeLinear together with the MatMulInteger and ConvInteger nodes that
     use it.
     """
-    steps, scale, zero = node.output
-    products = values.readers[steps]
-    factors = _weight_scales(values, scale)
-    rescalings = [_find_rescaling_mul(values, reader, steps, zero) for reader in products]
-    used = [name for mul in rescalings for name in mul.input if name in factors]
+    quantised_input, scale, zero = node.output
+    products = values.readers[quantised_input]
+    scales_by_name = _weight_scales(values, scale)
+    rescalings = [_find_rescaling_mul(values, reader, quantised_input, zero) for reader in products]
+    used_scale_names = [name for mul in rescalings for name in mul.input if name in scales_by_name]
     if (
+        # The DynamicQuantizeLinear disappears, so only these products may use its results.
         values.for_tflite
-        or not values.outputs.isdisjoint((*node.output, *factors))
+        or not values.outputs.isdisjoint((*node.output, *scales_by_name))
         or len(values.readers[zero]) != len(products)
-        or sum(len(values.readers[name]) for name in factors) != len(products)
-        or len(used) != len(products)
+        or sum(len(values.readers[name]) for name in scales_by_name) != len(products)
+        or len(used_scale_names) != len(products)
     ):
         raise Refusal(_ONLY_PRODUCTS)
     rewriter = values.rewriter
     origin = values.graph.origin
     try:
-        for product, rescaling, factor in zip(products, rescalings, used, strict=True):
-            place = next(i for i, candidate in enumerate(rewriter.nodes) if candidate is product)
-            values.graph.origin = Origin(rewriter.origins[place], product.op_type, product.name)
-            _read_int_product(values, product, node.input[0], factors[factor], rescaling.output[0])
+        for product, rescaling, factor in zip(products, rescalings, used_scale_names, strict=True):
+            node_index = next(
+                i for i, candidate in enumerate(rewriter.nodes) if candidate is product
+            )
+            values.graph.origin = Origin(
+                rewriter.origins[node_index], product.op_type, product.name
+            )
+            _read_int_product(
+                values, product, node.input[0], scales_by_name[factor], rescaling.output[0]
+            )
     finally:
         values.graph.origin = origin
 

@@ -34,6 +34,8 @@ Formula = Callable[..., Tensor]
 It is called with the graph, the operands, and the node's attributes as keyword arguments.
 """
 
+# The operators with an int8 kernel for two tensors. The first kind converts between the operands'
+# scales itself. The second kind picks one operand, so all must have the result's scale.
 _RESCALING = ("ADD", "MUL", "PRELU", "SUB")
 _CHOOSING = ("MAXIMUM", "MINIMUM", "SELECT_V2")
 _VARIADIC = ("Max", "Min", "Sum")
@@ -173,6 +175,7 @@ def clip_(values: Values, node: Node) -> None:
         x = values.convert_type(x, INT8)
         first = np.iinfo(dtype).min
         affine = x.affine or Affine.of(1.0)
+        # Clip all 256 integers in their declared type, and shift them to the range of int8.
         steps = np.arange(first, first + 256).clip(low, high) - first - 128
         values.held[node.output[0]] = StoredValue(
             add_lookup(values, x, affine.dequantise(steps), affine), order

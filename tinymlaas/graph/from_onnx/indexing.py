@@ -70,11 +70,11 @@ def read_selection(values: Values, node: Node) -> None:
         values.require_constant(name, "indices") if name else None for name in node.input[1:]
     ]
     flat_indices = np.arange(prod(shape)).reshape(shape)
-    places = evaluate(node, [flat_indices, *constants], values.rewriter.opsets)
-    if places is None:
+    source_indices = evaluate(node, [flat_indices, *constants], values.rewriter.opsets)
+    if source_indices is None:
         raise Refusal("ONNX's reference does not accept its attributes or inputs")
     flat = values.graph.reshape(values.get(node.input[0]), [flat_indices.size])
-    values.put(node.output[0], gather_constant(values, flat, places[0].ravel(), 0))
+    values.put(node.output[0], gather_constant(values, flat, source_indices[0].ravel(), 0))
 
 
 def scatter(values: Values, node: Node) -> None:
@@ -96,6 +96,7 @@ def scatter(values: Values, node: Node) -> None:
         or ((positions >= indexed_sizes) | (positions < np.negative(indexed_sizes))).any()
     ):
         raise Refusal("its indices must name elements of its input")
+    # For each element, in ONNX's axis order, its position in the stored tensor.
     flat_indices = (
         np.arange(prod(shape)).reshape(data.tensor.shape).transpose(np.argsort(data.order))
     )

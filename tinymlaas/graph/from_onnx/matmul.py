@@ -22,12 +22,14 @@ _MAX_BAND_SHARE = 0.25  # the largest share of a matrix that its bands may cover
 
 def matmul(values: Values, node: Node) -> None:
     """Read MatMul."""
+    # `side` is the position of the constant operand. The usual case, x @ weights, is tried first.
     for side in (1, 0):
         name = node.input[side]
         other = node.input[1 - side]
         is_constant = name in values.weights or values.rewriter.constant(name) is not None
         if not is_constant or len(values.shape(name)) != 2 or len(values.shape(other)) < 2 - side:
             continue
+        # A banded matrix is looked for only after a Fourier transform, where mel filters occur.
         if values.has_spectrum and _try_add_banded_matmul(values, node, side):
             return
         # Weights on the left (side 0) may cost two transpositions. Our compiler accepts that only

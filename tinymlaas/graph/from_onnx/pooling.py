@@ -1,4 +1,8 @@
-"""The reader for AveragePool, MaxPool, GlobalAveragePool and GlobalMaxPool."""
+"""The reader for AveragePool, MaxPool, GlobalAveragePool and GlobalMaxPool.
+
+An *updatable* module can be given retrained weights without new code. So the operator that is
+chosen for it must not depend on the values of the scales.
+"""
 
 from __future__ import annotations
 
@@ -49,10 +53,14 @@ def pool(values: Values, node: Node) -> None:
         or (is_padding_counted and windows.overhangs_padding)
         or max(windows.dilation) > 1
     )
-    source = values.affine(name)
-    target = affine_for(values, [name], result)
-    rescales = average and target is not None and (values.updatable or not target.equals(source))
-    if needs_general_pool or (is_padding_counted and not target):
+    input_affine = values.affine(name)
+    output_affine = affine_for(values, [name], result)
+    rescales = (
+        average
+        and output_affine is not None
+        and (values.updatable or not output_affine.equals(input_affine))
+    )
+    if needs_general_pool or (is_padding_counted and not output_affine):
         counts = windows.declared if is_padding_counted else NO_PADDING
         options = windows.dilation_options() | {"average": average, "counted": counts}
         _add_pool(values, node, "GENERAL_POOL_2D", windows, on_int8=False, **options)
@@ -64,7 +72,11 @@ def pool(values: Values, node: Node) -> None:
         shares = np.full(shape[1], 1 / (weight * prod(windows.size)))
         add_conv(values, name, windows, ScaledWeights(weights, shares, np.zeros(shape[1]), result))
     elif average:
-        precise_enough = source and target and source.scale <= _MAX_SCALE_RATIO * target.scale
+        precise_enough = (
+            input_affine
+            and output_affine
+            and input_affine.scale <= _MAX_SCALE_RATIO * output_affine.scale
+        )
         _add_pool(
             values,
             node,
@@ -73,7 +85,7 @@ def pool(values: Values, node: Node) -> None:
             on_int8=bool(precise_enough) and not values.updatable,
         )
     else:
-        _add_pool(values, node, "MAX_POOL_2D", windows, on_int8=source is not None)
+        _add_pool(values, node, "MAX_POOL_2D", windows, on_int8=input_affine is not None)
 
 
 def _add_pool(

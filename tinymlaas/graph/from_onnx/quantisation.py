@@ -64,6 +64,7 @@ def affine_unless_overflow(target: Affine | None, largest: float) -> Affine | No
 
     An output that was always 0 during calibration may have a scale that is too fine.
     """
+    # `largest` is a real number; divided by the scale, it is the integer before clamping.
     return target if target and largest < float(target.scale) * 2**30 else None
 
 
@@ -101,8 +102,9 @@ def add_lookup(
 def quantise_to_int8(values: Values, x: Tensor, target: Affine, *, shared: bool = False) -> Tensor:
     """Add operators that quantise or requantise `x` to int8 with the parameters `target`.
 
-    For an updatable module equal scales count only if no training separates them: if `x` was
-    computed for this very `target`, or if they are `shared`.
+    Nothing is added if `x` has these parameters already. An updatable module must keep its
+    operators when it is retrained, so there the scales must be equal after any training. They are
+    if `x` was computed for this very `target`, or if the caller says that they are `shared`.
     """
     if x.affine is None:
         return values.add("QUANTIZE", x, shape=x.shape, affine=target, halves_to_even=True)

@@ -8,7 +8,7 @@ from tinymlaas.graph import Shape, Tensor, constant, indices
 from tinymlaas.graph.from_onnx.values import Refusal, Values, identity_order
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
-# positions among the inputs
+# The positions of these operands among the inputs of an ONNX LSTM or GRU.
 _BIAS = 3
 _LENGTHS = 4
 _STATES = 5

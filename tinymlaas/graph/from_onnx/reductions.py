@@ -50,14 +50,14 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
     result = node.output[0]
     (x, order) = values.stored(name)
     shape = values.shape(result)
-    places = sorted(map(order.index, axes))
+    stored_axes = sorted(map(order.index, axes))
     keep = len(shape) == len(order)
     result_order = order if keep else _order_without_axes(order, axes)
-    stored = permute(shape, result_order)
+    stored_shape = permute(shape, result_order)
     if x.affine and traits(operator).shares_scale:  # the extreme of the integers is the real one's
-        pooled = add_max_as_pool(values.graph, x, places) if operator == "REDUCE_MAX" else None
+        pooled = add_max_as_pool(values.graph, x, stored_axes) if operator == "REDUCE_MAX" else None
         extreme = pooled or values.graph.add_move(
-            operator, x, indices(places), shape=stored, keep_dims=keep
+            operator, x, indices(stored_axes), shape=stored_shape, keep_dims=keep
         )
         values.put(result, extreme, result_order)
         return
@@ -65,10 +65,10 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
     if target is not None:
         terms = prod(x.shape) // prod(shape) if operator == "SUM" else 1
         target = affine_unless_overflow(target, terms * real_span(values, name))
-        if not can_sum(values, prod(x.shape[axis] for axis in places), [name]):
+        if not can_sum(values, prod(x.shape[axis] for axis in stored_axes), [name]):
             target = None
     x = x if target else values.raw(name, order)
-    output = values.graph.add(operator, x, indices(places), shape=stored, keep_dims=keep)
+    output = values.graph.add(operator, x, indices(stored_axes), shape=stored_shape, keep_dims=keep)
     output.affine = target
     values.put(result, output, result_order)
 
@@ -108,10 +108,14 @@ def softmax(values: Values, node: Node) -> None:
     """Read Softmax. It is computed on int8 if the result's steps are no finer than 1/256."""
     classes = values.shape(node.input[0])[attributes(node).get("axis", -1)]
     output_affine = affine_for(values, node.input, node.output[0])
-    # Calibration often ends just below 1. The kernel's error then is still less than a step.
-    finest = _PROBABILITIES.scale / (1.5 if values.updatable else 1)
-    coarse = output_affine and output_affine.scale >= finest and classes <= _MAX_SOFTMAX_CLASSES
-    _add_along_axis(values, node, "SOFTMAX", _PROBABILITIES if coarse else None, beta=1.0)
+    # The calibrated range often ends just below 1, which gives a slightly finer scale. An updatable
+    # module must keep its operators when it is retrained, so it accepts that. The kernel's error is
+    # then still less than a step.
+    min_scale = _PROBABILITIES.scale / (1.5 if values.updatable else 1)
+    can_use_int8 = (
+        output_affine and output_affine.scale >= min_scale and classes <= _MAX_SOFTMAX_CLASSES
+    )
+    _add_along_axis(values, node, "SOFTMAX", _PROBABILITIES if can_use_int8 else None, beta=1.0)
 
 
 def log_softmax(values: Values, node: Node) -> None:
@@ -129,8 +133,8 @@ def lp_normalization(values: Values, node: Node) -> None:
         raise Refusal("only the norm with p = 2 is supported")
     kernel_affine = traits("L2_NORMALIZATION").fixed_scale[DType.INT8]
     output_affine = affine_for(values, node.input, node.output[0])
-    coarse = output_affine and output_affine.scale >= kernel_affine.scale
-    _add_along_axis(values, node, "L2_NORMALIZATION", kernel_affine if coarse else None)
+    can_use_int8 = output_affine and output_affine.scale >= kernel_affine.scale
+    _add_along_axis(values, node, "L2_NORMALIZATION", kernel_affine if can_use_int8 else None)
 
 
 def _add_along_axis(

@@ -215,6 +215,7 @@ class Values:
         data = self.require_constant(name, f"input {name[:80]!a}")
         if name in self.weights:
             steps, scales = self.weights[name]
+            # The zero point that puts the lowest integer, or else 0, at -128.
             zero = -128 - min(int(steps.min()), 0)
             if scales.size == 1 and max(int(steps.max()), 0) + zero <= 127:
                 return replace(constant(steps + zero, INT8), affine=Affine.of(scales.item(), zero))

@@ -1,5 +1,10 @@
-"""Reads ONNX convolutions and dense layers, folding in the per-channel scaling that
-follows them.
+"""Reads ONNX convolutions and dense layers, folding in the per-channel scaling that follows them.
+
+A layer's real weights are its `weights` times a *factor* for each output channel. For integer
+weights, the factor includes their scale. *Steps* are quantised integers without a zero point.
+
+An *updatable* module can be given retrained weights without new code, so every training of a model
+must lead to the same operators.
 """
 
 from __future__ import annotations
@@ -53,9 +58,11 @@ class ScaledWeights:
         are_int8 = self.weights.min() >= -128 and self.weights.max() <= 127
         fits = are_int8 and _biases_and_results_fit_int32(sums)
         # Rounding the bias must leave the result within its one step.
-        near = np.abs(sums.bias * sums.factors - self.bias / float(target.scale)).max() <= 0.5
+        is_bias_accurate = (
+            np.abs(sums.bias * sums.factors - self.bias / float(target.scale)).max() <= 0.5
+        )
         overflows = values.bound_sums and sums.overflows().any()
-        return target if fits and near and not overflows else None
+        return target if fits and is_bias_accurate and not overflows else None
 
     def _read_sums(self, values: Values, source: str) -> tuple[Sums, Affine] | None:
         """Return the accumulators and the result's quantisation; None for a layer on floats."""
@@ -83,7 +90,8 @@ class ScaledWeights:
         if not values.bound_sums or (sums_and_target := self._read_sums(values, source)) is None:
             return self
         sums, target = sums_and_target
-        # Released updatable modules have a float layer for such scales, which new weights must get.
+        # Updatable modules of earlier releases compute such a layer in float. New weights for them
+        # must lead to the same layer.
         stays_float = values.updatable and not _biases_and_results_fit_int32(sums)
         if stays_float or not sums.overflows().any():
             return self
@@ -111,8 +119,11 @@ class ScaledWeights:
         target = clipped.int8_output_affine(values, source)
         if affine is None or target is None:
             return self
-        lost = (self.weights == 128).reshape(len(self.weights), -1).sum(axis=1) * self.factors
-        low, high = np.outer(affine.dequantise(_EXTREMES), lost)
+        lost_weight = (self.weights == 128).reshape(len(self.weights), -1).sum(
+            axis=1
+        ) * self.factors
+        # Each channel's error if all inputs are at their least, and at their greatest.
+        low, high = np.outer(affine.dequantise(_EXTREMES), lost_weight)
         limit = _NARROWING_ERROR * float(target.scale)
         if (high - low > 2 * limit).any():
             return self
@@ -149,8 +160,8 @@ class ScaledWeights:
         if x.affine is None:
             real = (self.weights.T * self.factors).T if self.has_channel_factors else self.weights
             return constant(real.swapaxes(0, axis)), constant(self.bias)
-        same = len(set(self.factors)) == 1 and not values.updatable
-        scales = self.factors[:1] if same else self.factors
+        has_one_scale = len(set(self.factors)) == 1 and not values.updatable
+        scales = self.factors[:1] if has_one_scale else self.factors
         weights = constant(self.weights.swapaxes(0, axis), INT8)
         bias = indices(np.rint(self.bias / self.factors / float(x.affine.scale)))
         weights.affine = Affine.symmetric(scales, axis)
@@ -411,7 +422,9 @@ def batch_normalization(values: Values, node: Node) -> None:
     scale_offset = _batch_norm_scale_offset(values, node)
     if scale_offset is None:
         raise Refusal("its statistics must be constant")
-    taps = np.where(scale_offset[0] < 0, -127, 127)  # the largest, for the finest steps of the bias
+    # On int8, this is a depthwise convolution with one weight (tap) for each channel. The largest
+    # weight gives the smallest factor, and so the finest steps for the bias.
+    taps = np.where(scale_offset[0] < 0, -127, 127)
     layer = ScaledWeights(
         taps.reshape(-1, 1, 1, 1), scale_offset[0] / taps, scale_offset[1], node.output[0]
     )

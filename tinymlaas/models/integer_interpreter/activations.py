@@ -1,4 +1,8 @@
-"""Functions of one value. Each is computed once for all values of its type, and then looked up."""
+"""Activation functions of the integer interpreter, which reproduces TFLM bit for bit.
+
+Each is computed once for all values of its type, and then looked up. *Steps* are quantised integers
+minus their zero point. Qn is a 32-bit fixed-point number with n bits before the binary point.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +29,7 @@ from tinymlaas.models.integer_interpreter.sigmoid_table import sigmoid_int16, ta
 Function = Callable[[DeclaredOperator, Array], Any]
 """Computes a node's output from its input's steps from the zero point."""
 
+# The codes of these activations in TFLite's schema.
 _RELU = 1
 _RELU6 = 3
 
@@ -95,8 +100,12 @@ def _logistic(node: DeclaredOperator, x: Array) -> Any:
         return sigmoid_int16(_rescale_for_table(node, x, exact_exponents=(-12,)))
     require(node.output.zero_point == -128, "with this zero point")
     q4, saturated = _rescale_to_q4(node, x)
-    upper = fixed.shift_left(fixed.two_over_one_plus(fixed.exp_of_negative(-np.abs(q4), 4)), 1)
-    q0 = np.select([q4 > 0, q4 < 0], [upper, fixed.ONE - upper], 2**30)
+    # 2 / (1 + e) in Q2, shifted left by 1, is 1 / (1 + e) in Q0. For x = 0, 2^30 is a half.
+    sigmoid_of_abs = fixed.shift_left(
+        fixed.two_over_one_plus(fixed.exp_of_negative(-np.abs(q4), 4)), 1
+    )
+    q0 = np.select([q4 > 0, q4 < 0], [sigmoid_of_abs, fixed.ONE - sigmoid_of_abs], 2**30)
+    # From 31 fraction bits to the output's 8.
     steps = fixed.shift_right(q0, 23) - 128
     return np.where(saturated, np.where(x > 0, 127, -128), np.minimum(steps, 127))
 
@@ -107,6 +116,8 @@ def _tanh(node: DeclaredOperator, x: Array) -> Any:
     q4, saturated = _rescale_to_q4(node, x)
     # Reading the Q4 value as Q5 doubles it.
     quotient = fixed.two_over_one_plus(fixed.exp_of_negative(-np.abs(q4), 5))
+    # tanh |x| = 2 / (1 + e^(-2|x|)) − 1, where 1 is 2^29 in Q2. The shifts go to Q0, and from its
+    # 31 fraction bits to the output's 7.
     steps = fixed.shift_right(np.sign(q4) * fixed.shift_left(quotient - 2**29, 2), 24)
     return np.where(saturated, np.where(x > 0, 127, -128), np.minimum(steps, 127))
 
@@ -114,6 +125,7 @@ def _tanh(node: DeclaredOperator, x: Array) -> Any:
 def _rescale_to_q4(node: DeclaredOperator, x: Array) -> tuple[Array, Array]:
     """Convert `x` to int32 with 27 fraction bits; also return a mask of the values too large."""
     rescale = Multiplier.from_real(node.input(0).scale * 2**27)
+    # 15 is the largest whole number that Q4 holds.
     return rescale(x), np.abs(x) >= math.floor(15 * 2.0 ** (27 - int(rescale.exponent)))
 
 

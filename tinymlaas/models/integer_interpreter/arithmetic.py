@@ -1,4 +1,8 @@
-"""Operators that combine two tensors element by element, and conversions between types."""
+"""Element-wise operators on two tensors, and type conversions, bit for bit as TFLM computes them.
+
+Each `_prepare_...` function checks an operator and returns its kernel. `require` refuses a form
+that is not implemented; its text follows the operator's name in the message.
+"""
 
 from __future__ import annotations
 
@@ -111,11 +115,13 @@ def _prepare_div(node: DeclaredOperator) -> Kernel:
         # Scale the divisor into [1, 2), invert it, and multiply. The last shift undoes the scaling
         # of both operands.
         inverse = shift_left(two_over_one_plus((np.abs(divisor) << 32 - divisor_bits) - 2**31), 1)
+        # The number of bits by which the dividend can be shifted left within int32.
         headroom = 31 - bit_length(np.abs(dividend) - (dividend < 0))
         quotient = multiply_high(dividend << headroom, np.where(divisor, inverse, _INVERSE_OF_ZERO))
         high = multiply_high(quotient, rescale.mantissa)
         bits = divisor_bits - 1 + headroom - rescale.exponent
-        # x86 takes only the lowest five bits of a shift's distance.
+        # A shift by 32 bits or more is undefined in C. This imitates TFLM on x86, which takes only
+        # the lowest five bits of the distance.
         after_long_shift = (high >> (bits & 31)) + (high >= 0)
         return saturate(np.where(bits < 32, shift_right(high, bits), after_long_shift))
 

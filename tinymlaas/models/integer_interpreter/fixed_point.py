@@ -124,6 +124,7 @@ def exp_of_negative(x: Any, integer_bits: int) -> Any:
 
     `x` has `integer_bits` (at most 5) before the binary point, and the result has none.
     """
+    # Split x into a `fraction` from -1/4 up to 0, and a whole number of quarters.
     quarter = 1 << 29 - integer_bits
     fraction = (x & quarter - 1) - quarter
     # Taylor's series of degree 4 around -1/8 gives the last quarter, and factors give the rest.
@@ -142,10 +143,12 @@ def exp_of_negative(x: Any, integer_bits: int) -> Any:
 
 def two_over_one_plus(x: Any) -> Any:
     """Return 2 / (1 + x) in Q2, for x from 0 to 1 in Q0, by three steps of Newton's method."""
-    half = (x + ONE + 1) >> 1
-    estimate = _to_fixed(48 / 17, 2) + multiply_high(half, _to_fixed(-32 / 17, 2))
+    # Newton-Raphson division for d = (1 + x) / 2. The first estimate of 1 / d is the usual line
+    # 48/17 − 32/17 × d, and each step adds estimate × (1 − d × estimate).
+    half_denominator = (x + ONE + 1) >> 1
+    estimate = _to_fixed(48 / 17, 2) + multiply_high(half_denominator, _to_fixed(-32 / 17, 2))
     for _ in range(3):
-        error = _to_fixed(1, 2) - multiply_high(half, estimate)
+        error = _to_fixed(1, 2) - multiply_high(half_denominator, estimate)
         estimate = estimate + shift_left(multiply_high(estimate, error), 2)
     return estimate
 
@@ -159,6 +162,7 @@ def inverse_square_root(values: Any) -> Multiplier:
     half = shift_right(n << 2 * pairs >> 1, 1)
     estimate = _to_fixed(1, 3)
     for _ in range(5):
+        # y ← 1.5 y − (n / 2) y³. The left shifts bring the products, in Q9 and Q6, back to Q3.
         cube = shift_left(multiply_high(multiply_high(estimate, estimate), estimate), 6)
         step = multiply_high(_to_fixed(1.5, 3), estimate) - multiply_high(half, cube)
         estimate = shift_left(step, 3)

@@ -115,27 +115,31 @@ def _prepare_space_to_batch(node: DeclaredOperator) -> Kernel:
 
     TFLM pads with 0 instead, so the static files that we prepare have no padding in this operator.
     """
-    down, across, margins = _read_blocks(node)
+    block_height, block_width, margins = _read_blocks(node)
 
     def run(values: Array, *_: Array) -> Array:
         padded = np.pad(_to_image(values), margins, constant_values=node.output.zero_point)
         batch, height, width, channels = padded.shape
-        blocks = padded.reshape(batch, height // down, down, width // across, across, channels)
+        blocks = padded.reshape(
+            batch, height // block_height, block_height, width // block_width, block_width, channels
+        )
         return blocks.transpose(2, 4, 0, 1, 3, 5)
 
     return run
 
 
 def _prepare_batch_to_space(node: DeclaredOperator) -> Kernel:
-    down, across, (_, (top, bottom), (left, right), _) = _read_blocks(node)
+    block_height, block_width, (_, (top, bottom), (left, right), _) = _read_blocks(node)
 
     def run(values: Array, *_: Array) -> Array:
         height, width, channels = _to_image(values).shape[1:]
-        blocks = values.reshape(down, across, -1, height, width, channels)
+        blocks = values.reshape(block_height, block_width, -1, height, width, channels)
         uncropped_image = blocks.transpose(2, 3, 0, 4, 1, 5).reshape(
-            -1, height * down, width * across, channels
+            -1, height * block_height, width * block_width, channels
         )
-        return uncropped_image[:, top : height * down - bottom, left : width * across - right]
+        return uncropped_image[
+            :, top : height * block_height - bottom, left : width * block_width - right
+        ]
 
     return run
 

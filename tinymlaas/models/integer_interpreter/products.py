@@ -28,6 +28,7 @@ _INT32 = 2  # in TensorType of schema.fbs
 
 def choose_exact_type(x: DeclaredTensor, terms: int) -> type[np.floating[Any]]:
     """Return a float type in which no sum of `terms` products of `x` and a weight is rounded."""
+    # float32 holds integers up to 2^24. Less its zero point, each int8 factor is at most 255.
     return np.float32 if x.type == "int8" and terms * 255 * 255 < 2**24 else np.float64
 
 
@@ -154,6 +155,7 @@ def _prepare_depthwise_conv(node: DeclaredOperator) -> Kernel:
 
     def run(values: Array, _: Array, bias: Array | None = None) -> Any:
         np.subtract(values, x.zero_point, out=windows.inside, dtype=dtype)
+        # b: batch; y, x: output position; i, j: position in the window; c: channel; m: multiplier.
         sums = np.einsum("byxijc,ijcm->byxcm", windows.view, taps)
         return finish(sums.reshape(node.output.shape), bias)
 
@@ -164,11 +166,11 @@ def _prepare_transpose_conv(node: DeclaredOperator) -> Kernel:
     x, weights = _check_operands(node, source=2)
     taps = weights.constant.astype(np.float64)
     size = weights.shape[1:3]
-    (down, across) = read_strides(node)
+    (stride_y, stride_x) = read_strides(node)
     (batch, height, width, filters) = node.output.shape
-    top = leading_padding(node, height, size[0], down)
-    left = leading_padding(node, width, size[1], across)
-    rows, columns = x.shape[1] * down, x.shape[2] * across
+    top = leading_padding(node, height, size[0], stride_y)
+    left = leading_padding(node, width, size[1], stride_x)
+    rows, columns = x.shape[1] * stride_y, x.shape[2] * stride_x
     padded_shape = batch, max(rows, height) + size[0], max(columns, width) + size[1], filters
     rescale = _per_channel_multiplier(x, weights, node.output)
     finish = _make_finisher(node, rescale, wide=x.type == "int16")
@@ -177,7 +179,7 @@ def _prepare_transpose_conv(node: DeclaredOperator) -> Kernel:
         steps = np.subtract(values, x.zero_point, dtype=np.float64)
         sums = np.zeros(padded_shape)
         for i, j in np.ndindex(*size):
-            sums[:, i : i + rows : down, j : j + columns : across] += steps @ taps[:, i, j].T
+            sums[:, i : i + rows : stride_y, j : j + columns : stride_x] += steps @ taps[:, i, j].T
         return finish(sums[:, top : top + height, left : left + width], bias)
 
     return run

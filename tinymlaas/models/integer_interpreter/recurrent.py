@@ -1,4 +1,9 @@
-"""SVDF and LSTM. Both overwrite the variable tensors among their inputs."""
+"""The integer SVDF and LSTM, bit for bit as TFLM computes them.
+
+Both overwrite the variable tensors among their inputs. An SVDF (singular value decomposition
+filter) multiplies its input by feature weights, keeps a history of the results, and filters that
+with time weights.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +38,11 @@ _TANH = 4  # in ActivationFunctionType of schema.fbs
 def _prepare_svdf(node: DeclaredOperator) -> Kernel:
     """Prepare an SVDF; like TFLM's, it ignores its fused activation."""
     node.require_types(INT8, 0, 1)
-    x, features, times, state = map(node.input, (0, 1, 2, 4))
-    require(state.variable and times.type == state.type, "with this state")
-    to_state = Multiplier.from_real(x.scale * features.scale / state.scale)
-    to_output = Multiplier.from_real(state.scale * times.scale / node.output.scale)
-    matrix = features.constant.T.astype(np.float64)
+    x, feature_weights, time_weights, state = map(node.input, (0, 1, 2, 4))
+    require(state.variable and time_weights.type == state.type, "with this state")
+    to_state = Multiplier.from_real(x.scale * feature_weights.scale / state.scale)
+    to_output = Multiplier.from_real(state.scale * time_weights.scale / node.output.scale)
+    matrix = feature_weights.constant.T.astype(np.float64)
     saturate = make_saturator(node.output)
     limits = state.limits
 
@@ -87,6 +92,7 @@ def _make_lstm_step(node: DeclaredOperator) -> Callable[[Array, Array, Array], N
     biases = np.stack([node.input(number).constant[None] for number in _BIASES])
     from_input = _make_gate_product(node, 0, _INPUT_WEIGHTS, biases)
     from_hidden = _make_gate_product(node, _HIDDEN, _RECURRENT_WEIGHTS, 0)
+    # A sigmoid or a tanh has the unit 2^-15, so the product of two has 2^-30.
     to_kept = Multiplier.from_real(2**-15)
     to_added = Multiplier.from_real(2**-30 / cell_scale)
     to_hidden = Multiplier.from_real(2**-30 / hidden_state.scale)

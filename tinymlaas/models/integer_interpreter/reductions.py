@@ -1,4 +1,7 @@
-"""Pools, reductions along axes, and the softmax."""
+"""Pools, reductions along axes, and the softmax, bit for bit as TFLM computes them.
+
+Qn is a 32-bit fixed-point number with n bits before the binary point.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,8 @@ from tinymlaas.models.integer_interpreter.reader import (
 )
 from tinymlaas.models.integer_interpreter.windows import InputWindows
 
-_WINDOW_AXES = (3, 4)
-_TABLE_STEPS = 512
+_WINDOW_AXES = (3, 4)  # the axes of `InputWindows.view` that run within one window
+_TABLE_STEPS = 512  # the segments of a lookup table of the int16 softmax
 
 
 def _prepare_pool(node: DeclaredOperator, *, average: bool) -> Kernel:
@@ -106,12 +109,14 @@ def _make_softmax_int8(node: DeclaredOperator, factor: float) -> Kernel:
     output_bits = np.iinfo(node.output.type).bits
 
     def run(values: Array) -> Any:
-        rows = np.subtract(values.max(-1, keepdims=True), values, dtype=np.int64)
-        total = terms[rows].sum(-1, keepdims=True)
+        distances = np.subtract(values.max(-1, keepdims=True), values, dtype=np.int64)
+        total = terms[distances].sum(-1, keepdims=True)
         digits = fixed.bit_length(total)
+        # Write the sum as (1 + fraction) × 2^(digits − 20), with the fraction in Q0.
         fraction = np.ldexp(total, (32 - digits).astype(np.int32)).astype(np.int64) - 2**31
         reciprocal = fixed.shift_left(fixed.two_over_one_plus(fraction), 1)
-        shares = fixed.multiply_high(reciprocal, table[rows])
+        shares = fixed.multiply_high(reciprocal, table[distances])
+        # Divide by that power of two, and go from 31 fraction bits to the output's.
         return saturate(fixed.shift_right(shares, digits + 11 - output_bits))
 
     return run

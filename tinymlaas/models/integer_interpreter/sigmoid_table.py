@@ -29,6 +29,7 @@ _TABLE = np.array([int(digits) for digits in _VALUES.split()], np.int64)
 
 
 def _interpolate(magnitudes: Any, fraction_bits: int, beyond: int) -> Any:
+    """Interpolate linearly, with `fraction_bits` extra bits; give `beyond` past the table's end."""
     rows, fractions = np.divmod(magnitudes, 1 << fraction_bits)
     inside = np.minimum(rows, len(_TABLE) - 2)
     low, high = _TABLE[inside], _TABLE[inside + 1]
@@ -37,11 +38,14 @@ def _interpolate(magnitudes: Any, fraction_bits: int, beyond: int) -> Any:
 
 def sigmoid_int16(x: Any) -> Any:
     """Return 2^15 · sigmoid(x / (3 · 2^12))."""
+    # An entry covers 1/24, which is 2^9 input units. The interpolated value has 16 + 9 fraction
+    # bits, and is rounded to 15. For negative x, sigmoid(x) = 1 − sigmoid(−x).
     upper = _interpolate(np.abs(x), 9, beyond=0x7FFF << 10)
     return (np.where(x >= 0, upper, 2**25 - 1 - upper) + 2**9) >> 10
 
 
 def tanh_int16(x: Any) -> Any:
     """Return 2^15 · tanh(x / (3 · 2^12)), as 2 · sigmoid(2x) - 1."""
+    # One bit fewer for each entry doubles x. The value has 24 fraction bits, so 2^23 is a half.
     upper = _interpolate(np.abs(x), 8, beyond=0xFFFF << 8) - 2**23
     return (np.where(x >= 0, upper, -1 - upper) + 2**7) >> 8

@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.nodes import Builder, Writer
 
-# in onnx.TensorProto
+# The codes of these types in onnx.TensorProto.
 _FLOAT = 1
 _INT64 = 7
 _UNKNOWN = (
@@ -56,11 +56,12 @@ def _label_encoder(node: Any, nodes: Builder, attributes: dict[str, Any]) -> boo
 
 def add_key_lookup(nodes: Builder, x: str, keys: Any, table: Any, output: str = "") -> str:
     """Return the row of `table` for `x`: the first is for other values than the `keys`."""
-    places = nodes.add("Cast", add_key_comparison(nodes, x, keys), to=_FLOAT)
-    places = nodes.add("Mul", places, nodes.constant(np.arange(len(keys)) + 1))
-    place = nodes.add("ReduceSum", places, nodes.constant([-1], np.int64), keepdims=0)
+    # At most one key matches, so the sum of match × (index + 1) is its row, or 0 if none does.
+    matches = nodes.add("Cast", add_key_comparison(nodes, x, keys), to=_FLOAT)
+    matches = nodes.add("Mul", matches, nodes.constant(np.arange(len(keys)) + 1))
+    row_index = nodes.add("ReduceSum", matches, nodes.constant([-1], np.int64), keepdims=0)
     rows = nodes.constant(table, table.dtype)
-    return nodes.add("Gather", rows, nodes.add("Cast", place, to=_INT64), output=output)
+    return nodes.add("Gather", rows, nodes.add("Cast", row_index, to=_INT64), output=output)
 
 
 def _numeric_attribute(attributes: dict[str, Any], side: str) -> Any:

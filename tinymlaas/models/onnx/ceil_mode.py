@@ -19,7 +19,7 @@ def drop_window_beyond_input(graph: Any, shapes: Mapping[str, Sequence[int]]) ->
     """
     from onnx.helper import get_attribute_value, make_attribute
 
-    for place, node in enumerate(graph.node):
+    for node_index, node in enumerate(graph.node):
         if node.op_type not in POOLS or not kernel_size_of(node, shapes):
             continue
         attributes = {
@@ -28,7 +28,7 @@ def drop_window_beyond_input(graph: Any, shapes: Mapping[str, Sequence[int]]) ->
         sizes, counts = (shapes.get(names[0], ())[2:] for names in (node.input, node.output))
         if changes := _corrected_attributes(attributes, sizes, counts):
             if min(changes["pads"]) < 0:
-                _insert_crop(graph, place, sizes, changes["pads"][len(sizes) :])
+                _insert_crop(graph, node_index, sizes, changes["pads"][len(sizes) :])
                 changes["pads"] = [max(pad, 0) for pad in changes["pads"]]
             unchanged_attributes = [
                 attribute for attribute in node.attribute if attribute.name not in changes
@@ -86,8 +86,8 @@ def _corrected_attributes(
     if not any(starts_beyond):
         return {}
     # What a window has beyond the declared padding is never counted in a mean.
-    beyond = any(need > pad for need, pad in zip(needed_pads, pads[rank:], strict=True))
-    if not (beyond and attributes.get("count_include_pad")):
+    overhangs_padding = any(need > pad for need, pad in zip(needed_pads, pads[rank:], strict=True))
+    if not (overhangs_padding and attributes.get("count_include_pad")):
         return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed_pads)]}
     ends = [
         n if drop else pad

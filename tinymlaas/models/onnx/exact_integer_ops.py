@@ -21,7 +21,9 @@ _WEIGHTS = {
     "QLinearConv": (3, 5),
     "QLinearMatMul": (3, 5),
 }
+# A file without any of these bytes has none of the operators, and need not be parsed.
 _MARKS = (b"MatMulInteger", b"QGemm", b"QLinear")
+# The name of a tensor that was shifted to uint8: its old name, and its subgraph's number.
 _MOVED = "{}/uint8{}"
 
 
@@ -50,7 +52,7 @@ def _iter_element_types(graph: Any) -> Iterator[tuple[str, int]]:
 def _make_unsigned(graph: Any, types: dict[str, int], mark: int | str) -> None:
     from onnx import TensorProto
 
-    moved: dict[str, str] = {}
+    unsigned_names: dict[str, str] = {}
 
     def move_weights(node: Any, nodes: Builder) -> bool:
         if node.op_type not in _WEIGHTS:
@@ -63,12 +65,12 @@ def _make_unsigned(graph: Any, types: dict[str, int], mark: int | str) -> None:
         if not (is_signed and TensorProto.UINT8 in left):
             return False
         node.input.extend([""] * (zero_point + 1 - len(node.input)))
-        for place in (weights, zero_point):
-            name = node.input[place]
-            if name not in moved:
-                moved[name] = _MOVED.format(name or f"{node.output[0]}/zero", mark)
-                nodes.append(*_int8_to_uint8_nodes(name, moved[name]))
-            node.input[place] = moved[name]
+        for position in (weights, zero_point):
+            name = node.input[position]
+            if name not in unsigned_names:
+                unsigned_names[name] = _MOVED.format(name or f"{node.output[0]}/zero", mark)
+                nodes.append(*_int8_to_uint8_nodes(name, unsigned_names[name]))
+            node.input[position] = unsigned_names[name]
         nodes.append(node)
         return True
 

@@ -20,20 +20,20 @@ def refuse_random_outputs(graph: Any) -> None:
     Raises:
         UnsupportedModel: it does; names the outputs that can be compiled.
     """
-    sampling = [node for node in graph.node if node.op_type in RANDOM]
-    random = _find_dependent(graph, [name for node in sampling for name in node.output])
+    random_nodes = [node for node in graph.node if node.op_type in RANDOM]
+    random = _find_dependent(graph, [name for node in random_nodes for name in node.output])
     outputs = [output.name for output in graph.output]
     if random.isdisjoint(outputs):
         return
     inputs = [graph_input.name for graph_input in runtime_inputs(graph)]
     deterministic_tensors = _find_dependent(graph, inputs) - random
-    way = "export its deterministic action or its probabilities, and sample in the firmware"
+    advice = "export its deterministic action or its probabilities, and sample in the firmware"
     if deterministic_outputs := [name for name in outputs if name in deterministic_tensors]:
-        way = (
+        advice = (
             "keep its other outputs, with "
             f"onnx.utils.extract_model(OLD, NEW, {inputs}, {deterministic_outputs})"
         )
-    raise UnsupportedModel(f"{sampling[0].op_type}: random numbers are not supported; {way}")
+    raise UnsupportedModel(f"{random_nodes[0].op_type}: random numbers are not supported; {advice}")
 
 
 def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> tuple[str, ...]:

@@ -18,15 +18,15 @@ def set_default_onesided(nodes: Iterable[Any]) -> bool:
     """
     from onnx import helper
 
-    silent = [
+    nodes_without_attribute = [
         node
         for node in nodes
         if node.op_type == "STFT"
         and all(attribute.name != "onesided" for attribute in node.attribute)
     ]
-    for node in silent:
+    for node in nodes_without_attribute:
         node.attribute.append(helper.make_attribute("onesided", 1))
-    return bool(silent)
+    return bool(nodes_without_attribute)
 
 
 def with_float64_transforms(data: bytes) -> bytes:
@@ -51,11 +51,11 @@ def _transform_in_float64(node: Any, nodes: Builder) -> bool:
         return False
     signal = node.input[0]
     result = node.output[0]
-    for place in _REAL[node.op_type]:
-        if any(node.input[place : place + 1]):
-            wide = f"{result}/double{place}"
-            nodes.add("Cast", node.input[place], output=wide, to=TensorProto.DOUBLE)
-            node.input[place] = wide
+    for position in _REAL[node.op_type]:
+        if any(node.input[position : position + 1]):
+            wide = f"{result}/double{position}"
+            nodes.add("Cast", node.input[position], output=wide, to=TensorProto.DOUBLE)
+            node.input[position] = wide
     node.output[0] = f"{result}/double"
     nodes.append(node)
     nodes.add("CastLike", node.output[0], signal, output=result)

@@ -14,8 +14,9 @@ from tinymlaas.models.onnx.node_fields import input_at
 from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 
-_STANDARD_OPSET = 17
-_AXES_INPUT_OPSET = 18
+_STANDARD_OPSET = 17  # the first that has LayerNormalization
+_AXES_INPUT_OPSET = 18  # the first in which the axes of ReduceMean are an input
+# The default epsilons of LayerNormalization and of SkipLayerNormalization.
 _EPSILON = 1e-5
 _SKIP_EPSILON = 1e-12
 

@@ -23,17 +23,17 @@ def widen_int4(model: Any) -> bool:
     from onnx import TensorProto, numpy_helper
 
     graph = model.graph
-    narrow = (TensorProto.INT4, TensorProto.UINT4)
+    int4_types = (TensorProto.INT4, TensorProto.UINT4)
     stored = {tensor.name: tensor for tensor in graph.initializer}
     for node in graph.node:
         if node.op_type == "Constant" and [attr.name for attr in node.attribute] == ["value"]:
             stored[node.output[0]] = node.attribute[0].t
-    if all(tensor.data_type not in narrow for tensor in stored.values()):
+    if all(tensor.data_type not in int4_types for tensor in stored.values()):
         return False
     int4_values: dict[str, Array] = {
         name: numpy_helper.to_array(tensor)
         for name, tensor in stored.items()
-        if tensor.data_type in narrow
+        if tensor.data_type in int4_types
     }
     used_names = {*stored, *(name for node in graph.node for name in node.output)}
     widened: dict[str, str] = {}
@@ -61,11 +61,11 @@ def widen_int4(model: Any) -> bool:
                 node.input[position] = widened[operands[position]]
     if widened:
         remove_unused_nodes(graph)
-        left = {tensor.name for tensor in graph.initializer}
+        remaining_constants = {tensor.name for tensor in graph.initializer}
         inputs = [
             graph_input
             for graph_input in graph.input
-            if graph_input.name in left or graph_input.name not in stored
+            if graph_input.name in remaining_constants or graph_input.name not in stored
         ]
         del graph.input[:], graph.value_info[:]
         graph.input.extend(inputs)

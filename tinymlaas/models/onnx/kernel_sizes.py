@@ -7,6 +7,7 @@ from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel
 
+# For each convolution, the position of its weights among its inputs.
 _WEIGHTS = {"Conv": 1, "ConvInteger": 1, "QLinearConv": 3}
 POOLS = ("AveragePool", "MaxPool", "LpPool")
 SAME = (b"SAME_UPPER", b"SAME_LOWER")
@@ -30,14 +31,14 @@ def check_kernels(graph: Any, shapes: Mapping[str, Sequence[int]], inputs: Seque
             continue
         rank = len(kernel)
         pads = list(attributes["pads"].ints) if "pads" in attributes else [0] * 2 * rank
-        steps = list(attributes["dilations"].ints) if "dilations" in attributes else [1] * rank
-        if not len(input_shape) - 2 == rank == len(steps) == len(pads) / 2:
+        dilations = list(attributes["dilations"].ints) if "dilations" in attributes else [1] * rank
+        if not len(input_shape) - 2 == rank == len(dilations) == len(pads) / 2:
             continue  # onnx's own inference reports the error
         for axis, size in enumerate(kernel):
             length = input_shape[axis + 2] + pads[axis] + pads[axis + rank]
-            reach = (size - 1) * steps[axis] + 1
-            if length < reach:
-                raise InvalidModel(_input_too_short_message(node, inputs, reach, length, shapes))
+            span = (size - 1) * dilations[axis] + 1
+            if length < span:
+                raise InvalidModel(_input_too_short_message(node, inputs, span, length, shapes))
 
 
 def kernel_size_of(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] | None:
@@ -53,8 +54,12 @@ def kernel_size_of(node: Any, shapes: Mapping[str, Sequence[int]]) -> list[int] 
             ),
             None,
         )
-    place = _WEIGHTS.get(node.op_type)
-    weights = None if place is None or len(node.input) <= place else shapes.get(node.input[place])
+    position = _WEIGHTS.get(node.op_type)
+    weights = (
+        None
+        if position is None or len(node.input) <= position
+        else shapes.get(node.input[position])
+    )
     return None if weights is None else list(weights[2:])
 
 

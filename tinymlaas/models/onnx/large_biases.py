@@ -23,6 +23,7 @@ class _AnyOpsetBuilder(Builder):
     def dequantise(self, node: Any, place: tuple[int, int, int], **attributes: Any) -> str:
         if self.opset >= _PER_CHANNEL_OPSET or not attributes:
             return super().dequantise(node, place, **attributes)
+        # `place` has the input positions of value, scale and zero point. Type 1 is float32.
         steps, scale, zero = (self.add("Cast", node.input[position], to=1) for position in place)
         # The channels are the first or the last axis, and broadcasting needs them last.
         move_channels = "Identity" if attributes["axis"] else "Transpose"
@@ -33,10 +34,12 @@ class _AnyOpsetBuilder(Builder):
 
 
 def _write_conv(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
+    # QLinearConv's inputs: x, the weights (each with scale and zero point), the result's scale
+    # and zero point, and the bias.
     x = nodes.dequantise(node, (0, 1, 2))
     weights = nodes.dequantise(node, (3, 4, 5), axis=0)
-    unit = nodes.add("Mul", node.input[1], node.input[4])
-    bias = nodes.add("Mul", nodes.add("Cast", node.input[8], to=1), unit)
+    bias_scale = nodes.add("Mul", node.input[1], node.input[4])
+    bias = nodes.add("Mul", nodes.add("Cast", node.input[8], to=1), bias_scale)
     nodes.quantise(node, nodes.add("Conv", x, weights, bias, **attributes), (6, 7))
     return True
 

@@ -25,12 +25,12 @@ def check_trip_counts(model: Any) -> None:
 
 def _check_graph(scopes: list[Any], outer_steps: int) -> None:
     """Check the last of `scopes`, which runs `outer_steps` times and sees the others' values."""
-    for place, node in enumerate(scopes[-1].node):
+    for node_index, node in enumerate(scopes[-1].node):
         steps = outer_steps * _count_certain_steps(scopes, node)
         if steps > MAX_LOOP_STEPS and outer_steps > 1:
             raise long_loop_error(f"a nested {node.op_type} takes {steps:,} steps in all")
         if steps > MAX_LOOP_STEPS:
-            raise long_loop_error(f"operator {place} ({node.op_type}) takes {steps:,} steps")
+            raise long_loop_error(f"operator {node_index} ({node.op_type}) takes {steps:,} steps")
         for body in _list_bodies(node):
             _check_graph([*scopes, body], steps)
 
@@ -71,18 +71,18 @@ def _list_graph_bodies(graph: Any) -> list[Any]:
 def stop_at_limit(graph: Any) -> dict[int, str]:
     """Make the Loops that a condition ends stop just past the limit, in place.
 
-    Return, by each one's place, the name of a new output that has a row for each of its steps.
+    Return, by each one's node index, the name of a new output with a row for each of its steps.
     """
     from onnx import TensorProto, helper, numpy_helper
 
     outputs = {}
-    for place, node in enumerate(graph.node):
+    for node_index, node in enumerate(graph.node):
         if node.op_type != "Loop":
             continue
         if node.input[0] and (_read_integer(graph, node.input[0]) or 0) <= MAX_LOOP_STEPS:
             continue
         body = attributes(node)["body"]
-        name = outputs[place] = f"tinymlaas_steps_{place}"
+        name = outputs[node_index] = f"tinymlaas_steps_{node_index}"
         node.input[0] = f"{name}_limit"
         limit = np.array(MAX_LOOP_STEPS + 1, np.int64)
         graph.initializer.append(numpy_helper.from_array(limit, node.input[0]))

@@ -3,6 +3,9 @@
 These are the operators that skl2onnx makes from scikit-learn's models, except trees. Their
 definitions are in onnx's Operators-ml.md and, where that is incomplete, in onnxruntime's
 ml_common.h.
+
+Each rewrite adds its nodes to a `Builder`, and returns False for a form that it cannot rewrite. In
+a Cast, ``to=1`` is ONNX's code for float32.
 """
 
 from __future__ import annotations
@@ -64,10 +67,10 @@ def _linear_classifier(node: Any, nodes: Builder, attributes: dict[str, Any]) ->
     scores = _add_linear_scores(node, nodes, attributes, count)
     label, result = (*node.output, "", "")[:2]
     if label and "classlabels_ints" in attributes:  # an output of text was removed before
-        place = nodes.add("ArgMax", scores, axis=1, keepdims=0)
+        predicted_class = nodes.add("ArgMax", scores, axis=1, keepdims=0)
         if labels != list(range(count)):
-            place = nodes.add("Gather", nodes.constant(labels, np.int64), place)
-        nodes.add("Identity", place, output=label)
+            predicted_class = nodes.add("Gather", nodes.constant(labels, np.int64), predicted_class)
+        nodes.add("Identity", predicted_class, output=label)
     if result:
         transform = attributes.get("post_transform", b"NONE").decode()
         nodes.add("Identity", add_post_transform(nodes, scores, transform), output=result)
@@ -86,13 +89,13 @@ def _add_linear_scores(node: Any, nodes: Builder, attributes: dict[str, Any], ro
 def _imputer(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite the ONNX-ML Imputer: replace missing values by each column's fill value."""
     x = node.input[0]
-    real = bool(attributes.get("imputed_value_floats"))
-    kind, dtype = ("float", np.float32) if real else ("int64", np.int64)
-    mark = attributes.get(f"replaced_value_{kind}", 0)
+    is_float = bool(attributes.get("imputed_value_floats"))
+    kind, dtype = ("float", np.float32) if is_float else ("int64", np.int64)
+    missing_value = attributes.get(f"replaced_value_{kind}", 0)
     missing = (
         nodes.add("IsNaN", x)
-        if np.isnan(mark)
-        else nodes.add("Equal", x, nodes.constant(mark, dtype))
+        if np.isnan(missing_value)
+        else nodes.add("Equal", x, nodes.constant(missing_value, dtype))
     )
     values = nodes.constant(attributes[f"imputed_value_{kind}s"], dtype)
     nodes.add("Where", missing, values, x, output=node.output[0])
@@ -101,8 +104,8 @@ def _imputer(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
 
 def _array_feature_extractor(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite the ONNX-ML ArrayFeatureExtractor as a Gather of columns; a vector gives a row."""
-    places = nodes.add("Reshape", node.input[1], nodes.constant([-1], np.int64))
-    columns = nodes.add("Gather", node.input[0], places, axis=-1)
+    column_indices = nodes.add("Reshape", node.input[1], nodes.constant([-1], np.int64))
+    columns = nodes.add("Gather", node.input[0], column_indices, axis=-1)
     nodes.add("Expand", columns, nodes.constant([1, 1], np.int64), output=node.output[0])
     return True
 
@@ -132,6 +135,8 @@ def _probit(nodes: Builder, scores: str) -> str:
     add = nodes.add
     number = nodes.constant
     x = add("Sub", add("Mul", scores, number(2.0)), number(1.0))
+    # With L = ln(1 − x²), a = `_WINITZKI` and v = 2 / (π a) + L / 2:
+    # erfinv(x) ≈ sign(x) × √(√(v² − L / a) − v).
     log = add("Log", add("Mul", add("Sub", number(1.0), x), add("Add", x, number(1.0))))
     v = add("Add", add("Mul", log, number(0.5)), number(2 / (np.pi * _WINITZKI)))
     root = add("Sqrt", add("Sub", add("Mul", v, v), add("Mul", log, number(1 / _WINITZKI))))

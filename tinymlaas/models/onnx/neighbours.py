@@ -13,6 +13,7 @@ import numpy as np
 from tinymlaas.models.onnx.node_fields import attributes
 from tinymlaas.models.onnx.nodes import Builder
 
+# The opset from which each reduction takes its axes as an input, and not as an attribute.
 _AXES_ARE_INPUTS = {"ReduceSum": 13, "ReduceSumSquare": 18}
 # The operators in the body of a Scan, for Euclidean, Manhattan and Minkowski distances.
 _DISTANCE_BODIES = (
@@ -39,8 +40,10 @@ def cdist(node: Any, nodes: Builder, node_attributes: dict[str, Any]) -> bool:
     if metric not in (b"euclidean", b"sqeuclidean"):
         return False
     sums = _reduce_last_axis(nodes, "ReduceSumSquare", _add_point_differences(nodes, *node.input))
-    turned = nodes.add("Transpose", sums, perm=[1, 0])
-    nodes.add("Sqrt" if metric == b"euclidean" else "Identity", turned, output=node.output[0])
+    rows_by_points = nodes.add("Transpose", sums, perm=[1, 0])
+    nodes.add(
+        "Sqrt" if metric == b"euclidean" else "Identity", rows_by_points, output=node.output[0]
+    )
     return True
 
 

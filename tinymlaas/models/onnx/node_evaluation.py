@@ -20,7 +20,8 @@ RANDOM = (
     "RandomUniformLike",
 )
 
-NOT_FOLDED = (*RANDOM, "DequantizeLinear")  # which makes constants four times larger
+# These are never replaced by their result. Dequantising would make a constant four times larger.
+NOT_FOLDED = (*RANDOM, "DequantizeLinear")
 _BROADCAST = frozenset(
     (
         *("Add", "And", "Div", "Equal", "Greater", "Less", "Max", "Min", "Mod", "Mul", "Or"),

@@ -98,12 +98,12 @@ class _WireChecker:
         fields = self.schema[root]
         end = len(self.data)
         seen_once = 0
-        place = 0
+        offset = 0
         outer: list[tuple[str, Mapping[int, WireField], int, int]] = []
         counts[root] += 1
         fields_left = self.limits.fields
         while True:
-            if place == end:
+            if offset == end:
                 if not outer:
                     return self.walked
                 name, fields, end, seen_once = outer.pop()
@@ -113,8 +113,8 @@ class _WireChecker:
                 raise InvalidModel(
                     f"the file has more than {self.limits.fields} fields, the limit for a model"
                 )
-            start = place
-            tag, place = self.read_varint(place, end, _TAG_BITS)
+            start = offset
+            tag, offset = self.read_varint(offset, end, _TAG_BITS)
             wire_field = fields.get(tag)
             if wire_field is None:
                 raise self.unknown_field_error(name, tag, start)
@@ -122,7 +122,7 @@ class _WireChecker:
                 raise _error(f"field {wire_field.name} of {name} appears twice", start)
             seen_once |= wire_field.once
             if wire_field.kind == "message":
-                content_end, place = self.read_content_bounds(place, end)
+                content_end, offset = self.read_content_bounds(offset, end)
                 if len(outer) >= self.limits.depth:
                     raise InvalidModel(
                         f"protobuf messages are nested more than {self.limits.depth} deep"
@@ -136,7 +136,7 @@ class _WireChecker:
                 seen_once = 0
                 counts[name] += 1
             else:
-                place = self.check_leaf_field(wire_field, name, place, end)
+                offset = self.check_leaf_field(wire_field, name, offset, end)
 
     def check_leaf_field(self, wire_field: WireField, name: str, place: int, end: int) -> int:
         """Validate one protobuf field that is no submessage; return the next field's offset."""

@@ -83,6 +83,7 @@ def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
         )
     scale, zero, _ = parameters
     count = 1 << int(widths[0])
+    # A narrow range leaves out one integer: the lowest if signed, and the highest if not.
     narrow = bool(settings.get("narrow", 1))
     if not settings.get("signed", 1):
         return _Grid(scale, zero, 0, count - 1 - narrow, rounding)

@@ -12,7 +12,7 @@ from tinymlaas.models.onnx.graph import runtime_inputs
 
 STATIC_ROUNDING = frozenset(("QuantizeLinear", "QLinearConv", "QLinearMatMul"))
 ROUNDING = STATIC_ROUNDING | {"DynamicQuantizeLinear"}
-# keys of onnx.proto's TensorAnnotation
+# The keys under which onnx.proto's TensorAnnotation names a tensor's quantisation parameters.
 SCALE = "SCALE_TENSOR"
 ZERO_POINT = "ZERO_POINT_TENSOR"
 _MIN_ADVISED_IO_BYTES = 2048
@@ -34,18 +34,22 @@ def quantised_nodes(graph: Any, dtypes: Mapping[str, DType]) -> dict[int, DType]
 
     Nodes that only prepare constants for such a node count too.
     """
-    real = {value.name for value in runtime_inputs(graph)}  # floats that no integers stand for
+    # Forwards, find the values that come from an input without passing a conversion. Backwards,
+    # find the values that are going to be `rounded`, each with its integer type.
+    unquantised = {value.name for value in runtime_inputs(graph)}
     for node in graph.node:
-        if node.op_type not in _CONVERSIONS and real.intersection(node.input):
-            real.update(node.output)
+        if node.op_type not in _CONVERSIONS and unquantised.intersection(node.input):
+            unquantised.update(node.output)
     rounded: dict[str, DType] = {}
     integer_types: dict[int, DType] = {}
     for index, node in reversed(list(enumerate(graph.node))):
         result = node.output[0] if node.output else ""
         if node.op_type == "QuantizeLinear" and result in dtypes:
             rounded[node.input[0]] = dtypes[result]
-        between = node.op_type not in _CONVERSIONS and result in rounded and result not in real
-        if between and dtypes.get(result) is DType.FLOAT32:
+        is_between = (
+            node.op_type not in _CONVERSIONS and result in rounded and result not in unquantised
+        )
+        if is_between and dtypes.get(result) is DType.FLOAT32:
             integer_types[index] = rounded[result]
             rounded.update(dict.fromkeys(node.input, rounded[result]))
     return integer_types
@@ -79,14 +83,14 @@ def annotated_quantization(graph: Any, name: str) -> Quantization | None:
 def float_io_notes(summary: ModelSummary) -> tuple[str, ...]:
     """Advise int8 inputs and outputs if a quantised model's float ones take much RAM."""
     io_specs = (*summary.inputs, *summary.outputs)
-    floats = max((spec.nbytes for spec in io_specs if spec.dtype is DType.FLOAT32), default=0)
-    real = {use.name for use in summary.operators if use.dtype is DType.FLOAT32}
+    nbytes = max((spec.nbytes for spec in io_specs if spec.dtype is DType.FLOAT32), default=0)
+    float_operators = {use.name for use in summary.operators if use.dtype is DType.FLOAT32}
     if (
-        floats < _MIN_ADVISED_IO_BYTES
-        or "QuantizeLinear" not in real
-        or real & {"Conv", "Gemm", "MatMul"}
+        nbytes < _MIN_ADVISED_IO_BYTES
+        or "QuantizeLinear" not in float_operators
+        or float_operators & {"Conv", "Gemm", "MatMul"}
     ):
         return ()
     return (
-        f"a float input or output takes {floats:,} B of RAM: 'tinymlaas integer-io' makes it int8",
+        f"a float input or output takes {nbytes:,} B of RAM: 'tinymlaas integer-io' makes it int8",
     )

@@ -25,25 +25,27 @@ _QUANTISED = {
     "QLinearGlobalAveragePool": ("GlobalAveragePool", _FIRST, (3, 4)),
     "QLinearSoftmax": ("Softmax", _FIRST, (3, 4)),
 }
+# From this opset on, Softmax works along one axis. Before, it flattened all axes from that one.
 _SOFTMAX_OF_ONE_AXIS = 13
 
 
 def _qlinear_operator(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite an onnxruntime QLinear operator as dequantise, float operator, quantise."""
-    operator, operands, result = _QUANTISED[node.op_type]
+    operator, operands, result_positions = _QUANTISED[node.op_type]
     if attributes.pop("channels_last", 0):
         return False
     if attributes.pop("opset", _SOFTMAX_OF_ONE_AXIS) < _SOFTMAX_OF_ONE_AXIS:
         return False
-    values = [nodes.dequantise(node, place) for place in operands]
-    nodes.quantise(node, nodes.add(operator, *values, **attributes), result)
+    values = [nodes.dequantise(node, positions) for positions in operands]
+    nodes.quantise(node, nodes.add(operator, *values, **attributes), result_positions)
     return True
 
 
 def _qlinear_concat(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite onnxruntime's QLinearConcat as dequantise, Concat, quantise."""
-    places = range(2, len(node.input), 3)
-    values = [nodes.dequantise(node, (place, place + 1, place + 2)) for place in places]
+    # The result's scale and zero point come first, then a value, scale and zero point per operand.
+    operand_starts = range(2, len(node.input), 3)
+    values = [nodes.dequantise(node, (start, start + 1, start + 2)) for start in operand_starts]
     nodes.quantise(node, nodes.add("Concat", *values, **attributes), (0, 1))
     return True
 
@@ -57,7 +59,7 @@ def _qgemm(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     operands = [nodes.dequantise(node, (0, 1, 2)), nodes.dequantise(node, (3, 4, 5), axis=axis)]
     if len(node.input) > 6 and node.input[6]:
         scale = nodes.add("Mul", node.input[1], node.input[4])
-        bias_steps = nodes.add("Cast", node.input[6], to=1)
+        bias_steps = nodes.add("Cast", node.input[6], to=1)  # 1 is float32
         operands.append(nodes.add("Mul", bias_steps, scale))
         attributes["beta"] = attributes.get("alpha", 1.0)  # c joins the sums before alpha
     if len(node.input) > 7 and node.input[7]:

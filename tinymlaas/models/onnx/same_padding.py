@@ -77,8 +77,14 @@ def transposed_pads(graph: Any, shapes: Callable[[], Shapes]) -> dict[str, list[
 
 def _split_padding(totals: Sequence[int], scheme: bytes) -> list[int]:
     """Return ONNX's ``pads``, all starts and then all ends, for each axis's total padding."""
-    less, larger_halves = ([(max(total, 0) + up) // 2 for total in totals] for up in (0, 1))
-    return less + larger_halves if scheme == b"SAME_UPPER" else larger_halves + less
+    smaller_halves, larger_halves = (
+        [(max(total, 0) + up) // 2 for total in totals] for up in (0, 1)
+    )
+    return (
+        smaller_halves + larger_halves
+        if scheme == b"SAME_UPPER"
+        else larger_halves + smaller_halves
+    )
 
 
 def set_pads(graph: Any, pads: Mapping[str, Sequence[int]]) -> None:

@@ -40,10 +40,10 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
 
     def unpack(node: Any, nodes: Builder) -> bool:
         name = operator_name(node)
-        place = input_at(node, 2 if name == "SequenceInsert" else 1)
+        position_name = input_at(node, 2 if name == "SequenceInsert" else 1)
         is_rewritten = False
-        if name in OPERATORS and (not place or place in constants):
-            number = numpy_helper.to_array(constants[place]) if place else None
+        if name in OPERATORS and (not position_name or position_name in constants):
+            number = numpy_helper.to_array(constants[position_name]) if position_name else None
             if name == "SplitToSequence" and node.input[0] in shapes:
                 is_rewritten = _split(node, shapes[node.input[0]], number, nodes)
             elif node.input[0] in members and (number is None or number.size == 1):

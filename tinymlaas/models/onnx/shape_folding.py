@@ -82,8 +82,8 @@ def _fold_node(
 def _evaluate_shape_or_size(node: Any, shape: tuple[int, ...]) -> Array:
     if node.op_type == "Size":
         return np.array(prod(shape), np.int64)
-    places = {attribute.name: attribute.i for attribute in node.attribute}
-    return np.array(shape[places.get("start", 0) : places.get("end")], np.int64)
+    bounds = {attribute.name: attribute.i for attribute in node.attribute}
+    return np.array(shape[bounds.get("start", 0) : bounds.get("end")], np.int64)
 
 
 def _constant_node_value(node: Any) -> list[Array] | None:

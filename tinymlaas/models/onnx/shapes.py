@@ -40,11 +40,13 @@ _SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
 
 _FOLDING_PASSES = 200
 """Each pass computes one more chain of shape arithmetic; the denoiser UL-UNAS needs 45."""
+# The longest vector with which onnx's data propagation is used; see `_find_oversized_vector`.
 _MAX_ROW_LENGTH = 1 << 20
 
 
 def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     """Return the model with static inputs and outputs; see `summary.fix_shapes`."""
+    # `reference` is the file that the rewritten model must be compared with; None if there is none.
     data, notes, reference = upgrade_model(data)
     model = parse_onnx(data)
     refuse_random_outputs(model.graph)
@@ -124,15 +126,15 @@ def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
     options.intra_op_num_threads = 1
     options.log_severity_level = _ONLY_FATAL_ERRORS
     trial = parse_onnx(model.SerializeToString())
-    steps = stop_at_limit(trial.graph)
+    step_outputs = stop_at_limit(trial.graph)
     try:
         session = ort.InferenceSession(trial.SerializeToString(), options, ["CPUExecutionProvider"])
-        results = session.run([*names, *steps.values()], zeros)
+        results = session.run([*names, *step_outputs.values()], zeros)
     except Exception as error:  # a dozen classes without a public common base
         raise UnsupportedModel(f"onnxruntime cannot run the model: {first_line(error)}") from error
-    for place, rows in zip(steps, results[len(names) :], strict=True):
+    for node_index, rows in zip(step_outputs, results[len(names) :], strict=True):
         if len(rows) > MAX_LOOP_STEPS:
-            raise long_loop_error(f"operator {place} (Loop) takes too many steps")
+            raise long_loop_error(f"operator {node_index} (Loop) takes too many steps")
     return {name: np.shape(result) for name, result in zip(names, results, strict=False)}
 
 
@@ -174,6 +176,7 @@ def infer(model: Any, *, forget: bool) -> Any:
         InvalidModel: operators, types and shapes contradict each other.
     """
     copy = _without_declared_shapes(model) if forget else _copy_model(model)
+    # `row` names a vector that is too long for onnx's data propagation, which is then left off.
     row = _find_oversized_vector(_run_shape_inference(copy, propagate=False).graph)
     try:
         inferred, is_complete = _infer_until_stable(copy, propagate=row is None)
@@ -370,8 +373,8 @@ def _find_data_dependent_op(output: str, model: Any) -> str | None:
             constant.update(node.output)
         if node.output and node.output[0] in needed and not shapes.keys() >= set(node.output):
             shaping = _SHAPED_BY_VALUES.get(node.op_type, ())
-            places = range(len(node.input)) if shaping is None else shaping
-            read = (node.input[place] for place in places if place < len(node.input))
+            positions = range(len(node.input)) if shaping is None else shaping
+            read = (node.input[position] for position in positions if position < len(node.input))
             if any(name not in constant for name in read):
                 return str(node.op_type)
     return None

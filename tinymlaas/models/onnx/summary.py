@@ -21,6 +21,7 @@ from tinymlaas.models.onnx.shapes import infer
 from tinymlaas.models.onnx.trees import summarise_trees
 from tinymlaas.models.summary_fields import dominant_dtype, locate_operators, module_dtype
 
+# The kinds of operator that the RAM estimate tells apart; see `memory_estimate.TensorUse`.
 _RENAMING = ("Reshape", "Flatten", "Squeeze", "Unsqueeze", "Identity", "Dropout")
 _ELEMENTWISE = frozenset(
     (
@@ -57,11 +58,11 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
     for name, dtype in values.dtypes.items():
         if name not in values.constants:
             elements[dtype] += prod(values.shapes.get(name, (0,)))
-    trees, in_trees = summarise_trees(graph.node)
-    in_machines = sum(map(support_vectors.count_parameters, graph.node))
-    in_nodes = in_machines + in_trees
-    weight_bytes = sum(values.constants.values()) + in_nodes * DType.FLOAT32.itemsize
-    structure = trees.nodes * _TREE_NODE_BYTES if trees else 0
+    trees, tree_parameters = summarise_trees(graph.node)
+    svm_parameters = sum(map(support_vectors.count_parameters, graph.node))
+    attribute_parameters = svm_parameters + tree_parameters
+    weight_bytes = sum(values.constants.values()) + attribute_parameters * DType.FLOAT32.itemsize
+    tree_structure_bytes = trees.nodes * _TREE_NODE_BYTES if trees else 0
     ram, fused = _ram(graph, values)
     quantised = quantised_nodes(graph, values.dtypes)
     return ModelSummary(
@@ -75,11 +76,12 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
             for index, node in enumerate(graph.node)
         ),
         dtype=dominant_dtype(elements),
-        macs=sum(count_macs(node, values.shapes) for node in graph.node) + in_machines,
+        macs=sum(count_macs(node, values.shapes) for node in graph.node) + svm_parameters,
         weight_bytes=weight_bytes,
         multiplied_bytes=_needed_weight_bytes(graph),
-        parameters=sum(prod(values.shapes[name]) for name in values.constants) + in_nodes,
-        estimated_flash_bytes=estimated_flash(weight_bytes + structure, len(graph.node)),
+        parameters=sum(prod(values.shapes[name]) for name in values.constants)
+        + attribute_parameters,
+        estimated_flash_bytes=estimated_flash(weight_bytes + tree_structure_bytes, len(graph.node)),
         estimated_ram_bytes=ram,
         estimated_fused_ram_bytes=fused,
         trees=trees,
@@ -138,9 +140,11 @@ def _to_dtype(name: str, elem_type: int) -> DType:
     import onnx
 
     is_known = elem_type in onnx.TensorProto.DataType.values()
-    called = onnx.TensorProto.DataType.Name(elem_type).lower() if is_known else f"type {elem_type}"
+    type_name = (
+        onnx.TensorProto.DataType.Name(elem_type).lower() if is_known else f"type {elem_type}"
+    )
     aliases = {"float": "float32", "double": "float64"}
-    return module_dtype(f"tensor {name!r}", aliases.get(called, called))
+    return module_dtype(f"tensor {name!r}", aliases.get(type_name, type_name))
 
 
 def _tensor_spec(graph: Any, value: Any, values: _TensorInfo) -> TensorSpec:
@@ -148,8 +152,8 @@ def _tensor_spec(graph: Any, value: Any, values: _TensorInfo) -> TensorSpec:
     if name not in values.dtypes or name not in values.shapes:
         raise UnsupportedModel(f"the type and shape of {name!r} cannot be inferred")
     dtype = values.dtypes[name]
-    steps = annotated_quantization(graph, name) if dtype is DType.INT8 else None
-    return TensorSpec(name=name, shape=values.shapes[name], dtype=dtype, quantization=steps)
+    quantization = annotated_quantization(graph, name) if dtype is DType.INT8 else None
+    return TensorSpec(name=name, shape=values.shapes[name], dtype=dtype, quantization=quantization)
 
 
 def _qualified_name(node: Any) -> str:

@@ -2,6 +2,9 @@
 
 They stay operators of ``ai.onnx.ml``: their probabilities come from an iteration with no fixed
 end. What onnx's Operators-ml.md leaves open is as in onnxruntime's svmclassifier.cc.
+
+``rho`` has an intercept for each pair of classes. ``prob_a`` and ``prob_b`` are the parameters of
+the sigmoids that turn scores into probabilities. In a Cast, ``to=1`` is ONNX's code for float32.
 """
 
 from __future__ import annotations

@@ -165,8 +165,9 @@ def _mask(
     start, end, column = (
         nodes.constant(n, np.int64) for n in ([0, 0], [shape[axis], 1], mask_shape)
     )
-    images = nodes.add("Reshape", nodes.add("Slice", selected, start, end), column)
-    absent = nodes.add("Less", images, nodes.constant(0, np.int64))
+    # A selected row is (batch index, class, box index). Its first column is −1 only in padding.
+    batch_indices = nodes.add("Reshape", nodes.add("Slice", selected, start, end), column)
+    absent = nodes.add("Less", batch_indices, nodes.constant(0, np.int64))
     nodes.add("Where", absent, _add_fill_constant(nodes, value), unmasked, output=value.name)
 
 

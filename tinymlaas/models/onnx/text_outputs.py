@@ -9,8 +9,9 @@ from tinymlaas.models.onnx.graph import remove_unused_nodes
 
 _ZIP_MAP = "ZipMap"
 _LISTED = 20
+# The operators that pass a value on, and are looked through in the search for its producer.
 _PASSING = ("Identity", "Reshape", "Squeeze", "Cast")
-# onnx.TensorProto
+# The codes of these types in onnx.TensorProto.
 _TEXT = 8
 _FLOAT = 1
 _INT64 = 7
@@ -112,10 +113,12 @@ def _find_label_classifier(graph: Any, name: str) -> Any:
     other_producers = (
         _find_producer(graph, output.name)[0] for output in graph.output if output.name != name
     )
-    single = all(
+    has_single_score = all(
         producer and producer.op_type == "ArrayFeatureExtractor" for producer in other_producers
     )
-    decides = node.op_type == "SVMClassifier" or (node.op_type == "LinearClassifier" and single)
+    decides = node.op_type == "SVMClassifier" or (
+        node.op_type == "LinearClassifier" and has_single_score
+    )
     return node if decides else None
 
 
@@ -126,8 +129,8 @@ def _label_to_class_index(graph: Any, classifier: Any, value: Any) -> None:
     for labels in [
         attribute for attribute in classifier.attribute if attribute.name.startswith("classlabels")
     ]:
-        places = list(range(len(_class_labels([labels]))))
-        labels.CopyFrom(helper.make_attribute("classlabels_ints", places))
+        class_indices = list(range(len(_class_labels([labels]))))
+        labels.CopyFrom(helper.make_attribute("classlabels_ints", class_indices))
     for stale in [
         value_info for value_info in graph.value_info if value_info.name == classifier.output[0]
     ]:

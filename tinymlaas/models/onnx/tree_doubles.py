@@ -18,9 +18,10 @@ from tinymlaas.models.onnx.tree_reading import MODES
 from tinymlaas.models.onnx.trees import OPERATORS
 
 NOTE = "the model's trees use float64: the module takes and returns float32, and computes in it"
-# in onnx.TensorProto
+# The codes of these types in onnx.TensorProto.
 _FLOAT = 1
 _DOUBLE = 11
+# For each comparison, the direction in which its threshold is rounded.
 _DIRECTIONS = {"BRANCH_LEQ": -inf, "BRANCH_GT": -inf, "BRANCH_LT": inf, "BRANCH_GTE": inf}
 
 
@@ -45,23 +46,23 @@ def with_float32_io(model: Any) -> Any:
         graph_input for graph_input in _doubles(graph.input) if graph_input.name not in constants
     ]
     outputs = _doubles(graph.output)
-    wide = {value.name: f"{value.name} as float64" for value in (*inputs, *outputs)}
-    places = count()
+    float64_names = {value.name: f"{value.name} as float64" for value in (*inputs, *outputs)}
+    node_indices = count()
 
     def compute_in_float64(node: Node, nodes: Builder) -> bool:
-        place = next(places)
-        if place == 0:
+        node_index = next(node_indices)
+        if node_index == 0:
             for value in inputs:
-                nodes.add("Cast", value.name, output=wide[value.name], to=_DOUBLE)
-        rename_in_node(node, wide)
+                nodes.add("Cast", value.name, output=float64_names[value.name], to=_DOUBLE)
+        rename_in_node(node, float64_names)
         if node.op_type in OPERATORS and _double_tensors(node):  # onnxruntime wants one type
-            node.input[0] = nodes.add("Cast", *node.input, output=f"trees {place}", to=_DOUBLE)
+            node.input[0] = nodes.add("Cast", *node.input, output=f"trees {node_index}", to=_DOUBLE)
         nodes.append(node)
         return True
 
     rewrite_nodes(graph, compute_in_float64)
     graph.node.extend(
-        helper.make_node("Cast", [wide[v.name]], [v.name], to=_FLOAT) for v in outputs
+        helper.make_node("Cast", [float64_names[v.name]], [v.name], to=_FLOAT) for v in outputs
     )
     del graph.value_info[:]
     for value in (*inputs, *outputs):

@@ -4,6 +4,9 @@ The definitions are in onnx's Operators-ml.md. What that leaves open, above all 
 two classes, is as in onnxruntime's tree_ensemble_aggregator.h, since modules are checked against
 onnxruntime. Inconsistent attributes raise ValueError, LookupError or TypeError.
 
+A *column* is one score: of a class, or of a regressor's target. A leaf's *vote* is a weight that it
+adds to one column. A *base* value is a column's constant offset.
+
 Where onnxruntime differs from the definitions, or goes beyond them:
 
 - If the leaves vote for both of two classes, as CatBoost's do, the class is 0 or 1, whatever the
@@ -238,8 +241,10 @@ def _build_classifier(stored: _StoredTrees, attributes: Mapping[str, Any]) -> En
     above_zero = positive and any(
         all(any(weight for _, weight in votes) for votes in tree) for tree in stored.leaves()
     )
-    absence = not (base or above_zero or len(stored.always_scored_columns()) == len(labels))
-    return _build(stored, Ensemble((), _base_scores(base, len(labels)), "sum", absence, labels))
+    counts_absence = not (base or above_zero or len(stored.always_scored_columns()) == len(labels))
+    return _build(
+        stored, Ensemble((), _base_scores(base, len(labels)), "sum", counts_absence, labels)
+    )
 
 
 def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive: bool) -> Ensemble:
@@ -258,18 +263,18 @@ def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive:
             "not defined: give each leaf a weight for it, which may be 0"
         )
     first, second = (*ensemble.base, 0.0, 0.0)[:2]
-    middle = 0.5 if positive else 0.0
+    threshold = 0.5 if positive else 0.0
     two_bases = len(ensemble.base) == 2
     base: tuple[float, ...]
     if voted == {0} and not two_bases:
         base = (first,)
-        decision = BinaryDecision(0, middle, complement=2 * middle)
+        decision = BinaryDecision(0, threshold, complement=2 * threshold)
     elif voted == {0}:
         base = (first, 0.0)
-        decision = BinaryDecision(0, middle)
+        decision = BinaryDecision(0, threshold)
     elif voted == {1}:
         base = (0.0, second)
-        decision = BinaryDecision(1, middle)
+        decision = BinaryDecision(1, threshold)
     elif two_bases:
         base = (second,)
         decision = BinaryDecision(0, 0.0, complement=0.0)

@@ -20,6 +20,7 @@ _POINTWISE = """
     Add Cast Div Equal Greater Identity LabelEncoder Less Log Max Min Mul Neg Reshape Sub
 """
 _SILENT = 4  # onnxruntime's severity "fatal"
+# The attributes ``nodes_...`` that are joined without a change.
 _OF_NODES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
 
 
@@ -73,19 +74,19 @@ class _GraphIndex:
         """Trace the tensor `name` back to a single decision tree; None if it depends on more."""
         from onnx.helper import get_attribute_value
 
-        places = set[int]()
+        node_indices = set[int]()
         trees = set[int]()
         todo = [name]
         while todo:
-            if (place := self._places.get(todo.pop())) is None:
+            if (node_index := self._places.get(todo.pop())) is None:
                 return None
-            node = self._nodes[place]
+            node = self._nodes[node_index]
             if node.op_type == _TREE:
-                trees.add(place)
-            elif place not in places:
+                trees.add(node_index)
+            elif node_index not in node_indices:
                 if not self._is_elementwise(node):
                     return None
-                places.add(place)
+                node_indices.add(node_index)
                 todo += [operand for operand in node.input if operand not in self._constants]
         if len(trees) != 1:
             return None
@@ -94,19 +95,21 @@ class _GraphIndex:
             attribute.name: get_attribute_value(attribute) for attribute in tree.attribute
         }
         leaves = attributes.get("target_nodeids", [])
-        single = (
+        is_single_tree = (
             len(set(attributes.get("nodes_treeids", ()))) == attributes.get("n_targets", 1) == 1
         )
-        plain = attributes.get("post_transform", b"NONE") == b"NONE" and not attributes.get(
+        is_plain = attributes.get("post_transform", b"NONE") == b"NONE" and not attributes.get(
             "base_values"
         )
         has_weight_per_leaf = (
             len(set(leaves)) == len(leaves) == attributes.get("nodes_modes", []).count(b"LEAF")
         )
-        if not (single and plain and has_weight_per_leaf and "target_weights" in attributes):
+        if not (
+            is_single_tree and is_plain and has_weight_per_leaf and "target_weights" in attributes
+        ):
             return None
         return _Summand(
-            tree, attributes, [self._nodes[n] for n in sorted(places)], *self._input_of(tree)
+            tree, attributes, [self._nodes[n] for n in sorted(node_indices)], *self._input_of(tree)
         )
 
     def _is_elementwise(self, node: Any) -> bool:
@@ -117,8 +120,8 @@ class _GraphIndex:
 
     def _input_of(self, tree: Any) -> tuple[str, Array | None]:
         """Return a decision tree's input matrix, and the subset of columns it gets, if any."""
-        place = self._places.get(tree.input[0])
-        node = None if place is None else self._nodes[place]
+        node_index = self._places.get(tree.input[0])
+        node = None if node_index is None else self._nodes[node_index]
         if node is not None and node.op_type == "Gather" and [a.i for a in node.attribute] == [1]:
             columns = self._constant(node.input[1])
             if columns is not None and columns.ndim == 1 and (columns >= 0).all():

@@ -19,7 +19,7 @@ from tinymlaas.models.onnx.tree_reading import find_out_of_range_sets, post_tran
 from tinymlaas.models.trees import Ensemble
 
 _ML = "ai.onnx.ml"
-# in onnx.TensorProto
+# The codes of these types in onnx.TensorProto.
 _FLOAT = 1
 _INT32 = 6
 _CLASSIFIER, _REGRESSOR, _OF_OPSET_5 = OPERATORS = (
@@ -78,8 +78,8 @@ def _truncate_features(trees: Node, nodes: Builder, branches: list[int]) -> None
     truncated_features = nodes.add("Cast", nodes.add("Cast", x, to=_INT32), to=_FLOAT)
     truncated_features = nodes.add("Where", nodes.add("IsNaN", x), x, truncated_features)
     trees.input[0] = nodes.add("Concat", truncated_features, trees.input[0], axis=1)
-    places = {feature: place for place, feature in enumerate(copied)}
-    moved = {branch: places[features[branch]] for branch in branches}
+    copy_columns = {feature: column for column, feature in enumerate(copied)}
+    moved = {branch: copy_columns[features[branch]] for branch in branches}
     features[:] = [
         moved.get(branch, len(copied) + feature) for branch, feature in enumerate(features)
     ]

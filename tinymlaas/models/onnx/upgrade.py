@@ -49,6 +49,7 @@ def upgrade_model(data: bytes) -> StaticModel:
     model = onnx.ModelProto.FromString(data)
     inlined = inline_functions(model)
     notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
+    # `reference` is the file whose results the rewritten model must reproduce.
     reference = _serialise(model) if notes else data
     if tree_doubles.has_double_trees(model):
         reference = _serialise(tree_doubles.with_float32_io(model))
@@ -105,8 +106,8 @@ def lower_version_numbers(model: Any) -> bool:
 
     before = (model.ir_version, len(model.opset_import))
     inputs = {value.name for value in model.graph.input}
-    hidden = any(tensor.name not in inputs for tensor in model.graph.initializer)
-    if 0 < model.ir_version < _HIDDEN_CONSTANTS_IR and hidden:
+    has_unlisted_constants = any(tensor.name not in inputs for tensor in model.graph.initializer)
+    if 0 < model.ir_version < _HIDDEN_CONSTANTS_IR and has_unlisted_constants:
         model.ir_version = _HIDDEN_CONSTANTS_IR
     model.ir_version = min(model.ir_version, onnx.IR_VERSION)
     valid_domains = KNOWN_DOMAINS | _used_domains(
@@ -179,8 +180,8 @@ def _flatten_for_hardmax(node: Any, nodes: Builder) -> bool:
     axis = next((attribute.i for attribute in node.attribute if attribute.name == "axis"), 1)
     if node.op_type != "Hardmax" or node.domain not in DEFAULT_DOMAINS or axis == -1:
         return False
-    place = len(nodes.kept)
-    shape, flat, best = (f"tinymlaas_{part}_{place}" for part in ("shape", "flat", "best"))
+    node_index = len(nodes.kept)
+    shape, flat, best = (f"tinymlaas_{part}_{node_index}" for part in ("shape", "flat", "best"))
     nodes.append(
         make_node("Shape", node.input, [shape]),
         make_node("Flatten", node.input, [flat], axis=axis),

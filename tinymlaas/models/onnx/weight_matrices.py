@@ -92,6 +92,7 @@ def _multiply_inputs(
         if (weights := input_at(node, 1)) not in scaled:
             continue
         name, factors = scaled[weights]
+        # The number of the input's axes after its feature axis, over which the factors broadcast.
         later_axes = int(bool(attributes(node).get("transA")))
         if node.op_type == "Conv":
             later_axes = constants[weights].ndim - 2
@@ -151,4 +152,4 @@ def find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:
         return 1 if prod(shape[2:]) == 1 and settings.get("group", 1) == 1 else None
     if node.op_type in ("Gemm", "MatMul"):
         return int(bool(settings.get("transB"))) if len(shape) == 2 else None
-    return 2
+    return 2  # a recurrent layer's weights are [direction, output, input]

@@ -11,6 +11,7 @@ import numpy as np
 
 from tinymlaas.models.tflite.editing import add_buffer
 
+# The schema's older field for an operator's code is an int8. It holds 127 for all higher codes.
 _MAX_DEPRECATED_CODE = 127
 
 
@@ -43,7 +44,7 @@ class Appender:
         It also has its shape, unless `shape` gives a static one.
         """
         tensor = copy(self.graph.tensors[number])
-        tensor.buffer = 0
+        tensor.buffer = 0  # by TFLite's convention, buffer 0 is empty
         tensor.isVariable = False
         if shape is not None:
             tensor.shape = list(map(int, shape))
@@ -77,8 +78,8 @@ class Appender:
     def insert(self, operator: Any) -> None:
         """Put a finished operator where new ones go."""
         operators = self.graph.operators = self.graph.operators or []
-        place = len(operators) if self.before is None else operators.index(self.before)
-        operators.insert(place, operator)
+        index = len(operators) if self.before is None else operators.index(self.before)
+        operators.insert(index, operator)
 
     def make_operator(
         self, name: str, *inputs: int, result: int, table: str = "", **options: object

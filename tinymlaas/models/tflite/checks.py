@@ -17,7 +17,7 @@ from tinymlaas.models.tflite.schema import option_table_name
 from tinymlaas.models.tflite.sparsity import check_sparsity
 
 _VERSION = 3
-_LEFT_OUT = -1
+_LEFT_OUT = -1  # the tensor index of an omitted optional input
 # Options that name subgraphs, of operators that no interpreter or compiler for devices has.
 _CALLS_OTHERWISE = frozenset(
     (

@@ -36,12 +36,12 @@ def check_complex_tensors(graph: TfliteGraph) -> None:
     ):
         if names := [graph.tensors[index].name for index in indices if index in complex_indices]:
             raise UnsupportedModel(f"{side} {names[0]!r} is complex64: {advice}")
-    for place, operator in enumerate(graph.operators):
+    for layer, operator in enumerate(graph.operators):
         is_supported = operator.name in (TRANSFORM, *RESHAPES, *PARTS)
         if not is_supported and complex_indices.intersection((*operator.inputs, *operator.outputs)):
             advice = _DCT_ADVICE if _has_cosine_transform(graph) else _ADVICE
             raise UnsupportedModel(
-                f"operator {place} ({operator.name}) is not supported for complex64: {advice}"
+                f"operator {layer} ({operator.name}) is not supported for complex64: {advice}"
             )
 
 

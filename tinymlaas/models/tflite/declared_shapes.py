@@ -21,20 +21,20 @@ def match_declared_shapes(data: bytes) -> bytes:
     It is returned unchanged if they agree.
     """
     model = read_tflite(data)
-    rows = [
+    vectors_with_wrong_axis = [
         (number, index)
         for number, graph in enumerate(model.graphs)
         for index, tensor in enumerate(graph.tensors)
         if _has_invalid_quant_axis(tensor)
     ]
-    shaped = _find_runtime_shape_convs(model.graphs[0])
-    if not rows and not shaped:
+    conv_indices = _find_runtime_shape_convs(model.graphs[0])
+    if not vectors_with_wrong_axis and not conv_indices:
         return data
     tree = unpack(data)
-    for number, index in rows:
+    for number, index in vectors_with_wrong_axis:
         tree.subgraphs[number].tensors[index].quantization.quantizedDimension = 0
-    for place in shaped:
-        _set_constant_output_shape(tree, model.graphs[0], place)
+    for conv_index in conv_indices:
+        _set_constant_output_shape(tree, model.graphs[0], conv_index)
     return pack(tree)
 
 
@@ -46,10 +46,14 @@ def _has_invalid_quant_axis(tensor: TfliteTensor) -> bool:
 
 def _find_runtime_shape_convs(graph: TfliteGraph) -> list[int]:
     """Return the TRANSPOSE_CONVs with a run-time shape input but a static output shape."""
-    computed = {index for place in find_foldable(graph) for index in graph.operators[place].outputs}
+    computed = {
+        index
+        for operator_index in find_foldable(graph)
+        for index in graph.operators[operator_index].outputs
+    }
     return [
-        place
-        for place, operator in enumerate(graph.operators)
+        operator_index
+        for operator_index, operator in enumerate(graph.operators)
         if operator.name == "TRANSPOSE_CONV"
         and operator.inputs
         and operator.outputs

@@ -2,6 +2,9 @@
 
 TensorFlow writes a dilated convolution as SPACE_TO_BATCH_ND, a plain one, and BATCH_TO_SPACE_ND,
 and its converter joins only some of them again. Joined, they compute the same sums without copies.
+
+A *place* is an operator's index in the subgraph as it was read. `graph` is that read-only form,
+while `tree` and `subgraph` are the unpacked objects that are edited.
 """
 
 from __future__ import annotations
@@ -65,6 +68,7 @@ class _DilationFuser:
         self._subgraph = subgraph
         self._originals = list(subgraph.operators or ())  # in the places that `graph` knows
         reads = Counter((*graph.outputs, *(n for op in graph.operators for n in op.inputs)))
+        # The producer of each tensor that has a single reader; only such operators may be removed.
         self._writers = {
             op.outputs[0]: place
             for place, op in enumerate(graph.operators)
@@ -193,14 +197,14 @@ class _DilationFuser:
             source = add_step("RESHAPE", source, input_shape, new.add_like(source, input_shape))
         options = conv.builtinOptions
         options.dilationHFactor, options.dilationWFactor = map(int, split.dilation)
-        reach = split.padding.sum(axis=1)
+        total_padding = split.padding.sum(axis=1)
         if (
-            reach.any()
+            total_padding.any()
             and input_shape[1:3] == output_shape[1:3]
-            and (split.padding[:, 0] == reach // 2).all()
+            and (split.padding[:, 0] == total_padding // 2).all()
         ):
             options.padding = _SAME
-        elif reach.any():
+        elif total_padding.any():
             amounts = np.pad(split.padding, ((1, 1), (0, 0)))
             padded = new.add_like(source, amounts.sum(axis=1) + input_shape)
             source = add_step("PAD", source, amounts, padded)

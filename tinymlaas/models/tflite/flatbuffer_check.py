@@ -3,6 +3,10 @@
 Written from the FlatBuffers internals document (https://flatbuffers.dev/internals/). Accessors that
 are generated from a schema check nothing: in Python they raise `struct.error` or return nonsense,
 in C++ they read outside the buffer. So no untrusted file may be accessed before it has passed here.
+
+A table begins with the 4-byte distance back to its *vtable*. A vtable has two 16-bit sizes, its own
+and the table's, and then a 16-bit offset into the table for each *slot* (field); 0 means absent. So
+the entry of slot n is at byte 4 + 2 n.
 """
 
 from __future__ import annotations
@@ -62,10 +66,10 @@ def root_vector_length(data: bytes, slot: int) -> int:
     vtable = root - struct.unpack_from("<i", data, root)[0]
     if 4 + 2 * slot + 2 > struct.unpack_from("<H", data, vtable)[0]:
         return 0
-    (inner,) = struct.unpack_from("<H", data, vtable + 4 + 2 * slot)
-    if inner == 0:
+    (field_offset,) = struct.unpack_from("<H", data, vtable + 4 + 2 * slot)
+    if field_offset == 0:
         return 0
-    vector = root + inner + struct.unpack_from("<I", data, root + inner)[0]
+    vector = root + field_offset + struct.unpack_from("<I", data, root + field_offset)[0]
     return int(struct.unpack_from("<I", data, vector)[0])
 
 
@@ -126,31 +130,33 @@ class _Verifier:
             entry = 4 + 2 * field.slot
             if entry + 2 > vtable_bytes:
                 continue
-            inner = struct.unpack_from("<H", self.data, start + entry)[0]
-            if inner == 0:
+            field_offset = struct.unpack_from("<H", self.data, start + entry)[0]
+            if field_offset == 0:
                 continue
             width = field.width if field.kind == "scalar" else 4
-            if inner < 4 or inner + width > table_bytes:
+            if field_offset < 4 or field_offset + width > table_bytes:
                 raise self.error(
                     start + entry, f"field {field.slot} of {name} is outside its table"
                 )
-            self.check_bounds(position + inner, width, width, f"field {field.slot} of {name}")
-            present[field.slot] = position + inner
+            self.check_bounds(
+                position + field_offset, width, width, f"field {field.slot} of {name}"
+            )
+            present[field.slot] = position + field_offset
             self.check_field(field, present, depth)
 
     def check_field(self, field: Field, present: Mapping[int, int], depth: int) -> None:
-        place = present[field.slot]
+        position = present[field.slot]
         match field.kind:
             case "scalar":
                 return
             case "string":
-                self.check_string(self.follow_offset(place))
+                self.check_string(self.follow_offset(position))
             case "vector":
-                self.check_vector(self.follow_offset(place), field.width)
+                self.check_vector(self.follow_offset(position), field.width)
             case "table":
-                self.check_table(field.table, self.follow_offset(place), depth + 1)
+                self.check_table(field.table, self.follow_offset(position), depth + 1)
             case "tables":
-                first, length = self.check_vector(self.follow_offset(place), 4)
+                first, length = self.check_vector(self.follow_offset(position), 4)
                 self.charge_budget(length, first)
                 for index in range(length):
                     self.check_table(field.table, self.follow_offset(first + 4 * index), depth + 1)

@@ -69,12 +69,14 @@ def _shorten_loops(data: bytes) -> bytes:
 def _end_at_zero(condition: Appender) -> None:
     graph = condition.graph
     (original,) = graph.outputs
-    left = condition.add_tensor((), "int32")
+    steps_left = condition.add_tensor((), "int32")
     has_steps = condition.add_tensor((), "bool")
     both = condition.add_tensor((), "bool")
-    graph.inputs = [*graph.inputs, left]
+    graph.inputs = [*graph.inputs, steps_left]
     graph.outputs = [both]
-    condition.add_operator("GREATER", left, condition.add_constant(0, "int32"), result=has_steps)
+    condition.add_operator(
+        "GREATER", steps_left, condition.add_constant(0, "int32"), result=has_steps
+    )
     condition.add_operator("LOGICAL_AND", original, has_steps, result=both)
 
 

@@ -59,14 +59,14 @@ def check_loops(data: bytes) -> None:
     macs = 0
     counted_loops = []
     for number, graph in enumerate(graphs):
-        for place, loop in enumerate(graph.operators):
+        for index, loop in enumerate(graph.operators):
             if loop.name != "WHILE" or (loop_count := analysis.count(graph, loop)) is None:
                 continue
             if loop_count.steps > MAX_LOOP_STEPS:
                 takes = (
                     "never ends" if loop_count.steps == inf else f"takes {loop_count.steps:,} steps"
                 )
-                raise long_loop_error(f"operator {place} (WHILE) {takes}")
+                raise long_loop_error(f"operator {index} (WHILE) {takes}")
             counted_loops.append((number, loop.subgraphs[1], int(loop_count.steps)))
     runs = _count_runs(counted_loops)
     for owner, body_index, steps in counted_loops:
@@ -206,4 +206,5 @@ def _count_steps(condition: TfliteGraph, counters: dict[int, LoopCounter]) -> fl
 def _count_while_positive(gap: LoopCounter) -> float:
     if gap.start <= 0:
         return 0
+    # The increment is negative, so this is start / |increment|, rounded up.
     return inf if gap.increment >= 0 else -(gap.start // gap.increment)

@@ -2,6 +2,8 @@
 
 TFLiteConverter turns Keras' Flatten and Reshape into SHAPE → STRIDED_SLICE → PACK → RESHAPE, and
 other exporters compute sizes in similar ways. Compilers then never see these operators.
+
+A *place* is an operator's index in the main subgraph.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from tinymlaas.models.tflite.model import (
 
 Shape = tuple[int, ...]
 
-_LEFT_OUT = -1
+_LEFT_OUT = -1  # the tensor index of an omitted optional input
 # Inputs whose values determine the output's shape (TFLite's documentation); constants are fine.
 SHAPED_BY_VALUES: dict[str, tuple[int, ...]] = {
     **{"RESHAPE": (1,), "TILE": (1,), "FILL": (0,), "BROADCAST_TO": (1,), "RANGE": (0, 1, 2)},
@@ -112,9 +114,9 @@ def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
     fixed = constant_tensor_indices(graph)
     dynamic = set[int]()
     for operator in graph.operators:
-        places = SHAPED_BY_VALUES.get(operator.name, ())
+        positions = SHAPED_BY_VALUES.get(operator.name, ())
         sizes = [
-            operator.inputs[position] for position in places if position < len(operator.inputs)
+            operator.inputs[position] for position in positions if position < len(operator.inputs)
         ]
         if operator.name not in _SHAPE_QUERIES and (
             dynamic.intersection(operator.inputs) or not fixed.issuperset(sizes)
@@ -151,14 +153,16 @@ def fold_shape_operators(data: bytes, shapes: Sequence[Shape], places: Sequence[
             tensor.shape = list(shape)
         tensor.shapeSignature = None
     values = _evaluate_in_litert(tree, graph, places, shapes)
-    gone = set(places)
-    left = [place for place in range(len(graph.operators)) if place not in gone]
-    read = {index for place in left for index in graph.operators[place].inputs}
+    folded_places = set(places)
+    remaining_places = [
+        place for place in range(len(graph.operators)) if place not in folded_places
+    ]
+    read = {index for place in remaining_places for index in graph.operators[place].inputs}
     for index, value in values.items():
         if index in read or index in graph.outputs:
             subgraph.tensors[index].shape = list(value.shape)
             subgraph.tensors[index].buffer = add_buffer(tree, value.tobytes())
-    subgraph.operators = [subgraph.operators[place] for place in left]
+    subgraph.operators = [subgraph.operators[place] for place in remaining_places]
     return pack(tree)
 
 

@@ -88,10 +88,10 @@ def _has_stale_shape(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[
 
 def _declared_input(tensor: TfliteTensor, shapes: Shapes) -> DeclaredInput:
     dims: list[int | str] = list(tensor.shape)
-    for place, dim in enumerate(tensor.signature):
-        batch_of_one = place == 0 and tensor.shape[0] == 1 and tensor.name not in shapes
+    for axis, dim in enumerate(tensor.signature):
+        batch_of_one = axis == 0 and tensor.shape[0] == 1 and tensor.name not in shapes
         if dim == -1 and not batch_of_one:
-            dims[place] = UNNAMED
+            dims[axis] = UNNAMED
     return DeclaredInput(tensor.name, tuple(dims))
 
 
@@ -110,9 +110,9 @@ def _propagate_and_fold(
     # Shapes depend on sizes and sizes on shapes, so compute them in turn.
     while True:
         shapes = _propagate_shapes(data, graph, resolved)
-        places = find_foldable(graph, shapes, settled=True)
-        data = _fold_or_reject(data, shapes, places)
-        if not places:
+        foldable_operators = find_foldable(graph, shapes, settled=True)
+        data = _fold_or_reject(data, shapes, foldable_operators)
+        if not foldable_operators:
             return data
         graph = read_tflite(data).graphs[0]
 
@@ -160,10 +160,10 @@ def _refuse_data_dependence(graph: TfliteGraph) -> None:
         # With static inputs, SHAPE and everything computed from it are effectively constants.
         if operator.name in ("SHAPE", "RANK") or constants.issuperset(operator.inputs):
             constants.update(operator.outputs)
-        places = SHAPED_BY_VALUES.get(operator.name, ())
+        positions = SHAPED_BY_VALUES.get(operator.name, ())
         if any(
             operator.inputs[position] not in constants
-            for position in places
+            for position in positions
             if position < len(operator.inputs)
         ):
             names = [graph.tensors[index].name for index in operator.outputs[:1]]

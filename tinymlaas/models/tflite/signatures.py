@@ -1,6 +1,7 @@
 """Extracts one signature of a TFLite model: its subgraph first, and those that it calls.
 
-Interpreters and compilers for devices run the first subgraph and ignore signatures.
+A signature is a named entry point of the file. Interpreters and compilers for devices run the first
+subgraph and ignore signatures.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from tinymlaas.models.user_names import pair_names
 _LISTED = 8
 _MAX_NAME = 80
 _MAX_KEPT_CHARS = 200
+# The option fields that hold the index of a subgraph.
 _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")
 _CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
 
@@ -96,7 +98,7 @@ def _extract_subgraph_model(
     for number in reachable_graphs:  # grows in the loop; there are no circles
         called = {callee for op in model.graphs[number].operators for callee in op.subgraphs}
         reachable_graphs += sorted(called.difference(reachable_graphs))
-    places = {number: place for place, number in enumerate(reachable_graphs)}
+    new_numbers = {number: new_number for new_number, number in enumerate(reachable_graphs)}
     tree = unpack(data)
     tree.subgraphs = [tree.subgraphs[number] for number in reachable_graphs]
     for number, subgraph in zip(reachable_graphs, tree.subgraphs, strict=True):
@@ -104,7 +106,7 @@ def _extract_subgraph_model(
             subgraph.operators or (), model.graphs[number].operators, strict=True
         ):
             if parsed_operator.subgraphs:
-                _renumber_subgraph_calls(operator.builtinOptions, places)
+                _renumber_subgraph_calls(operator.builtinOptions, new_numbers)
     tree.signatureDefs = [tree.signatureDefs[signature]]
     tree.signatureDefs[0].subgraphIndex = 0
     _clear_unused_buffers(tree)

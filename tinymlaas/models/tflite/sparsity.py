@@ -56,14 +56,16 @@ def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
     for block, axis in enumerate(sparsity.blocks):
         strides.append(strides[axis])
         strides[axis] *= sizes[rank + block]
-    places = np.zeros(1, np.int64)
+    flat_indices = np.zeros(1, np.int64)
     for position, dimension in zip(sparsity.order, sparsity.dimensions, strict=True):
         if dimension.dense:
-            places = np.add.outer(places, np.arange(dimension.size) * strides[position]).ravel()
+            flat_indices = np.add.outer(
+                flat_indices, np.arange(dimension.size) * strides[position]
+            ).ravel()
         else:
-            places = np.repeat(places, np.diff(dimension.segments))
-            places += np.array(dimension.indices, np.int64) * strides[position]
-    return places
+            flat_indices = np.repeat(flat_indices, np.diff(dimension.segments))
+            flat_indices += np.array(dimension.indices, np.int64) * strides[position]
+    return flat_indices
 
 
 def _block_sparse_dims(
@@ -74,8 +76,8 @@ def _block_sparse_dims(
     outer = list(shape)
     inner = []
     for block, dim in enumerate(sparsity.blocks):
-        place = sparsity.order.index(rank + block)
-        size = sparsity.dimensions[place].size
+        stored_position = sparsity.order.index(rank + block)
+        size = sparsity.dimensions[stored_position].size
         if size < 1 or outer[dim] % size:
             raise _error(tensor_label, f"blocks of {size} in a dimension of {shape[dim]}")
         outer[dim] //= size

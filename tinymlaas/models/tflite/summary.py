@@ -21,6 +21,7 @@ from tinymlaas.models.tflite.model import (
     read_tflite,
 )
 
+# For the kinds of operator that the RAM estimate tells apart, see `memory_estimate.TensorUse`.
 _RENAMING = ("RESHAPE", "SQUEEZE", "EXPAND_DIMS")
 _HANDLE = "RESOURCE"  # the name of a variable, without data
 _ELEMENTWISE = ("RELU", "RELU6", "LEAKY_RELU", "LOGISTIC", "TANH", "HARD_SWISH", "GELU", "ELU")
@@ -173,14 +174,14 @@ def _adjust_for_float_storage(
         if operator.name in _MOVING
         for index in operator.inputs
     }
-    stay = {*map(str, graph.outputs), *moved}
-    real = {
+    quantised_names = {*map(str, graph.outputs), *moved}
+    float_sizes = {
         name: graph.tensors[int(name)].size * DType.FLOAT32.itemsize
         for name in nbytes
-        if graph.tensors[int(name)].quantization.scales and name not in stay
+        if graph.tensors[int(name)].quantization.scales and name not in quantised_names
     }
-    copies = {name: f"{name} converted" for name in map(str, graph.inputs) if name in real}
-    sizes = nbytes | {copies.get(name, name): size for name, size in real.items()}
+    copies = {name: f"{name} converted" for name in map(str, graph.inputs) if name in float_sizes}
+    sizes = nbytes | {copies.get(name, name): size for name, size in float_sizes.items()}
     converting = [TensorUse((name,), (copy,)) for name, copy in copies.items()]
     rewired_steps = [
         replace(step, reads=tuple(copies.get(name, name) for name in step.reads)) for step in steps

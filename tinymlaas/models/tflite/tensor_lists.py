@@ -7,6 +7,8 @@ microcontroller has. The result is what the converter writes for a fixed batch.
 The file has neither the lengths of its lists nor the shapes of their items. So LiteRT first runs a
 trial model for each loop. It ends with that loop, whose lists hold only their latest item, so no
 list is allocated before its size has been checked.
+
+A *place* is an operator's index in its subgraph.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ class _LoopList:
 
     Attributes:
         loop: The WHILE, in the main graph.
-        position: The list's place among the loop's variables.
+        position: The list's index among the loop's variables.
         source: The Reserve or FromTensor that makes it, in the main graph. Loops may share one.
         reads: Each GetItem, in the loop's body.
         write: The SetItem in the loop's body, if the loop fills the list.

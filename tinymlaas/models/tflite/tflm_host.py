@@ -27,7 +27,7 @@ _ALIGNMENT = 16
 _MIN_ARENA_BYTES = 1 << 10
 _MAX_ARENA_BYTES = 256 << 20
 _MAX_LOG_BYTES = 400
-_NO_ROOM = 3
+_NO_ROOM = 3  # the exit status of a fork that could not allocate the arena
 
 
 def available() -> bool:

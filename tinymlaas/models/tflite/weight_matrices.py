@@ -20,6 +20,7 @@ _WEIGHT_POSITIONS = {
     "FULLY_CONNECTED": range(1, 2),
     "UNIDIRECTIONAL_SEQUENCE_LSTM": range(1, 9),
 }
+# An LSTM's inputs 1 to 4 multiply the layer's input, and 5 to 8 its hidden state.
 _FIRST_RECURRENT_POSITION = 5
 _FLOATS = {"FLOAT32": "<f4", "FLOAT16": "<f2"}
 

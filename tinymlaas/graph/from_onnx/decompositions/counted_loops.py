@@ -1,7 +1,10 @@
 """Keeps an ONNX Loop over the rows of a sequence as a loop, since unrolling multiplies its code.
 
 tf2onnx writes most recurrent layers so: integer counters end the loop, and select a row in each
-turn. They are evaluated here, and the rest of the body becomes a model of its own.
+iteration (*turn*). They are evaluated here, and the rest of the body becomes a model of its own.
+
+Of the values that a Loop carries from one turn to the next, the changing floats are its *states*.
+The other changing ones are its *counters*.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     initial = dict(zip(carried, node.input[2:], strict=True))
     # The loop-invariant values: maps each name inside the body to its name outside.
     fixed = {name: name for name in sorted(names_read_by(node)) if name in rewriter.types}
+    # A carried value that the body passes on unchanged is invariant too.
     fixed |= {x: initial[x] for x, y in next_value_names.items() if x in (y, copies.get(y))}
     constants = {x: data for x, y in fixed.items() if (data := rewriter.constant(y)) is not None}
     constants |= {tensor.name: numpy_helper.to_array(tensor) for tensor in body.initializer}
@@ -51,6 +55,7 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     turns = _evaluate_counters(node, rewriter, constants, counters)
     if len(turns) < _MIN_TURNS:
         return
+    # The Gathers that select the current row of a sequence, by the name of their output.
     rows = {
         step.output[0]: step
         for step in body.node
@@ -69,6 +74,7 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
     )
     remove_unused_nodes(graph)
     read = {name for step in graph.node for name in names_read_by(step)}.union(body_outputs)
+    # Give up if the new body still needs a counter, the iteration number or the condition.
     if not body_outputs or read.intersection(
         [*counters, *(body_input.name for body_input in body.input[:2])]
     ):
@@ -161,7 +167,7 @@ def _selects_current_row(node: Node, turns: Sequence[_Known]) -> bool:
     """Return whether `node` is a Gather that reads row t in each iteration t of its loop."""
     if node.op_type != "Gather" or attributes(node).get("axis"):
         return False
-    places = (turn_values.get(node.input[1]) for turn_values in turns)
+    row_indices = (turn_values.get(node.input[1]) for turn_values in turns)
     return all(
-        row is not None and row.size == 1 and row.item() == t for t, row in enumerate(places)
+        row is not None and row.size == 1 and row.item() == t for t, row in enumerate(row_indices)
     )

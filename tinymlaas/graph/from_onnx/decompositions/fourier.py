@@ -15,6 +15,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
+# From this opset on, the axis of a DFT is an input and no longer an attribute.
 _AXIS_INPUT_OPSET = 20
 
 
@@ -62,9 +63,11 @@ def stft(node: Node, rewriter: Rewriter) -> None:
     size = _required_int(rewriter, size_name) if size_name else rewriter.shape(window)[0]
     step = _required_int(rewriter, step_name)
     count = (length - size) // step + 1
-    places = np.arange(count)[:, None] * step + np.arange(size)[None, :]
+    sample_indices = np.arange(count)[:, None] * step + np.arange(size)[None, :]
     flat = reshape(rewriter, signal, [batch, length])
-    frames = rewriter.add_op("Gather", flat, rewriter.const(places.astype(np.int64)), axis=1)
+    frames = rewriter.add_op(
+        "Gather", flat, rewriter.const(sample_indices.astype(np.int64)), axis=1
+    )
     if window:
         frames = rewriter.add_op("Mul", frames, window)
     onesided = attributes(node).get("onesided", 1)

@@ -9,6 +9,7 @@ import numpy as np
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node
 
+# From these opsets on, the sizes of a Split and the axes of a reduction are inputs, not attributes.
 _SPLIT_INPUT_OPSET = 13
 _REDUCE_INPUT_OPSET = 18
 

@@ -31,21 +31,23 @@ def one_hot(node: Node, rewriter: Rewriter) -> None:
     int_indices = rewriter.cast(indices, np.int64)
     size = rewriter.const(np.array(count, dtype=np.int64))
     zero = rewriter.const(np.array(0, dtype=np.int64))
-    back = rewriter.add_op(
+    wrapped_indices = rewriter.add_op(
         "Where",
         rewriter.add_op("Less", int_indices, zero),
         rewriter.add_op("Add", int_indices, size),
         int_indices,
     )
-    classes = [1] * (len(shape) + 1)
-    classes[axis] = count
-    numbers = rewriter.const(np.arange(count, dtype=np.int64).reshape(classes))
-    wide = reshape(rewriter, back, [*shape[:axis], 1, *shape[axis:]])
+    class_axis_shape = [1] * (len(shape) + 1)
+    class_axis_shape[axis] = count
+    numbers = rewriter.const(np.arange(count, dtype=np.int64).reshape(class_axis_shape))
+    expanded_indices = reshape(rewriter, wrapped_indices, [*shape[:axis], 1, *shape[axis:]])
     off, on = (
         rewriter.add_op("Gather", values, rewriter.const(np.array(i, dtype=np.int64)))
         for i in (0, 1)
     )
-    rewriter.add_op("Where", rewriter.add_op("Equal", wide, numbers), on, off, outputs=node.output)
+    rewriter.add_op(
+        "Where", rewriter.add_op("Equal", expanded_indices, numbers), on, off, outputs=node.output
+    )
 
 
 def compress(node: Node, rewriter: Rewriter) -> None:
@@ -77,12 +79,12 @@ def cumsum(node: Node, rewriter: Rewriter) -> None:
     if attrs.get("reverse", 0):
         matrix = matrix.T
     order = [n for n in range(len(shape)) if n != axis] + [axis]
-    back = [order.index(n) for n in range(len(shape))]
+    inverse_order = [order.index(n) for n in range(len(shape))]
     ones = rewriter.const(np.ascontiguousarray(matrix).astype(rewriter.dtype(x)))
-    last = rewriter.add_op("Transpose", x, perm=order)
-    rows = reshape(rewriter, last, [int(np.prod(shape)) // shape[axis], shape[axis]])
-    sums = reshape(rewriter, rewriter.add_op("MatMul", rows, ones), rewriter.shape(last))
-    rewriter.add_op("Transpose", sums, outputs=node.output, perm=back)
+    axis_last = rewriter.add_op("Transpose", x, perm=order)
+    rows = reshape(rewriter, axis_last, [int(np.prod(shape)) // shape[axis], shape[axis]])
+    sums = reshape(rewriter, rewriter.add_op("MatMul", rows, ones), rewriter.shape(axis_last))
+    rewriter.add_op("Transpose", sums, outputs=node.output, perm=inverse_order)
 
 
 def trilu(node: Node, rewriter: Rewriter) -> None:

@@ -32,8 +32,8 @@ def _add_mean_and_variance(rewriter: Rewriter, x: str, axes: Sequence[int]) -> t
         mean = reduce(rewriter, "ReduceMean", x, axes)
     else:
         axes = [axis % len(rewriter.shape(x)) for axis in axes]
-        corner = (add_ints(rewriter, *[end] * len(axes)) for end in (0, 1))
-        first = rewriter.add_op("Slice", x, *corner, add_ints(rewriter, *axes))
+        slice_bounds = (add_ints(rewriter, *[end] * len(axes)) for end in (0, 1))
+        first = rewriter.add_op("Slice", x, *slice_bounds, add_ints(rewriter, *axes))
         offset = reduce(rewriter, "ReduceMean", rewriter.add_op("Sub", x, first), axes)
         mean = rewriter.add_op("Add", first, offset)
     centred = rewriter.add_op("Sub", x, mean)
@@ -53,8 +53,8 @@ def _standardise(
     """
     op = rewriter.add_op
     mean, centred, variance = _add_mean_and_variance(rewriter, x, axes)
-    least = add_scalar_like(rewriter, x, attributes(node).get("epsilon", epsilon))
-    deviation = op("Sqrt", op("Add", variance, least))
+    epsilon_constant = add_scalar_like(rewriter, x, attributes(node).get("epsilon", epsilon))
+    deviation = op("Sqrt", op("Add", variance, epsilon_constant))
     factor = op("Div", add_scalar_like(rewriter, x, 1), deviation)
     # The quantiser makes one RSQRT and one MUL of a division by a square root.
     result = op("Div", centred, deviation) if rewriter.for_tflite else op("Mul", centred, factor)
@@ -105,6 +105,7 @@ def mean_variance_normalization(node: Node, rewriter: Rewriter) -> None:
     x = node.input[0]
     axes = attributes(node).get("axes", (0, 2, 3))
     if rewriter.for_tflite:  # there is an integer kernel only for a division by the root itself
+        # Under the root, 1e-18 stands for the 1e-9 that ONNX adds to the deviation.
         set_output(node, rewriter, _standardise(node, rewriter, x, axes, 1e-18)[0])
         return
     _, centred, variance = _add_mean_and_variance(rewriter, x, axes)
@@ -162,6 +163,6 @@ def lp_normalization(node: Node, rewriter: Rewriter) -> None:
     attrs = attributes(node)
     norm_op = "ReduceL1" if attrs.get("p", 2) == 1 else "ReduceL2"
     norm = reduce(rewriter, norm_op, node.input[0], [attrs.get("axis", -1)])
-    nothing = rewriter.add_op("Equal", norm, add_float(rewriter, 0.0))
-    divisor = rewriter.add_op("Where", nothing, add_float(rewriter, 1.0), norm)
+    is_zero = rewriter.add_op("Equal", norm, add_float(rewriter, 0.0))
+    divisor = rewriter.add_op("Where", is_zero, add_float(rewriter, 1.0), norm)
     rewriter.add_op("Div", node.input[0], divisor, outputs=node.output)

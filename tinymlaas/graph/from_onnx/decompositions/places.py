@@ -48,14 +48,15 @@ def gather_elements(node: Node, rewriter: Rewriter) -> None:
 def _add_gather_elements(rewriter: Rewriter, x: str, indices: str, axis: int) -> str:
     """Return the value of GatherElements(`x`, `indices`, `axis`), built from a flat Gather."""
     shape = rewriter.shape(x)
-    firsts = np.indices(rewriter.shape(indices))
-    firsts[axis] = 0
+    # A flat index is a constant part for all other axes, plus the run-time index times its stride.
+    base_coordinates = np.indices(rewriter.shape(indices))
+    base_coordinates[axis] = 0
     stride = rewriter.const(np.array(prod(shape[axis:]) // shape[axis], np.int64))
-    steps = rewriter.add_op("Mul", _wrap_indices(rewriter, indices, shape[axis]), stride)
-    places = rewriter.add_op(
-        "Add", steps, rewriter.const(np.ravel_multi_index(tuple(firsts), shape))
+    axis_offsets = rewriter.add_op("Mul", _wrap_indices(rewriter, indices, shape[axis]), stride)
+    flat_indices = rewriter.add_op(
+        "Add", axis_offsets, rewriter.const(np.ravel_multi_index(tuple(base_coordinates), shape))
     )
-    return rewriter.add_op("Gather", reshape(rewriter, x, [prod(shape)]), places)
+    return rewriter.add_op("Gather", reshape(rewriter, x, [prod(shape)]), flat_indices)
 
 
 def dynamic_slice_as_gather(node: Node, rewriter: Rewriter) -> None:
@@ -66,18 +67,20 @@ def dynamic_slice_as_gather(node: Node, rewriter: Rewriter) -> None:
     x, start, end = node.input[:3]
     if rewriter.constant(end) is not None or rewriter.shape(end) != (1,):
         return
-    added = next((writer for writer in reversed(rewriter.nodes) if end in writer.output), None)
-    if added is None or added.op_type != "Add" or start not in added.input:
+    end_writer = next((writer for writer in reversed(rewriter.nodes) if end in writer.output), None)
+    if end_writer is None or end_writer.op_type != "Add" or start not in end_writer.input:
         return
-    length = rewriter.constant(added.input[1] if start == added.input[0] else added.input[0])
+    length = rewriter.constant(
+        end_writer.input[1] if start == end_writer.input[0] else end_writer.input[0]
+    )
     axis = rewriter.constant(input_at(node, 3) or add_ints(rewriter, 0))
     step = rewriter.constant(input_at(node, 4) or add_ints(rewriter, 1))
     if length is not None and axis is not None and step is not None:
-        steps = rewriter.const(np.arange(0, length.item(), step.item(), length.dtype))
-        places = _wrap_indices(
-            rewriter, rewriter.add_op("Add", start, steps), rewriter.shape(x)[axis.item()]
+        offsets = rewriter.const(np.arange(0, length.item(), step.item(), length.dtype))
+        positions = _wrap_indices(
+            rewriter, rewriter.add_op("Add", start, offsets), rewriter.shape(x)[axis.item()]
         )
-        rewriter.add_op("Gather", x, places, outputs=node.output, axis=axis.item())
+        rewriter.add_op("Gather", x, positions, outputs=node.output, axis=axis.item())
 
 
 def scatter(node: Node, rewriter: Rewriter) -> None:
@@ -91,12 +94,15 @@ def scatter(node: Node, rewriter: Rewriter) -> None:
         return
     shape = rewriter.shape(x)
     if rewriter.constant(indices) is not None:
+        # Scatter the elements' own numbers at compile time, to learn the source of each result.
         old, new = (
             np.arange(prod(rewriter.shape(n))).reshape(rewriter.shape(n)) for n in (x, updates)
         )
-        places = evaluate(node, [old, rewriter.constant(indices), new + old.size], rewriter.opsets)
-        if places is not None:
-            _add_concat_and_gather(node, rewriter, x, updates, places[0])
+        source_indices = evaluate(
+            node, [old, rewriter.constant(indices), new + old.size], rewriter.opsets
+        )
+        if source_indices is not None:
+            _add_concat_and_gather(node, rewriter, x, updates, source_indices[0])
     elif node.op_type == "ScatterElements":
         set_output(
             node,
@@ -104,17 +110,25 @@ def scatter(node: Node, rewriter: Rewriter) -> None:
             _scatter(rewriter, x, indices, updates, attrs.get("axis", 0) % len(shape)),
         )
     else:
-        outer = shape[: rewriter.shape(indices)[-1]]
-        strides = add_ints(rewriter, *(prod(outer[axis + 1 :]) for axis in range(len(outer))))
-        steps = rewriter.add_op("Mul", _wrap_indices(rewriter, indices, outer), strides)
-        indices = reshape(
-            rewriter, rewriter.add_op("ReduceSum", steps, add_ints(rewriter, -1)), [-1, 1]
+        # ScatterND: merge the indexed axes into one, and scatter whole rows along it.
+        indexed_sizes = shape[: rewriter.shape(indices)[-1]]
+        strides = add_ints(
+            rewriter, *(prod(indexed_sizes[axis + 1 :]) for axis in range(len(indexed_sizes)))
         )
-        rows, put = (
-            reshape(rewriter, name, [-1, prod(shape[len(outer) :])]) for name in (x, updates)
+        axis_offsets = rewriter.add_op(
+            "Mul", _wrap_indices(rewriter, indices, indexed_sizes), strides
+        )
+        indices = reshape(
+            rewriter, rewriter.add_op("ReduceSum", axis_offsets, add_ints(rewriter, -1)), [-1, 1]
+        )
+        rows, update_rows = (
+            reshape(rewriter, name, [-1, prod(shape[len(indexed_sizes) :])])
+            for name in (x, updates)
         )
         set_output(
-            node, rewriter, reshape(rewriter, _scatter(rewriter, rows, indices, put, 0), shape)
+            node,
+            rewriter,
+            reshape(rewriter, _scatter(rewriter, rows, indices, update_rows, 0), shape),
         )
 
 
@@ -166,12 +180,12 @@ def max_unpool(node: Node, rewriter: Rewriter) -> None:
     """Rewrite MaxUnpool with constant indices as a Gather from a zero joined with the input."""
     if (indices := rewriter.constant(node.input[1])) is not None:
         output_shape = rewriter.constant(node.input[2]) if input_at(node, 2) else None
-        places = np.zeros(
+        source_indices = np.zeros(
             rewriter.infer_shape(node) if output_shape is None else output_shape, np.int64
         )
-        places.flat[indices.ravel()] = np.arange(indices.size) + 1
+        source_indices.flat[indices.ravel()] = np.arange(indices.size) + 1
         _add_concat_and_gather(
-            node, rewriter, rewriter.const(np.zeros(1, FLOAT)), node.input[0], places
+            node, rewriter, rewriter.const(np.zeros(1, FLOAT)), node.input[0], source_indices
         )
 
 

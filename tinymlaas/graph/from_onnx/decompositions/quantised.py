@@ -9,7 +9,7 @@ from tinymlaas.graph.from_onnx.decompositions.graph_pieces import add_float, add
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
-_STEPS = 255
+_STEPS = 255  # between the least and the greatest uint8
 
 
 def dynamic_quantize_linear(node: Node, rewriter: Rewriter) -> None:

@@ -25,6 +25,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
+# ONNX calls them f, g and h. The `number` of an activation is its index in such a list.
 _DEFAULT_ACTIVATIONS = {
     "RNN": ["Tanh"],
     "GRU": ["Sigmoid", "Tanh"],
@@ -133,6 +134,7 @@ class _Direction:
             "Mul", rewriter.add_op("Tanh", rewriter.add_op("Mul", x, beta)), alpha
         )
 
+    # In the three steps below, `x` is already the product X·Wᵀ + Wb, and `h` is the hidden state.
     def rnn_step(self, x: str, h: str) -> list[str]:
         """Add one step of a plain RNN cell: H = f(X·Wᵀ + H·Rᵀ + Wb + Rb)."""
         return [
@@ -187,23 +189,25 @@ class _Direction:
         cells: dict[str, Callable[..., list[str]]]
         cells = {"RNN": self.rnn_step, "GRU": self.gru_step, "LSTM": self.lstm_step}
         zero = rewriter.const(np.zeros((batch, self.hidden), dtype=np.float32))
-        initial = (5, 6) if self.node.op_type == "LSTM" else (5,)
-        states = [self.input(index, self.attrs.get("layout", 0)) or zero for index in initial]
+        initial_state_inputs = (5, 6) if self.node.op_type == "LSTM" else (5,)
+        states = [
+            self.input(index, self.attrs.get("layout", 0)) or zero for index in initial_state_inputs
+        ]
         flat = rewriter.add_op("MatMul", reshape(rewriter, x, [steps * batch, size]), self.weights)
         products = unstack(
             rewriter, reshape(rewriter, self.add(flat, self.bias), [steps, batch, -1]), 0
         )
-        row = [""] * steps
+        hidden_states = [""] * steps
         backward = self.way or self.attrs.get("direction") == "reverse"
         for t in reversed(range(steps)) if backward else range(steps):
             new = cells[self.node.op_type](products[t], *states)
-            if (alive := t < lengths).all():
+            if (is_within_length := t < lengths).all():
                 states = new
-                row[t] = new[0]
+                hidden_states[t] = new[0]
             else:
-                mask = rewriter.const(alive.reshape(batch, 1))
+                mask = rewriter.const(is_within_length.reshape(batch, 1))
                 states = [
                     rewriter.add_op("Where", mask, a, b) for a, b in zip(new, states, strict=True)
                 ]
-                row[t] = rewriter.add_op("Where", mask, new[0], zero)
-        return row, *states
+                hidden_states[t] = rewriter.add_op("Where", mask, new[0], zero)
+        return hidden_states, *states

@@ -99,26 +99,28 @@ def _apply_axis_matrix(rewriter: Rewriter, x: str, axis: int, matrix: Array, bia
     """Multiply `matrix` [after, before] with the axis of `x` and add `bias` [after]."""
     rank = len(rewriter.shape(x))
     taps = int((matrix != 0).sum(axis=1).max())
-    wide = [1] * rank
-    wide[axis] = len(bias)
+    broadcast_shape = [1] * rank
+    broadcast_shape[axis] = len(bias)
     if taps > _MAX_TAPS:
         order = [n for n in range(rank) if n != axis] + [axis]
-        back = [order.index(n) for n in range(rank)]
-        last = rewriter.add_op("Transpose", x, perm=order)
-        product = rewriter.add_op("MatMul", last, rewriter.const(np.ascontiguousarray(matrix.T)))
-        result = rewriter.add_op("Transpose", product, perm=back)
+        inverse_order = [order.index(n) for n in range(rank)]
+        axis_last = rewriter.add_op("Transpose", x, perm=order)
+        product = rewriter.add_op(
+            "MatMul", axis_last, rewriter.const(np.ascontiguousarray(matrix.T))
+        )
+        result = rewriter.add_op("Transpose", product, perm=inverse_order)
     else:
         result = ""
         order_by_weight = np.argsort(matrix == 0, axis=1, kind="stable")  # non-zeros first
         for tap in range(max(taps, 1)):
             columns = order_by_weight[:, tap]
-            weight = np.take_along_axis(matrix, columns[:, None], axis=1).reshape(wide)
+            weight = np.take_along_axis(matrix, columns[:, None], axis=1).reshape(broadcast_shape)
             term = rewriter.add_op("Gather", x, rewriter.const(columns.astype(np.int64)), axis=axis)
             if not (weight == 1).all():
                 term = rewriter.add_op("Mul", term, rewriter.const(weight))
             result = rewriter.add_op("Add", result, term) if result else term
     if bias.any():
-        result = rewriter.add_op("Add", result, rewriter.const(bias.reshape(wide)))
+        result = rewriter.add_op("Add", result, rewriter.const(bias.reshape(broadcast_shape)))
     return result
 
 

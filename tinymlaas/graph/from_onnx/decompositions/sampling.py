@@ -1,4 +1,8 @@
-"""Decompositions of operators that interpolate at given points: GridSample and DeformConv."""
+"""Decompositions of operators that interpolate at given points: GridSample and DeformConv.
+
+Along one axis, a point is interpolated from a few indices, its *taps*. Its *neighbours* are the
+pixels at all combinations of its taps, and a neighbour's weight is the product of its taps'.
+"""
 
 from __future__ import annotations
 
@@ -25,16 +29,18 @@ def grid_sample(node: Node, rewriter: Rewriter) -> None:
     A grid that is computed at run time is not for TFLite: its positions cannot be quantised.
     """
     if (grid := rewriter.constant(node.input[1])) is not None:
-        places, weights = _constant_neighbours(node, rewriter, grid)
+        pixel_indices, weights = _constant_neighbours(node, rewriter, grid)
     elif rewriter.for_tflite:
         return
     else:
-        places, weights = _computed_neighbours(node, rewriter)
+        pixel_indices, weights = _computed_neighbours(node, rewriter)
     batch, channels = rewriter.shape(node.input[0])[:2]
-    last = rewriter.add_op(
+    channels_last = rewriter.add_op(
         "Transpose", reshape(rewriter, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
     )
-    neighbours = rewriter.add_op("Gather", reshape(rewriter, last, [-1, channels]), places)
+    neighbours = rewriter.add_op(
+        "Gather", reshape(rewriter, channels_last, [-1, channels]), pixel_indices
+    )
     terms = rewriter.add_op("Mul", neighbours, weights)
     sums = reshape(
         rewriter, rewriter.add_op("ReduceSum", terms, add_ints(rewriter, 1)), [batch, -1, channels]
@@ -52,13 +58,14 @@ def _constant_neighbours(node: Node, rewriter: Rewriter, grid: Array) -> tuple[s
     """
     batch, _, *sizes = rewriter.shape(node.input[0])
     points = grid.reshape(-1, len(sizes))
-    places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
-    weights: Array = np.ones(places.shape, FLOAT)
+    pixel_indices = np.repeat(np.arange(batch), len(points) // batch)[:, None]
+    weights: Array = np.ones(pixel_indices.shape, FLOAT)
+    # Build the flat indices axis by axis. The grid lists a point's coordinates in reverse: x, y.
     for size, coordinates in zip(sizes, points.T[::-1], strict=True):
-        taps, shares = _grid_sample_taps(node, rewriter, size, coordinates)
-        places = (places[:, :, None] * size + taps[:, None]).reshape(len(points), -1)
-        weights = (weights[:, :, None] * shares[:, None]).reshape(len(points), -1)
-    return rewriter.const(places), rewriter.const(weights[:, :, None])
+        taps, tap_weights = _grid_sample_taps(node, rewriter, size, coordinates)
+        pixel_indices = (pixel_indices[:, :, None] * size + taps[:, None]).reshape(len(points), -1)
+        weights = (weights[:, :, None] * tap_weights[:, None]).reshape(len(points), -1)
+    return rewriter.const(pixel_indices), rewriter.const(weights[:, :, None])
 
 
 def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
@@ -70,20 +77,22 @@ def _computed_neighbours(node: Node, rewriter: Rewriter) -> tuple[str, str]:
     op = rewriter.add_op
     points = reshape(rewriter, node.input[1], [-1, 1, len(sizes)])
     count = rewriter.shape(points)[0]
-    places = rewriter.const(
+    pixel_indices = rewriter.const(
         np.repeat(np.arange(batch, dtype=np.int32), count // batch)[:, None, None]
     )
     weights = ""
     for size, coordinates in zip(
         sizes, split(rewriter, points, [1] * len(sizes), 2)[::-1], strict=True
     ):
-        taps, shares = _computed_taps(node, rewriter, size, coordinates)
-        places = op("Add", op("Mul", places, rewriter.const(np.array(size, np.int32))), taps)
-        places = reshape(rewriter, places, [count, -1, 1])
-        weights = reshape(
-            rewriter, op("Mul", weights, shares) if weights else shares, [count, -1, 1]
+        taps, tap_weights = _computed_taps(node, rewriter, size, coordinates)
+        pixel_indices = op(
+            "Add", op("Mul", pixel_indices, rewriter.const(np.array(size, np.int32))), taps
         )
-    return reshape(rewriter, places, [count, -1]), weights
+        pixel_indices = reshape(rewriter, pixel_indices, [count, -1, 1])
+        weights = reshape(
+            rewriter, op("Mul", weights, tap_weights) if weights else tap_weights, [count, -1, 1]
+        )
+    return reshape(rewriter, pixel_indices, [count, -1]), weights
 
 
 def _computed_taps(node: Node, rewriter: Rewriter, size: int, coordinates: str) -> tuple[str, str]:
@@ -101,6 +110,7 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, coordinates: str) 
 
     aligned = attrs.get("align_corners", 0)
     mode = attrs.get("mode", "linear")
+    # Convert the grid's coordinates, which run from -1 to 1, to positions in pixels.
     if aligned:
         x = op("Mul", op("Add", coordinates, 1), (size - 1) / 2)
     else:
@@ -114,6 +124,7 @@ def _computed_taps(node: Node, rewriter: Rewriter, size: int, coordinates: str) 
         taps = op("Add", op("Floor", x), rewriter.const(offsets))
         distance = op("Abs", op("Sub", x, taps))
         # Each tap has its own polynomial in its distance; these are the rows of coefficients.
+        # They are those of Keys' cubic convolution, highest power first, for Horner's rule.
         near = [_CUBIC + 2, -_CUBIC - 3, 0, 1]
         outer = _CUBIC * np.array([1, -5, 8, -4])
         rows = np.array([outer, near, near, outer] if cubic else [[-1, 1]], FLOAT).T
@@ -155,8 +166,8 @@ def _grid_sample_taps(
     )
     weights = OnnxReference(model.SerializeToString()).run([])[0][0, :, 0].T
     count = max(np.count_nonzero(weights, axis=1).max(), 1)
-    places = np.argsort(-np.abs(weights), axis=1, kind="stable")[:, :count]
-    return places, np.take_along_axis(weights, places, axis=1)
+    taps = np.argsort(-np.abs(weights), axis=1, kind="stable")[:, :count]
+    return taps, np.take_along_axis(weights, taps, axis=1)
 
 
 def deform_conv(node: Node, rewriter: Rewriter) -> None:
@@ -177,6 +188,7 @@ def deform_conv(node: Node, rewriter: Rewriter) -> None:
         (taps * dilations)[:, None] + starts * strides - attrs.get("pads", [0] * rank)[:rank]
     )
     points = undeformed + offsets.reshape(groups, len(taps), rank, -1).swapaxes(2, 3)
+    # GridSample takes coordinates from -1 to 1, with the last axis first.
     grid = rewriter.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
     samples = rewriter.add_op("GridSample", reshape(rewriter, x, [groups, -1, *sizes]), grid)
     if input_at(node, 4):

@@ -169,6 +169,7 @@ FOR_TFLITE: dict[str, Rewrite] = {
 }
 """The rewrites for the quantiser and for format conversion, which need TFLite's operators."""
 
+# Operators that classical models use, as opposed to neural networks.
 _CLASSICAL = ("ai.onnx.ml.Binarizer", "CumSum", "ReduceL1", "ReduceLogSumExp", "Sign")
 FOR_KERNELS: dict[str, Rewrite] = {
     **qlinear.REWRITES,

@@ -58,7 +58,9 @@ class _TreeTable:
             return self._places[node]
         left, right = self._row_index(node.left), self._row_index(node.right)
         bounds = [(-inf, node.threshold)]
-        if node.members is not None:  # a set takes a level for each member
+        # A test for membership in a set becomes a chain of rows, each of which tests one member.
+        # An empty set gets bounds that no value meets.
+        if node.members is not None:
             bounds = [(member, member) for member in node.members] or [(inf, -inf)]
         for least, greatest in bounds:
             self.rows.append(
@@ -134,7 +136,7 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
         votes = rewriter.add_op("Gather", rewriter.const(values), reached)
         return rewriter.add_op("ReduceSum", votes, add_ints(rewriter, 1), keepdims=0)
 
-    if neutral:
+    if neutral:  # the aggregate is a minimum or a maximum
         votes = rewriter.add_op("Gather", rewriter.const(weights), reached)
         total = reduce(rewriter, f"Reduce{ensemble.aggregate.title()}", votes, [1])
         total = reshape(rewriter, total, (rewriter.shape(x)[0], ensemble.columns))

@@ -1,4 +1,8 @@
-"""Decompositions of operators with sliding windows: convolutions, pools, LRN and Col2Im."""
+"""Decompositions of operators with sliding windows: convolutions, pools, LRN and Col2Im.
+
+A *tap* is one element of a window. An array of `taps` gives, for one spatial axis, the input index
+that each tap reads at each output position. Gathering by it makes the windows an axis of their own.
+"""
 
 from __future__ import annotations
 
@@ -39,13 +43,13 @@ def explicit_pool_pads(node: Node, rewriter: Rewriter) -> None:
         return
     sizes = np.array(rewriter.shape(x)[2:])
     counts = np.array(rewriter.infer_shape(node)[2:])
-    reach = (np.array(attrs["kernel_shape"]) - 1) * attrs.get("dilations", 1) + 1
-    needed = np.maximum((counts - 1) * attrs.get("strides", 1) + reach - sizes, 0)
+    window_spans = (np.array(attrs["kernel_shape"]) - 1) * attrs.get("dilations", 1) + 1
+    total_pads = np.maximum((counts - 1) * attrs.get("strides", 1) + window_spans - sizes, 0)
     before, declared = np.reshape(attrs.pop("pads", [0] * 2 * len(sizes)), (2, -1))
     if scheme.startswith("SAME"):
-        before = (needed + (scheme == "SAME_LOWER")) // 2
-        declared = needed
-    after = np.maximum(needed - before, 0)
+        before = (total_pads + (scheme == "SAME_LOWER")) // 2
+        declared = total_pads
+    after = np.maximum(total_pads - before, 0)
     if attrs.get("count_include_pad") and (after > declared).any():
         # A mean counts the declared padding, but not what its last window has beyond it.
         counted_pads = np.minimum(after, declared)
@@ -98,11 +102,17 @@ def col2im(node: Node, rewriter: Rewriter) -> None:
     size = int(block.prod())
     strides, dilations = (np.array(attrs.get(key, [1] * rank)) for key in ("strides", "dilations"))
     pads = np.reshape(attrs.get("pads", [0] * 2 * rank), (2, rank))
-    last, rest = np.divmod(image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides)
+    last_window, output_padding = np.divmod(
+        image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides
+    )
     batch, depth, _ = rewriter.shape(node.input[0])
-    blocks = reshape(rewriter, node.input[0], [batch * depth // size, size, *(last + 1).tolist()])
-    places = rewriter.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
-    planes = rewriter.add_op("ConvTranspose", blocks, places, output_padding=rest.tolist(), **attrs)
+    blocks = reshape(
+        rewriter, node.input[0], [batch * depth // size, size, *(last_window + 1).tolist()]
+    )
+    one_hot_weights = rewriter.const(np.eye(size, dtype=np.float32).reshape(size, 1, *block))
+    planes = rewriter.add_op(
+        "ConvTranspose", blocks, one_hot_weights, output_padding=output_padding.tolist(), **attrs
+    )
     set_output(node, rewriter, reshape(rewriter, planes, [batch, depth // size, *image.tolist()]))
 
 
@@ -225,8 +235,9 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
             needed = max((windows - 1) * stride + int(offsets.max()) + 1 - covered, 0)
             before = (needed + (scheme == "SAME_LOWER")) // 2
         if transposed:
-            places, between = np.divmod(np.arange(count) + before - offsets, stride)
-            taps_by_axis.append(np.where(between, -1, places))
+            input_indices, remainders = np.divmod(np.arange(count) + before - offsets, stride)
+            # With a remainder, the tap falls between two inputs. -1 marks it as padding.
+            taps_by_axis.append(np.where(remainders, -1, input_indices))
         else:
             taps_by_axis.append(np.arange(count) * stride + offsets - before)
     return taps_by_axis
@@ -267,8 +278,10 @@ def max_pool(node: Node, rewriter: Rewriter) -> None:
         if not inside.any(axis=0).all():
             raise UnsupportedModel("MaxPool: a window lies wholly in the padding")
         # A tap in the padding repeats another one of its window, which changes no maximum.
-        places = np.where(inside, taps, np.where(inside, taps, 0).max(axis=0)).astype(np.int64)
-        windows = rewriter.add_op("Gather", x, rewriter.const(places), axis=axis)
+        input_indices = np.where(inside, taps, np.where(inside, taps, 0).max(axis=0)).astype(
+            np.int64
+        )
+        windows = rewriter.add_op("Gather", x, rewriter.const(input_indices), axis=axis)
         pooled = [*shape[:axis], taps.shape[1], *shape[axis + 1 :]]
         x = reshape(rewriter, reduce(rewriter, "ReduceMax", windows, [axis]), pooled)
     set_output(node, rewriter, x)
