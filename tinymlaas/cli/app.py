@@ -120,7 +120,7 @@ _HELP = """Start with one of these; 'tinymlaas boards' lists the boards' names:
 
 TinyML as a Service: from a trained model to a verified, signed inference module.
 """
-# What counts as a value of `train --stream`.
+# What counts as a value of `train --stream`: the hop, which is the new readings in one call.
 _HOP = re.compile(r"auto|-?\d+")
 # A key of `ctx.meta`: whether the arguments include -h or --help.
 _ASKS_FOR_HELP = "tinymlaas.helps"
@@ -251,6 +251,7 @@ def main() -> NoReturn:
         # Typer shows wrong usage itself, in a box for people, unless told to leave that to us.
         sys.exit(app(standalone_mode=not as_json))
     except BrokenPipeError:
+        # Otherwise Python's flush of stdout at exit would fail on the closed pipe again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(1)
     except Exception as error:

@@ -19,6 +19,7 @@ TRUST = "Trusted keys"
 
 def model_path(text: str) -> Path:
     """Return the path of a model. One at an address is downloaded, until the command ends."""
+    # The variable is set during a shell's tab completion, which must not download anything.
     if not is_address(text) or "_TINYMLAAS_COMPLETE" in os.environ:
         return Path(text)
     from tinymlaas.client.model_addresses import download_model

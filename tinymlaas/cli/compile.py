@@ -148,7 +148,7 @@ def compile(
         if attached is not None:
             _confirm_board_use(attached, device, farm, yes=yes)
         with output.progress(details=details) as progress:
-            done = compile_anywhere(
+            outcome = compile_anywhere(
                 farm, model, board, directory, options, progress, attached, systems=systems
             )
     except Exception as error:
@@ -160,12 +160,12 @@ def compile(
         result = CompileResult(status=explanation.report.status, reasons=explanation.report.reasons)
         print_and_write_result(output, result, board, details=details, hints=explanation.hints)
     else:
-        result = done.result
+        result = outcome.result
         from tinymlaas.contract.module.compressed_modules import suggest_compressing
         from tinymlaas.reports.hints import next_steps
         from tinymlaas.reports.summary import notes_to_show
 
-        notes = [remark for remark in done.remarks if not Code.TRY_COMPRESSING.matches(remark)]
+        notes = [remark for remark in outcome.remarks if not Code.TRY_COMPRESSING.matches(remark)]
         # If there is no module, a compiler that was left out may be the remedy.
         notes = notes_to_show(notes, details=details or as_json or not result.module)
         if result.module:  # otherwise they follow the reasons, which matter more
@@ -173,7 +173,9 @@ def compile(
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
         hints = [*next_steps(result, model, options, board)]
-        if any(map(Code.TRY_COMPRESSING.matches, done.remarks)):  # as a hint it follows the reasons
+        if any(
+            map(Code.TRY_COMPRESSING.matches, outcome.remarks)
+        ):  # as a hint it follows the reasons
             hints.append(
                 suggest_compressing(
                     has_calibration=options.calibration is not None,
@@ -186,7 +188,7 @@ def compile(
             result,
             board,
             lambda: draw_plot(plot, result, f"{model.name} on {board}"),
-            lambda: write_report(output, report_file, done, farm, (model, board, options)),
+            lambda: write_report(output, report_file, outcome, farm, (model, board, options)),
             lambda: exports.show(output),
             device=device,
             details=details,
@@ -254,7 +256,8 @@ def _ota_warnings(result: CompileResult) -> list[str]:
         return []
     if result.candidates[result.chosen].compiler in image.COMPILERS:
         return []
-    if any(map(Code.UNRUN_WRAPPER.matches, result.notes)):  # the advice would be our compiler
+    # The warning would advise using our own compiler, which has given no module in this case.
+    if any(map(Code.UNRUN_WRAPPER.matches, result.notes)):
         return []
     from tinymlaas.devices.images import find_ota_obstacle
     from tinymlaas.module.archive import read_archive
@@ -280,6 +283,7 @@ def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile
 
     archive = read_archive(Path(module).read_bytes())
     module_profile = profile_of(archive, board)
+    # A `small` core is one whose int has 16 bits.
     if module_profile is None or record_of(archive.manifest.target.core).small:
         requirement = (
             "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc"
@@ -306,7 +310,8 @@ def print_and_write_result(
     """Print a compile's result and call the `writers`, which add the plot, report and exports.
 
     The command's exit status is 0 if there is a module, 2 if the job was rejected and 1 if it
-    failed. In those two cases, `hints` and `notes` follow the reasons.
+    failed. In those two cases, `hints` and `notes` follow the reasons. `misfits` are the build
+    systems whose exports do not fit the board.
     """
     from tinymlaas.contract.results.report import ResultStatus
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from tinymlaas.compression.request import CompressedVariant
 
 _DEFAULT_BOARD = "nucleo-l4r5zi"
+# The options that the suggested `compile` command repeats.
 _PASSED_TO_COMPILE = (
     *("clock", "flash_size", "ram_size", "classes", "classes_encoding"),
     *("max_time", "features", "stream", "state"),
@@ -87,7 +88,7 @@ def compress(
     profile = board_match.profile
     if board_match.made:
         console.notices(board_match.remarks)
-    typed = options
+    options_as_given = options
     options = with_class_names(options, console)
     target = output or Path(f"{model.stem}_compressed.tflite")
     check_plot_path(plot)
@@ -110,6 +111,7 @@ def compress(
             [render.describe_saved(best[-1].form, target) if best else "no model was ready yet"]
         )
         raise
+    # The forms are the compressed variants; the first is the one to write.
     write_model(result.forms[0].model, target)
     report = compression.report(request, result, profile, target)
     if as_json:
@@ -118,15 +120,17 @@ def compress(
         console.show(*render.report_tables(report))
         console.facts(render.summary_rows(report))
         if report.met:
-            # Another format of file might suggest another axis.
+            # Name the time axis, since `compile` might guess another one in the written file.
             stream = request.module.summary.stream if request.module else None
             axis = {"time_axis": stream.window.axis} if stream and stream.window else {}
-            flags = to_arguments({name: typed[name] for name in _PASSED_TO_COMPILE} | axis)
-            step = [
+            flags = to_arguments(
+                {name: options_as_given[name] for name in _PASSED_TO_COMPILE} | axis
+            )
+            command_words = [
                 render.suggest_compile_command(report, request.goal, board),
                 *map(shlex.quote, flags),
             ]
-            console.line(f"next        {' '.join(step)}")
+            console.line(f"next        {' '.join(command_words)}")
     console.notices(report.notes)
     compression_plot.draw(plot, report, profile.clock_hz)
     if not report.met:

@@ -59,6 +59,7 @@ def list_devices(
     output = Output(as_json)
     with open_fleet(output) as fleet:
         page = fleet.devices(split_pairs(to, "--to"), after=after, limit=limit)
+        # A page may have no matching device although later pages have some.
         while page.next and not page.devices:
             page = fleet.devices(split_pairs(to, "--to"), after=page.next, limit=limit)
     if as_json:
@@ -89,6 +90,7 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     if as_json:
         output.json(device)
         return
+    # A device that has not reported its core has told us nothing, so its defaults are hidden.
     reported = device.facts.model_dump(mode="json", exclude_defaults=not device.facts.core)
     lines = {fact: str(value) for fact, value in reported.items() if value is not None}
     if fault := lines.pop("module_fault", None):

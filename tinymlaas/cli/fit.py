@@ -58,7 +58,7 @@ def fit(
 
     output = Output(as_json)
     silence_logs()
-    typed = options
+    raw_options = options
     options = options.checked(flag)
     if compare or board is not None:
         if verify:
@@ -80,11 +80,18 @@ def fit(
         if boards and boards[0].verdict is Verdict.FITS:
             given_model = find_address(model) or str(model)
             command = ["tinymlaas", "compile", given_model, "--board", boards[0].board]
-            command += [] if typed.compiler == "auto" else ["--compiler", typed.compiler]
-            command += [] if typed.signature is None else ["--signature", typed.signature]
+            command += (
+                [] if raw_options.compiler == "auto" else ["--compiler", raw_options.compiler]
+            )
+            command += (
+                [] if raw_options.signature is None else ["--signature", raw_options.signature]
+            )
             for name in ("clock", "max_time"):
-                command += [] if typed[name] is None else [flag(name), typed[name]]
-            for name, arguments in (("--shape", typed.shapes), ("--option", typed.options)):
+                command += [] if raw_options[name] is None else [flag(name), raw_options[name]]
+            for name, arguments in (
+                ("--shape", raw_options.shapes),
+                ("--option", raw_options.options),
+            ):
                 command += [part for argument in arguments or () for part in (name, argument)]
             output.line(f"next        {shlex.join(command)}")
 

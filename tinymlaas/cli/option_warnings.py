@@ -167,6 +167,7 @@ def warnings(command: str, context: Any, occurrences: Sequence[Any]) -> Iterator
         parameter for parameter in occurrences if parameter.param_type_name == "option"
     )
     for option, count in counts.items():
+        # Repeating a plain flag is harmless. One with `secondary_opts` has an opposite, --no-….
         if count > 1 and not option.multiple and (option.secondary_opts or not option.is_flag):
             yield _repeated_option_warning(command, option, count)
     if " " in command and context.parent.params.get("as_json"):  # as in `boards --json show`

@@ -72,9 +72,9 @@ def _separate_class_names(options: Options) -> Options:
         (first, *other_labels) = options["labels"]
         if not other_labels and ("," in first or os.path.isfile(first)):
             return replace(options, labels=None, classes=first)
-    typed: list[str] = options.classes or []
-    pairs = [word for word in typed if is_pair(word) and not os.path.exists(word)]
-    names = [word for word in typed if word not in pairs]
+    class_words: list[str] = options.classes or []
+    pairs = [word for word in class_words if is_pair(word) and not os.path.exists(word)]
+    names = [word for word in class_words if word not in pairs]
     labels = [*(options.labels or ()), *pairs]
     return replace(
         options, labels=labels or None, classes=names[0] if len(names) == 1 else names or None
@@ -116,6 +116,7 @@ def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
         autocompletion=_COMPLETERS.get(name),
         readable=False,  # we report unreadable files ourselves
     )
+    # `written` is how the value looks in `--help`, which also tells its kind.
     annotation: Any = Annotated[_TYPES.get(option.written, kind) | None, declared]
     return inspect.Parameter(
         name, inspect.Parameter.KEYWORD_ONLY, default=option.default, annotation=annotation

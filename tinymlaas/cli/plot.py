@@ -87,6 +87,7 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     )
     # `speed` is both the axis's label and the field of a report that is drawn along it.
     speed = "cycles" if level else "instructions"
+    # A time that was measured without a board is that of the host, and has no cycles.
     if any(r.cycle_level is Level.MEASURED and not r.on_board for r in result.candidates):
         speed = "milliseconds"
         level = Level.MEASURED

@@ -45,6 +45,7 @@ def preload_compiler(model: Path) -> None:
     with contextlib.suppress(OSError, ValueError, TinymlaasError):
         if not model.is_file() or model.stat().st_size > _MAX_MODEL_BYTES:
             return
+        # Only the key's folder matters: it exists if this model was inspected with any options.
         summary = keys.model_summary(hashlib.sha256(model.read_bytes()).hexdigest(), "any")
         if not (from_environment().store / summary.path).parent.exists():
             _preload(_BUILD_MODULES + (_ONNX_MODULES if model.suffix == ".onnx" else ()))

@@ -1,4 +1,10 @@
-"""Prints the state of a rollout, and the counters that its devices report from the field."""
+"""Prints the state of a rollout, and the counters that its devices report from the field.
+
+A rollout updates devices in groups. Its `hold` says why it does not go on, for example that it
+waits for approval or was halted. Its `evidence` compares the new version's counters with the former
+version's. `going_back` is the reason if it is being undone, and `revoked` counts the devices that
+stopped running it because its signing key was revoked.
+"""
 
 from __future__ import annotations
 

@@ -155,12 +155,12 @@ def train(
             output.line("")
     output.notices(dict.fromkeys(data_notes))
     with output.progress(details=details) as progress:
-        done = train_anywhere(farm, job, progress, systems)
-    result = done.result
-    report = done.result.training
+        outcome = train_anywhere(farm, job, progress, systems)
+    result = outcome.result
+    report = outcome.result.training
     result = result.model_copy(update={"notes": tuple(dict.fromkeys((*data_notes, *result.notes)))})
     notes = notes_to_show(
-        (remark for remark in dict.fromkeys(done.remarks) if remark not in data_notes),
+        (remark for remark in dict.fromkeys(outcome.remarks) if remark not in data_notes),
         details=details or as_json or not result.module,
     )
     for table in list_training_tables(report, device) if report and details and not as_json else ():
@@ -173,7 +173,7 @@ def train(
         job.board,
         lambda: _show_files(output, result.model, result.image, report),
         lambda: _draw(plot, report, device),
-        lambda: write_report(output, report_file, done, farm, (data, job.board, options), index),
+        lambda: write_report(output, report_file, outcome, farm, (data, job.board, options), index),
         lambda: exports.show(output),
         lambda: output.notices(notes),
         device=device,
@@ -229,6 +229,7 @@ def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
         axes.annotate(
             scored_candidate.name, point, xytext=(5, 4), textcoords="offset points", fontsize=7
         )
+    # Only a regression has a mean absolute error, and only an anomaly detector has false alarms.
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced accuracy"
     axes.set(xscale="log", title=f"Candidates for {board.name}; ★ was chosen")
     axes.set_xlabel(f"{'milliseconds' if board.clock_hz else 'cycles'} (estimated)")

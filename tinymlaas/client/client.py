@@ -214,6 +214,7 @@ class Client(JobClient):
         traceparent: str | None = None,
         seconds: float | None = None,
     ) -> Job:
+        # A job's key is the pair of its tenant and its id.
         key = self._access.job_key(uuid.uuid4().hex if job_id is None else job_id)
         self._access.connection.forget_refusal(key)
         event = CompileRequested(
@@ -466,6 +467,7 @@ class Client(JobClient):
             question = QueueAsked(id=name, source=SOURCE, data=question_body, jobfilter=only)
             connection.send(question, None if everybody else self.tenant)
 
+        # The answer belongs to no job, so its key has no tenant, and the question's id.
         with connection.open_job_inbox(("", name), events=False) as inbox:
             received = next(self._access.await_answers(ask, inbox, timeout), None)
         if received is None or not isinstance(received.event, QueueStatusReply):

@@ -222,24 +222,29 @@ def compile_anywhere(
     Raises:
         TinymlaasError: see `compile_here`; or the farm cannot be used, or its module not trusted.
     """
-    done = _compile_for_chip(farm, model, board, directory, options, progress, attached)
-    if done.result.module is None or not (system := _find_scalar_system(done.board, systems)):
-        return done
+    outcome = _compile_for_chip(farm, model, board, directory, options, progress, attached)
+    if outcome.result.module is None or not (system := _find_scalar_system(outcome.board, systems)):
+        return outcome
     # Asked only now, because older farms and other compilers do not know the option.
     compiler_options = parse_compiler_options(options.options or {})
-    module = Path(done.result.module)
+    module = Path(outcome.result.module)
     if VECTOR_UNIT in compiler_options or not has_vector_kernels(read_archive(module.read_bytes())):
-        return done
+        return outcome
     module.unlink()
     options = replace(options, options={**compiler_options, VECTOR_UNIT: "off"})
-    done = _compile_for_chip(farm, model, board, directory, options, progress, attached)
-    return replace(done, remarks=(Code.SCALAR_KERNELS(system=system), *done.remarks))
+    outcome = _compile_for_chip(farm, model, board, directory, options, progress, attached)
+    return replace(outcome, remarks=(Code.SCALAR_KERNELS(system=system), *outcome.remarks))
 
 
 def _find_scalar_system(board: DeviceProfile | None, systems: Sequence[BuildSystem]) -> str | None:
-    """Return the name of an RTOS or build system under which an S3 or P4 runs without ESP-IDF."""
+    """Return the name of an RTOS or build system under which an S3 or P4 runs without ESP-IDF.
+
+    Such a system is not known to save the registers of the vector unit at a task switch, so the
+    module needs scalar kernels. For any other chip the result is None.
+    """
     if board is None:
         return None
+    # PIE is the vector unit. Only a core that has it names a sibling `without_pie`.
     if not record_of(board.core).without_pie and board.capability_class().cpu != ESP32_P4:
         return None
     rtoses = () if "freertos" in board.rtoses else board.rtoses
@@ -256,16 +261,16 @@ def _compile_for_chip(
     attached: ProbeSetup | None,
 ) -> CompileOutcome:
     """Compile for `board`; if the model lacks RAM and the part has PSRAM, try again with that."""
-    done = _compile_for_board(farm, model, board, directory, options, progress, attached)
-    if done.result.status is not ResultStatus.REJECTED or not external_memory.psram_bytes(board):
-        return done
+    outcome = _compile_for_board(farm, model, board, directory, options, progress, attached)
+    if outcome.result.status is not ResultStatus.REJECTED or not external_memory.psram_bytes(board):
+        return outcome
     device = catalog.get(board, Overrides.of(options))
-    lacks_ram = MemoryKind.RAM in find_lacking_memory(done.result.candidates, device)
+    lacks_ram = MemoryKind.RAM in find_lacking_memory(outcome.result.candidates, device)
     if not (lacks_ram and external_memory.list_additions(device, MemoryKind.RAM)):
-        return done
+        return outcome
     board += "+psram"
-    done = _compile_for_board(farm, model, board, directory, options, progress, attached)
-    return replace(done, remarks=(Code.USES_PSRAM(board=board), *done.remarks))
+    outcome = _compile_for_board(farm, model, board, directory, options, progress, attached)
+    return replace(outcome, remarks=(Code.USES_PSRAM(board=board), *outcome.remarks))
 
 
 def _compile_for_board(

@@ -1,4 +1,8 @@
-"""Compiles a model once for each hardware class in a fleet, and signs the loadable images."""
+"""Compiles a model once for each hardware class in a fleet, and signs the loadable images.
+
+A hardware class is all devices with the same core and extensions. An image holds either a whole
+module or only weights. Weights suit only the updatable module whose code has their code id.
+"""
 
 from __future__ import annotations
 
@@ -176,9 +180,8 @@ class ImageMaker:
 
                 module, notes = check_ready_weights(new_image, code, options)
                 self._remarks += notes
-                if (
-                    new_image.stateless
-                ):  # with its module, one with state would not be compared here
+                # An image with state would not be compared here if its module were recorded.
+                if new_image.stateless:
                     self._archives[_identify(new_image)] = module
             elif (
                 new_image.short_hop
@@ -225,6 +228,7 @@ class ImageMaker:
                 update={"classes": tuple(names) if len(names) <= MAX_NAMED_CLASSES else ()}
             )
         plan = with_class_names(plan, new_images[0])
+        # A device's version is 0 until it has installed an image.
         if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
         from tinymlaas.devices.management.fleet_preflight import CandidateImage, check_before_start
@@ -276,7 +280,8 @@ class ImageMaker:
     def _submit_job(
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any]
     ) -> _JobHandle:
-        # Each class must get the same types of inputs and outputs: the race may not choose them.
+        # Each class must get the same types of inputs and outputs, so the job is not free to
+        # choose between a float and a quantised build.
         quantised = arguments["calibration"] is not None
         device = profile_of(facts).model_copy(update={"flash": None})  # older farms refuse it
         return self._submit(model, device=device, quantised_only=quantised, **arguments)
@@ -323,9 +328,7 @@ class ImageMaker:
             raise
 
     def _download_or_build_image(self, job: JobStatus) -> Image:
-        """Download a job's loadable image if its provenance lists one, or else build the image
-        locally.
-        """
+        """Download a job's image if its provenance lists one, or else link the image here."""
         if job.status is not JobState.DONE:
             raise (Rejection if job.status is JobState.REJECTED else Failure)(*job.reasons)
         trust = self._trust()

@@ -107,6 +107,7 @@ def _download_weights(model: Path, download: Callable[[str], object]) -> None:
         names.add(weight_range.name.removeprefix("./"))
         return b""
 
+    # This is called only to collect the files' names; its result is dropped.
     inline_external_data(model.read_bytes(), note)
     if len(names) > MAX_OBJECTS:
         raise UsageError(f"its weights are in more than {MAX_OBJECTS:,} files: zip them")
@@ -215,5 +216,6 @@ def _find_login_headers(url: SplitResult) -> dict[str, str]:
         except (netrc.NetrcParseError, UnicodeError):  # its text may quote a password
             raise UsageError(f"{file} is malformed") from None
         if entry is not None:
+            # An entry is (login, account, password).
             login = f"{entry[0]}:{entry[2]}"
     return {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if login else {}

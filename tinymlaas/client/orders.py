@@ -1,4 +1,9 @@
-"""Builds a compile order from a job's options, and reads its model and sample files."""
+"""Builds a compile order from a job's options, and reads its model and sample files.
+
+An order says what to build: model, board, options and limits. Each of its files is a `Payload`,
+either inline or a reference to an upload. Its `race` has the weights and limits by which the best
+of the candidate builds is chosen.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +56,7 @@ from tinymlaas.targets.profile_files import file_of
 _MAX_FILE_NAME_CHARS = 80
 _MODEL = "model"
 _FILES = (str, Path, bytes, bytearray, memoryview, UserFile)
-_ANY_TENANT = "default"
+_ANY_TENANT = "default"  # a placeholder: over HTTP, the token selects the tenant
 # Class names of more bytes than this leave no room for files in the same message.
 _MAX_NAMES_BYTES_BESIDE_FILES = 60_000
 
@@ -184,9 +189,8 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
     Raises:
         Rejection: see `load_model`.
     """
-    if (
-        isinstance(model, UserFile) and model.training
-    ):  # recordings have a size limit only on a farm
+    # The recordings of a training take the model's place. They have a size limit only on a farm.
+    if isinstance(model, UserFile) and model.training:
         return model
     if is_address(model):
         from tinymlaas.client.model_addresses import download_model
@@ -234,16 +238,20 @@ def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
 def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
     files = [load_job_model(model, options)]
-    samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
+    open_samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:
-        samples = functools.partial(_pack_samples_for_farm, model=files[0])
-    lossy = options.max_loss is not None
+        open_samples = functools.partial(_pack_samples_for_farm, model=files[0])
+    is_compressed = options.max_loss is not None
     if options.calibration is not None:
         # The rows of a stream's array may be the steps of one recording, which must stay together.
         recording = options.stream is not None and not isinstance(options.calibration, str | Path)
-        files.append(samples(options.calibration, "calibration file", lossy or recording, options))
+        files.append(
+            open_samples(
+                options.calibration, "calibration file", is_compressed or recording, options
+            )
+        )
     if options.data is not None:
-        files.append(samples(options.data, DATA, True, options))
+        files.append(open_samples(options.data, DATA, True, options))
     if options.student is not None:
         files.append(load_job_model(options.student, options))
     if files[0].index is not None:
@@ -338,6 +346,7 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
         if not is_name:
             raise UsageError(*error.reasons) from None
         return {}  # the farm may know it
+    # `made` says that the profile was generated or overridden, so no farm knows it by name.
     if board.made or file_of(options.board):
         return {"board": None, "device": board.profile}
     return {} if is_name else {"board": board.profile.name}

@@ -1,4 +1,4 @@
-"""`Pins` keeps a tenant's modules from `store gc`."""
+"""`Pins` manages a tenant's pins. A pin keeps `store gc` from deleting a module."""
 
 from __future__ import annotations
 

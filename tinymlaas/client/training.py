@@ -64,7 +64,8 @@ if TYPE_CHECKING:
 
 # How a server of an earlier version refuses the field `training`, or a newer field inside it.
 _UNKNOWN_TO_FARM = re.compile(r"\btraining(\.\w+)?: Extra inputs are not permitted")
-# The shares of each limit to aim at in retries, if the search's estimates were too low.
+# A training searches for a network whose estimated needs meet the limits. If the compiled module
+# misses one, each retry aims at the next of these shares of every limit.
 _HEADROOMS = (0.75, 0.5)
 
 
@@ -180,9 +181,9 @@ def train(
         index=index,
     )
     with open_progress(progress) as display:
-        done = train_anywhere(client, job, display)
-    result = done.result
-    if result.module is None or done.order is None or done.board is None:
+        outcome = train_anywhere(client, job, display)
+    result = outcome.result
+    if result.module is None or outcome.order is None or outcome.board is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
         raise kind(*result.reasons)
     if any(map(Code.BELOW_MIN_ACCURACY.matches, result.reasons)):
@@ -191,9 +192,9 @@ def train(
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(recordings, job.board, options) | {"index": index}
-    record = JobRecord(result, done.order, typed, {}, client, done.job_id)
-    remarks = dict.fromkeys((*result.reasons, *notes, *problems, *done.remarks))
-    return load_compiled_model(record, done.board, tuple(remarks))
+    record = JobRecord(result, outcome.order, typed, {}, client, outcome.job_id)
+    remarks = dict.fromkeys((*result.reasons, *notes, *problems, *outcome.remarks))
+    return load_compiled_model(record, outcome.board, tuple(remarks))
 
 
 def prepare_training(
@@ -352,7 +353,8 @@ def _follow_module(
     training_fields = training_fields | _follow_stream(report, path, training_fields)
     for name in ("stream", "time_axis", "detector"):  # the training sets these
         module_options.pop(name, None)
-    if record.updatable is not None:  # by default it would follow the size of the new model
+    # Keep the room reserved for weights; by default it would follow the size of the new model.
+    if record.updatable is not None:
         module_options["capacity"] = read_capacity(module.archive)
     module_options["columns"] = record.sensor and record.sensor.columns
     if report.is_table:
@@ -456,24 +458,32 @@ def _train_and_write(
                 raise
             raise Failure(Code.CANNOT_TRAIN(part="servers are")) from None
 
-    done = run_job(1.0)
+    outcome = run_job(1.0)
+    # A given `design` fixes the architecture, so a retry could not make it smaller.
     for headroom in () if training.design else _HEADROOMS:
-        if done.order is None or not needs_smaller_model(done.result, done.order.race.limits):
+        if outcome.order is None or not needs_smaller_model(
+            outcome.result, outcome.order.race.limits
+        ):
             break
         progress.stage(
             "train", f"the module missed a limit; training again for {headroom:.0%} of each limit"
         )
-        again = run_job(headroom)
-        if again.result.status is ResultStatus.REJECTED and not again.result.candidates:
+        retry_outcome = run_job(headroom)
+        if (
+            retry_outcome.result.status is ResultStatus.REJECTED
+            and not retry_outcome.result.candidates
+        ):
             break  # the search has refused lowered limits, which are not the user's
-        done = again
-    if done.result.module is not None:
-        return _with_training(done, job)
+        outcome = retry_outcome
+    if outcome.result.module is not None:
+        return _with_training(outcome, job)
     notes, remarks = (
         tuple(x for x in lines if not Code.TRY_COMPRESSING.matches(x))  # train has no --max-loss
-        for lines in (done.result.notes, done.remarks)
+        for lines in (outcome.result.notes, outcome.remarks)
     )
-    return replace(done, result=done.result.model_copy(update={"notes": notes}), remarks=remarks)
+    return replace(
+        outcome, result=outcome.result.model_copy(update={"notes": notes}), remarks=remarks
+    )
 
 
 def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:

@@ -88,6 +88,7 @@ def _parse_toml(data: bytes) -> Any:
         )
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's
     keys = load_toml(data.decode("utf-16" if wide else "utf-8-sig", "replace"))
+    # The keys may stand at the top of the file, or in a single table [features].
     return keys["features"] if [*keys] == ["features"] else keys
 
 
@@ -210,6 +211,7 @@ def read_recording(
     readings, remarks = read_log(
         data, path.name, ColumnSelection(features.axes, features.sample_rate, selected_columns)
     )
+    # Audio has one channel, so its axis is dropped.
     return readings[:max_samples] if features.kind == "motion" else readings[
         :max_samples, 0
     ], remarks

@@ -1,4 +1,8 @@
-"""Writes the features of a folder of recordings to an ``.npz`` file, for training."""
+"""Writes the features of a folder of recordings to an ``.npz`` file, for training.
+
+A clip is the stretch of signal that one inference takes. Its features are [frames, width]: one
+frame of `width` values for every `hop` samples.
+"""
 
 from __future__ import annotations
 
@@ -137,7 +141,9 @@ class _ClipFeatures:
             raise UsageError(
                 f"clips of {self.samples:,} samples are too short for a frame of features"
             )
-        self._clips: list[Recording] = []  # in which each "reading" stands for a clip
+        # For each recording, a copy that has one empty "reading" and one label for each clip. The
+        # code that numbers the classes and groups of recordings can then do that for clips.
+        self._clips: list[Recording] = []
 
     def iter_features(self, progress: Progress) -> Iterator[Array]:
         """Yield the features of all clips in batches, each as float32 [clips, frames, width].
@@ -182,6 +188,7 @@ class _ClipFeatures:
             )
         labels = np.concatenate(label_arrays).astype(np.int64)
         classes = to_labels(numbered.classes)
+        # Names are stored as indices into `classes`; labels that are numbers are stored as such.
         if classes.dtype.kind == "U":
             return arrays | {"classes": classes, "labels": labels}
         return arrays | {"labels": classes[labels]}
@@ -262,6 +269,7 @@ class _ClipFeatures:
         for warning in clipped:
             self.reader.add_note(recording.file, str(warning.message))
         count = len(rows) // frames
+        # Clips follow each other `frames` hops apart. Each is labelled by its last reading.
         ends = np.minimum(
             np.arange(count) * frames * definition.hop + self.samples, len(recording.readings)
         )
@@ -289,6 +297,7 @@ def _to_model_input_layout(clips: Array, features: Features) -> Array:
     bands_first = features.layout == "bands-first"
     if not features.deltas or features.delta_axis in (None, "features"):
         return clips.swapaxes(1, 2) if bands_first else clips
+    # The axes are now [clip, frame, order of the delta, band].
     planes = clips.reshape(*clips.shape[:2], 1 + features.deltas, -1)
     axes = (3, 1) if bands_first else (1, 3)
     return planes.transpose(0, *((2, *axes) if features.delta_axis == "first" else (*axes, 2)))

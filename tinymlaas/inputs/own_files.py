@@ -13,6 +13,7 @@ MODULE = "a module"
 IMAGE = "an image for devices"
 _HEAD_BYTES = 4096
 _READ_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, OSError, ValueError, NotImplementedError)
+# An image's header follows its signature of 64 bytes.
 _IMAGE_MAGIC_AT = slice(64, 68)
 _EXPORT = "an export of a module: its README.md says how to use it; inspect the module's own ZIP"
 _EVIDENCE = "an evidence file: check it with `tinymlaas evidence FILE --verify`"

@@ -44,7 +44,8 @@ def read_samples_each_way(
     packings = packings[: None if is_folder_or_zipped(path) else 1]
     errors = []
     open_packed = partial(open_job_path, path, is_data=is_data, pattern=pattern)
-    # Earlier releases had no groups, or found the classes as 0.5 did.
+    # Earlier releases had no groups, or found the classes as release 0.5 did. Each pair is
+    # (grouped, as_in_0_5), and the first is today's.
     versions = [(True, False), *[(True, True)] * is_data, (False, True)]
     attempts = list(product(packings, versions if is_folder_or_zipped(path) else versions[:1]))
     for (takes_all, classes), (grouped, as_in_0_5) in attempts:

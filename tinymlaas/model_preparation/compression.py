@@ -1,4 +1,9 @@
-"""Compresses a model file on this machine, and writes the smaller model."""
+"""Compresses a model file on this machine, and writes the smaller model.
+
+A `Form` is one compressed variant; the `plain` one has all channels and 8 bits. A student is a
+smaller network that is trained to imitate the model. A model is damaged if it is measurably less
+accurate than its original.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +50,8 @@ def make_compression_request(
 ) -> CompressionRequest:
     """Read the files and validated `options` of `tinymlaas compress` into a request.
 
-    `output` is where the compressed model will be written.
+    `output` is where the compressed model will be written. With `front`, smaller variants than
+    needed are made too, to show what size costs in loss.
 
     Raises:
         UsageError: a file is not there or cannot be written, or an option makes no sense.
@@ -81,7 +87,7 @@ def make_compression_request(
 
         features = read_features(options.features)
     content = read_model(model, DEFAULT_LIMITS.file_bytes)
-    fitting = open_samples(
+    calibration_file = open_samples(
         options.calibration, "calibration file", training=True, pattern=options.file_pattern
     )
     classes = classes_of(options.classes, options.classes_encoding) if options.classes else ()
@@ -92,8 +98,8 @@ def make_compression_request(
     return CompressionRequest(
         model=content,
         model_name=model.name,
-        calibration=fitting.whole(),
-        calibration_name=fitting.name,
+        calibration=calibration_file.whole(),
+        calibration_name=calibration_file.name,
         target=board.capability_class(),
         goal=goal,
         data=data.whole() if data else None,

@@ -1,4 +1,8 @@
-"""Estimates a model's flash and RAM on many cores with the local compilers, for ``fit``."""
+"""Estimates a model's flash and RAM on many cores with the local compilers, for ``fit``.
+
+A candidate is one way to compile the model: a compiler with its kernels and options. A race is a
+compile that builds several. Spare kernels are tried only if the compiler's others reject the model.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +92,8 @@ class CandidateEstimator:
             compilers,
             options=self.options["options"] or {},
             race=True,
-            # Those for large models only buy speed.
+            # Variants that need a minimum of multiply-accumulates (`least_macs`) are for large
+            # models, and only make them faster.
             suits=lambda variant: not variant.least_macs and variant.suits(summary, target),
         )
         return [
@@ -97,13 +102,13 @@ class CandidateEstimator:
         ]
 
     def _round_of(self, candidate: Candidate) -> int:
-        about = candidate.compiler
+        description = candidate.compiler
         summary = self.inspection.summary
-        if self.options.compiler == AUTO and about.cannot_win(summary, [*Objective]):
+        if self.options.compiler == AUTO and description.cannot_win(summary, [*Objective]):
             return _RESERVE
-        if candidate.kernels in about.can.spare_kernels:
+        if candidate.kernels in description.can.spare_kernels:
             return _SPARE
-        return _FIRST if about.estimates else _WITHOUT_SIZES
+        return _FIRST if description.estimates else _WITHOUT_SIZES
 
     def _requests_for_round(
         self, requests: Sequence[_EstimateRequest], boards: Sequence[DeviceProfile], turn: int
@@ -175,5 +180,6 @@ def _split_evenly(requests: list[_EstimateRequest]) -> list[list[_EstimateReques
     """Return batches of at most `_BATCH`; if there are several, all threads get equally many."""
     count = math.ceil(len(requests) / _BATCH)
     if count > 1:
+        # Round up to a multiple of the number of threads.
         count += -count % _THREADS
     return [requests[start::count] for start in range(count)]

@@ -21,9 +21,10 @@ def report_module(
     Figures that depend on the job or the board are left out.
     """
     verification = manifest.verification
-    on_host = (
-        verification is not None and verification.level is Level.HOST
-    )  # not measured on the module itself
+    # A run on the host does not measure the module itself.
+    on_host = verification is not None and verification.level is Level.HOST
+    # A module counts as only built if it did not run, ran on a stand-in for its core, or is for a
+    # chip whose own arithmetic differs from the reference's.
     unproven = (
         verification is None or on_host or verification.machine == OTHER_CORE or own_arithmetic
     )

@@ -138,7 +138,7 @@ def _beside(path: Path, suffix: str) -> Path:
 def encode_members(record: ModuleRecord) -> dict[str, bytes]:
     """Return the archive files, by path, from which older versions read the facts in `record`."""
     facts = dict(record)
-    if record.sensor is not None:  # they know no columns of labels and groups
+    if record.sensor is not None:  # older versions know no columns of labels and groups
         facts["sensor"] = Sensor(columns=record.sensor.columns, rate=record.sensor.rate)
     members = {member: content for name, (member, content) in _FLAGS.items() if facts[name]}
     for name, member in _LISTS.items():

@@ -68,7 +68,11 @@ class RawTensor:
 
 @dataclass(frozen=True)
 class GoldenFiles:
-    """A module's golden test vectors as raw bytes; `golden_vectors.Vectors` has them as arrays."""
+    """A module's golden test vectors as raw bytes; `golden_vectors.Vectors` has them as arrays.
+
+    `outputs` are the reference's. `proven` has the module's own outputs if it was verified layer
+    by layer, and is empty otherwise.
+    """
 
     samples: int
     inputs: tuple[RawTensor, ...]

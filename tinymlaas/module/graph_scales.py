@@ -31,7 +31,7 @@ def io_tensors_with_scales(archive: Archive) -> list[ArenaTensor]:
 
 
 def list_axis_steps(archive: Archive) -> tuple[float, ...]:
-    """Return the steps that an image needs beside its scales.
+    """Return the real value of one integer step on each sensor axis, if an image needs them.
 
     An int16 input has the scale 1 if its axes' steps differ. So that a device can tell a real step
     of 1 from an older image that lacks them, that step is listed too.

@@ -109,7 +109,8 @@ class Image:
             `content` begins.
         selftest_calls: The number of inferences in the self-test. That of an image of weights may
             take several.
-        short_hop: Whether a stream has no time to run two modules in one hop.
+        short_hop: Whether a stream has no time to run two modules in one hop, which is the
+            interval between two calls.
         takes_frame: Whether the module can read its only input, a camera's frame, from outside its
             arena.
     """
@@ -276,9 +277,10 @@ def decode(data: bytes) -> Image:
 def scales(image: Image) -> str:
     """Return the scales and zero points of an image's inputs and outputs (`format_scales`)."""
     start = image.tensors - HEADER_BYTES
-    places = (start + index * _TENSOR.size for index in range(image.inputs + image.outputs))
+    row_offsets = (start + index * _TENSOR.size for index in range(image.inputs + image.outputs))
     try:
-        scale_pairs = [_TENSOR.unpack_from(image.content, offset)[3:] for offset in places]
+        # The last two fields of a row are the scale and the zero point.
+        scale_pairs = [_TENSOR.unpack_from(image.content, offset)[3:] for offset in row_offsets]
         end = start + len(scale_pairs) * _TENSOR.size
         steps = _decode_steps(image.content[end : image.selftest - HEADER_BYTES])
     except struct.error:
@@ -341,9 +343,9 @@ def _answers_agree(tolerance: float, outputs: _Outputs, other_outputs: _Outputs)
     """Return whether all values agree within `tolerance` times their output's range, 0 included."""
     return [*map(len, outputs)] == [*map(len, other_outputs)] and all(
         abs(a - b) <= allowed
-        for values, again in zip(outputs, other_outputs, strict=True)
+        for values, other_values in zip(outputs, other_outputs, strict=True)
         for allowed in [tolerance * (max([0, *values]) - min([0, *values]))]
-        for a, b in zip(values, again, strict=True)
+        for a, b in zip(values, other_values, strict=True)
     )
 
 
@@ -352,6 +354,7 @@ def _decode_selftests(image: Image) -> dict[int, tuple[float, _Outputs]]:
     specs = [tensor.spec for tensor in decode_tensors(image)[image.inputs :]]
     size = _SELFTEST.size + sum(spec.nbytes for spec in specs)
     tests_by_seed = {}
+    # An image has at most two: its self-test, and that of its first seed (`self_test_choice`).
     for start in range(image.selftest - HEADER_BYTES, len(image.content) - size + 1, size)[:2]:
         seed, tolerance = _SELFTEST.unpack_from(image.content, start)
         offset = start + _SELFTEST.size

@@ -2,7 +2,8 @@
 
 The meaning tells a device whether that output holds probabilities, logits or other values, and so
 what to count. The task tells a rollout how to judge it. The codes are the keys of `image.MEANINGS`
-and `image.TASKS`, and 0 means unknown.
+and `image.TASKS`, and 0 means unknown. A map is an output with values for each position, such as a
+segmentation.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ def count_sequence_calls(manifest: ModuleManifest) -> int:
     """Return how many inferences an image's stored test may have, within its bytes and run time."""
     call_bytes = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
+    # Without a measurement, assume one instruction for each byte of flash.
     instructions = measured or manifest.footprint.flash_bytes
     return min(
         count_sequence_bytes(manifest) // max(call_bytes, 1),
@@ -67,6 +68,7 @@ def fit_sequence(image: Image, slot_bytes: int) -> Image:
     start = end - size
     bounds = struct.unpack_from(f"<{image.outputs}f", image.content, start)
     call_bytes = sum(tensor.spec.nbytes for tensor in decode_tensors(image))
+    # The calls follow the bounds, of 4 bytes each. Keep those that end `excess` bytes before `end`.
     offsets = range(start + 4 * len(bounds), end - excess - call_bytes + 1, call_bytes)
     calls = [image.content[offset : offset + call_bytes] for offset in offsets]
     content = image.content[:start] + image.content[selftest:]

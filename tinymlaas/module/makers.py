@@ -37,6 +37,7 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     source = b"".join(archive.members.get(path, b"") for path in paths)
     as_object = used.name == "tvm" and not source  # TVM compiled the entire model
     native_maker = Maker(name=NATIVE, version=_version_in_sbom(archive, "tinymlaas"))
+    # Old manifests name these modules after another compiler, although ours has built them.
     if FORMER_POOLS.get(used.name) == kernels and not as_object:
         if used.name == "tvm" and _TVM_LAYER.search(source):
             return (native_maker, Maker(name="tvm", version=used.version)), recorded

@@ -34,7 +34,7 @@ def measure_sensitivity(specs: Sequence[TensorSpec], answer: Answer) -> float:
     """Score how well one sample's outputs (`answer`) would reveal a corrupted model.
 
     Each distinct value adds from 0, if it is saturated, to 0.5, if it is in the middle of its
-    range.
+    range. The term is sqrt(p * (1 - p)), where p is the value's position in that range.
     """
     return sum(
         sqrt(share * (1 - share))

@@ -41,7 +41,8 @@ _UNREAD_FILES = (".md", "~")
 _NOTES = Path(__file__).with_name("__pycache__")
 # A file system's clock may tick only every two seconds, so a younger file can change unnoticed.
 _SETTLING_NS = 2 * 10**9
-_by_state: dict[str, str] = {}
+_by_state: dict[str, str] = {}  # the digests known to this process, by `_describe_state`
+# How much code before a string is searched for the colon that makes the string a docstring.
 _LOOKBEHIND_BYTES = 40
 _QUOTES = b'"""'
 _COMMENTS = re.compile(rb"^ *#[^\n]*\n", re.MULTILINE)
@@ -81,6 +82,7 @@ def _describe_state(paths: Sequence[str]) -> str | None:
     """Return a digest of the files' paths, sizes and times; None if one has only just changed."""
     settled = time.time_ns() - _SETTLING_NS
     facts = [(x.st_mtime_ns, x.st_ctime_ns, x.st_size, x.st_ino) for x in map(os.stat, paths)]
+    # The first two facts are the times of the last change to the content and to the metadata.
     if any(file_facts[0] > settled or file_facts[1] > settled for file_facts in facts):
         return None
     return hashlib.sha256(ascii((paths, facts)).encode()).hexdigest()
@@ -101,7 +103,7 @@ def _write_note(note: Path, state: str, digest: str) -> str:
 
 
 def source_files(*names: str) -> dict[str, str]:
-    """Return the paths of the files that `source_digest` covers, by those from the top package."""
+    """Map the files that `source_digest` covers from names like ``tinymlaas/x.py`` to paths."""
     paths_by_name: dict[str, str] = {}
     for name in names:
         spec = importlib.util.find_spec(name)

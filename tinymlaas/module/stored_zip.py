@@ -150,6 +150,7 @@ def _shared_fields(path: str, content: bytes) -> tuple[int, ...]:
     """Return the fields that local and central headers share, from the version to the name size."""
     size = len(content)
     crc = zlib.crc32(content)
+    # The zeros are the flags and the time of day.
     return (_VERSION, 0, _METHOD_STORED, 0, _DATE, crc, size, size, len(path))
 
 
@@ -159,10 +160,12 @@ def _encode_central_directory(members: Mapping[str, bytes]) -> bytes:
     offset = 0
     for path in sorted(members):
         common = _shared_fields(path, members[path])
+        # The zeros are the sizes of extra field and comment, the disk, and the internal attributes.
         parts.append(_CENTRAL.pack(_CENTRAL_MAGIC, _MADE_BY, *common, 0, 0, 0, 0, _MODE, offset))
         parts.append(path.encode())
         offset += _LOCAL.size + len(path) + len(members[path])
     directory = b"".join(parts)
     count = len(members)
+    # The zeros are two disk numbers and the size of the comment.
     end = _END.pack(_END_MAGIC, 0, 0, count, count, len(directory), offset, 0)
     return directory + end

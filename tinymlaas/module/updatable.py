@@ -1,4 +1,8 @@
-"""Reads what an updatable module holds for its weights, and names its code by a digest."""
+"""Reads what an updatable module holds for its weights, and names its code by a digest.
+
+A module is updatable if a device can replace its weights without new firmware. The digest is the
+code id, which an image of weights must match.
+"""
 
 from __future__ import annotations
 
@@ -147,10 +151,11 @@ def _list_thresholds(
     if code.decision_threshold is not None:
         thresholds[Threshold.DECISION] = code.decision_threshold
     outputs = [tensor.spec for tensor in manifest.outputs]
-    if (detector := record.detector) and (number := scores_index(outputs)) is not None:
+    if (detector := record.detector) and (score_output := scores_index(outputs)) is not None:
         if detector.pause > _MAX_PAUSE_HOPS:
             raise UsageError(f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,}")
-        mask = detector.mask(outputs[number].size, record.classes, "--detector")
+        # The mask has a bit for each ignored class. It is split, as a float holds only 24 bits.
+        mask = detector.mask(outputs[score_output].size, record.classes, "--detector")
         thresholds |= {
             Threshold.DETECTOR: detector.threshold,
             Threshold.DETECTOR_SMOOTH: detector.smooth,
@@ -159,5 +164,5 @@ def _list_thresholds(
             Threshold.DETECTOR_IGNORED_HIGH: mask >> 16,
         }
     return tuple(
-        thresholds.get(place, math.nan) for place in range(max(thresholds, default=-1) + 1)
+        thresholds.get(index, math.nan) for index in range(max(thresholds, default=-1) + 1)
     )

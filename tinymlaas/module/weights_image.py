@@ -96,18 +96,21 @@ def decode_weights(image: Image) -> Weights:
     # Offsets count from the start of the image, so zeros stand in for the header.
     data = bytes(HEADER_BYTES) + image.content
     try:
-        _, names_at, count, thresholds_at, thresholds = _START.unpack_from(data, HEADER_BYTES)
-        *names, _ = data[names_at : image.tensors].split(b"\0", count)
-        values = struct.unpack_from(f"<{thresholds}f", data, thresholds_at)
+        _, names_at, name_count, thresholds_at, threshold_count = _START.unpack_from(
+            data, HEADER_BYTES
+        )
+        *names, _ = data[names_at : image.tensors].split(b"\0", name_count)
+        threshold_values = struct.unpack_from(f"<{threshold_count}f", data, thresholds_at)
     except struct.error:
         names = None
-    if names is None or len(names) != count:
+    if names is None or len(names) != name_count:
         raise VerificationError("the image's class names and thresholds cannot be read")
     constants = (
+        # The constants end where the next table begins. An absent table has the offset 0.
         data[image.setup : names_at or thresholds_at or image.tensors] if image.setup else b""
     )
     texts = tuple(name.decode(errors="replace") for name in names)
-    return Weights(image.code_id, constants, texts, values)
+    return Weights(image.code_id, constants, texts, threshold_values)
 
 
 def _encode_name(name: str) -> bytes:

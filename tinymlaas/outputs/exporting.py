@@ -167,7 +167,8 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
         return esp32_memory.check_memory(board, archive, system)
     if system.name in teensy.SYSTEMS:
         memory_check = teensy.check_memory(archive.manifest, files)
-        # The others also build with frameworks that divide the chip's RAM otherwise.
+        # Only Arduino is sure to use Teensyduino's division of the RAM. The other systems also
+        # build with other frameworks, so they get the note but no verdict.
         return memory_check if system.name == "arduino" else MemoryCheck(memory_check.note)
     return MemoryCheck()
 
@@ -198,7 +199,7 @@ def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
             archive.mkdir(folder.as_posix(), 0o755)
         for path, content in files.items():
             member = zipfile.ZipInfo(below + path)
-            member.external_attr = 0o100644 << 16
+            member.external_attr = 0o100644 << 16  # a regular file, rw-r--r--
             archive.writestr(member, content, zipfile.ZIP_DEFLATED)
         for member in archive.infolist():
             member.create_system = 3  # Unix, on any system: else these modes mean nothing

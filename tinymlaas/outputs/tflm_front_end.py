@@ -1,4 +1,7 @@
-"""Generates the kernel behind the export's version of TensorFlow Lite Micro's C front end."""
+"""Generates the kernel behind the export's version of TensorFlow Lite Micro's C front end.
+
+That front end is the library that turns audio into a model's input features, one window at a time.
+"""
 
 from __future__ import annotations
 
@@ -65,14 +68,15 @@ def generate_front_end_kernel(source: FeatureSource) -> str:
         key: getattr(definition, key) for key in ("kind", "tables", *_INTEGER_KEYS, *_FLOAT_KEYS)
     }
     unscaled = Features.model_validate(keys | {"hop": definition.window, "scale": 1})
-    result = TensorSpec(
+    output_spec = TensorSpec(
         name="features",
         shape=(1, definition.bands),
         dtype=DType.INT16,
         quantization=Quantization(scale=1, zero_point=0),
     )
-    layer = FrontEndLayer(front_end(unscaled, result, continuous=True, fpu=False))
-    plain_c = KernelContext(CapabilityClass(core=Core.HOST))  # it has no unit that kernels use
+    layer = FrontEndLayer(front_end(unscaled, output_spec, continuous=True, fpu=False))
+    # The kernels use no special instructions for the host, so the code is portable C.
+    plain_c = KernelContext(CapabilityClass(core=Core.HOST))
     code = front_end_kernel(layer, "micro_features", plain_c)
 
     macros = {key: str(int(keys[key])) for key in _INTEGER_KEYS}

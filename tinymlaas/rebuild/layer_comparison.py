@@ -58,12 +58,16 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
         archive, split_samples(golden.inputs, golden.samples), cache
     )
     progress.stage("module", "comparing layer by layer")
-    before = archive.manifest.verification
+    verification = archive.manifest.verification
     exact_references = tflm_host.DISTRIBUTION, interpreter.NAME
-    by_bits = before is not None and before.reference.startswith(exact_references)
-    exact = by_bits and promises_exactness(compiler.describe(), job.task.summary, job.task.kernels)
-    data = tools.store.get(keys.blob(job.static_digest))
-    comparison = LayerProbe(job, compiler, data, exact, cache).compare_by_layer(
+    has_exact_reference = verification is not None and verification.reference.startswith(
+        exact_references
+    )
+    exact = has_exact_reference and promises_exactness(
+        compiler.describe(), job.task.summary, job.task.kernels
+    )
+    static_model = tools.store.get(keys.blob(job.static_digest))
+    comparison = LayerProbe(job, compiler, static_model, exact, cache).compare_by_layer(
         golden, golden_run.outputs
     )
     progress.end("module", "compared")

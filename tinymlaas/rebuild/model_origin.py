@@ -1,4 +1,8 @@
-"""Gets the model that a module was built from, starting at the files that its user gave."""
+"""Gets the model that a module was built from, starting at the files that its user gave.
+
+That model may be derived from the user's by a step, which is a quantisation or a compression. The
+module's record names the step and the digests of its files.
+"""
 
 from __future__ import annotations
 
@@ -78,28 +82,30 @@ def find_built_model(
     record = read_record(archive)
     digest = archive.manifest.model_digest
     step = next(iter(record.origin.steps), None) if record.origin else None
-    original = record.origin.model if record.origin else record.compressed_from or digest
-    embedded = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
-    if embedded is not None and sha256(embedded) != digest:
+    original_digest = record.origin.model if record.origin else record.compressed_from or digest
+    embedded_model = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
+    if embedded_model is not None and sha256(embedded_model) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
     files = _open_named_files(source_files, record, is_former=not has_record(archive))
     given_model = None
     name = source_files.model.name if source_files.model else "model"
-    if source_files.model is not None and (embedded is None or record.compressed_from is not None):
+    if source_files.model is not None and (
+        embedded_model is None or record.compressed_from is not None
+    ):
         given_model = read_model(source_files.model, DEFAULT_LIMITS.file_bytes)
         if sha256(given_model) == digest:
             return BuiltModel(given_model, name, step.kind if step else None)
-        if sha256(given_model) != original:
+        if sha256(given_model) != original_digest:
             raise UsageError(_explain_other_model(source_files.model, record))
     needs_only_model = step is not None and "samples" not in step.parameters
     if step is not None and (
         source_files.calibration is not None or (needs_only_model and given_model)
     ):
-        model = UserFile.of(given_model or _require_stored(original), name)
+        model = UserFile.of(given_model or _require_stored(original_digest), name)
         return _repeat_step(step, model, files, source_files, record, tools)
     if step is None:
-        return BuiltModel(embedded or _require_stored(digest))
-    if (derived := embedded or _read_stored(digest)) is None:
+        return BuiltModel(embedded_model or _require_stored(digest))
+    if (derived := embedded_model or _read_stored(digest)) is None:
         advice = "compile your model again on this machine, and use that module"
         if takes_samples or needs_only_model:
             advice = f"give {list_needed_options(record)}, as to compile"

@@ -51,12 +51,13 @@ def rename_layers(
     if winner.compression is None:  # else another network, whose operators have other numbers
         layers = _apply_user_names(layers, result, user_names, manifest)
     is_rewritten = winner.quantised or winner.compression
-    users = set(user_names.values())
+    names_from_user = set(user_names.values())
 
     def is_generated(name: str) -> bool:
         is_numbered = is_rewritten and _NUMBERED_TENSOR.fullmatch(name)
+        # In a model that tinymlaas has trained, every name is generated.
         is_ours = result.training or is_numbered or _GENERATED_NAME.fullmatch(name)
-        return bool(is_ours) and name not in users
+        return bool(is_ours) and name not in names_from_user
 
     layers = tuple(_replace_generated_name(layer, is_generated) for layer in layers)
     return profile.model_copy(update={"layers": layers})
@@ -101,6 +102,7 @@ def _apply_user_names(
     def rename(layer: LayerProfile) -> LayerProfile:
         renamed = (names.get(operator, default_name) for operator in layer.operator.split(_THROUGH))
         tensors = _THROUGH.join(filter(None, renamed)) or layer.name
+        # A tensor that was converted from Keras may still reveal its layer.
         of_keras = (
             find_layer(tensor, user_names, outputs) or tensor for tensor in tensors.split(_THROUGH)
         )

@@ -67,7 +67,8 @@ def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     names = ", ".join(f"{layer.operator} in {layer.dtype}" for layer in wider[:_MAX_LISTED_LAYERS])
     ellipsis = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
-    has_fft = any(layer.operator == "RFFT2D" for layer in wider)  # its layers were never tried
+    # The layers of an FFT are kept wide without a trial, so no damage was measured for them.
+    has_fft = any(layer.operator == "RFFT2D" for layer in wider)
     verdict = "does not suit" if has_fft else "would damage"
     yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}"
 

@@ -1,4 +1,8 @@
-"""Formats the texts and numbers that describe candidates, for the terminal and the status page."""
+"""Formats the texts and numbers that describe candidates, for the terminal and the status page.
+
+A candidate is one way to compile a model: a compiler with its kernels and options. A compile builds
+several, and the winner is the one that it chooses.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from tinymlaas.contract.results.report import (
 )
 
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
-_INT8_EXACT = "="
+_INT8_EXACT = "="  # marks a module that equals the quantised model bit for bit
 _LISTED_REASONS = 3
 LAYER_COLUMNS = ("layer", "channels", "weights", "bits", "also")
 LAYER_PROFILE_COLUMNS = ("cycles", "share", "instr.", "MAC/cycle", "flash B", "RAM B")
@@ -140,11 +144,14 @@ def describe_coverage(coverage: Coverage) -> str:
 
 def best_candidate(result: CompileResult) -> CandidateReport | None:
     """Return the compressed candidate that was chosen, or came closest to the limits, or None."""
-    run = [
+    compressed_reports = [
         report for report in result.candidates if report.compression and report.compression.layers
     ]
     winner = None if result.chosen is None else result.candidates[result.chosen]
-    return next((report for report in run if winner is None or report is winner), None)
+    # Without a winner, the first of them is taken to be the closest.
+    return next(
+        (report for report in compressed_reports if winner is None or report is winner), None
+    )
 
 
 def layer_cells(layer: LayerChange) -> tuple[str, ...]:
@@ -184,6 +191,7 @@ def compression_text(report: CandidateReport) -> str:
     before, after = (
         sum(getattr(layer, n) for layer in layers) for n in ("weights_before", "weights")
     )
+    # A weight takes its bits after entropy coding, or else its width, which is 8 by default.
     bits = sum(layer.weights * (layer.coded_bits or layer.bits or 8) for layer in layers)
     weight_count = (
         f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"

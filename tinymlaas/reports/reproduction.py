@@ -1,4 +1,8 @@
-"""Writes the command, Python call or form that repeats an order, from the table of options."""
+"""Writes the command, Python call or form that repeats an order, from the table of options.
+
+An order is the part of a job's request that says what to build: model, board, options and limits.
+"Typed" values are those that the user typed, such as paths; the word does not refer to data types.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,7 @@ def find_typed_values(
 
     A model, samples or an example that were objects in memory are marked with ``...``.
     """
+    # An option's `written` is how its value looks in `--help`, which also tells its kind.
     file_options = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES))
     files = {"model": model, "board": board} | {name: options[name] for name in file_options}
     # --probe sets an order's `measure` too, but --measure itself needs a farm.

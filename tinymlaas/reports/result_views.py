@@ -92,9 +92,13 @@ def candidate_table_values(result: CompileResult) -> dict[str, Any]:
             _make_row(result, index)
             for index in range(min(len(result.candidates), _MAX_CANDIDATE_ROWS))
         ],
+        # Whether any accuracy was measured.
         "judged": report_text.has_labels(result.candidates),
+        # The lines that say why each candidate has won or lost.
         "why": report_text.explanations(result)[:_MAX_EXPLANATIONS],
+        # The memory maps.
         "fits": [_board_fit(report) for report in report_text.candidates_with_memory_map(result)],
+        # What compression did to the layers.
         "changes": _compression_changes(result),
         "evaluation": evaluation_values(result),
     }
@@ -125,7 +129,8 @@ def _choose_evaluation(result: CompileResult) -> tuple[Evaluation | None, str]:
     if measured and measured.loss and measured.loss.evaluation:
         return measured.loss.evaluation, "module" if winner else "compressed, not chosen"
     if winner and winner.anomaly_threshold and winner.evaluation:
-        return winner.evaluation, "module"  # only that is at the header's threshold
+        # Only the module's own evaluation uses the anomaly threshold that its header has.
+        return winner.evaluation, "module"
     if (quantised := result.quantisation) and quantised.evaluation:
         if winner and winner.quantised:
             return quantised.evaluation, quantised.activations.value

@@ -24,6 +24,7 @@ def lay_out_chart(report: CandidateReport) -> dict[str, Any] | None:
         return None
     variants = sorted(compression.variants, key=lambda variant: variant.cycles)
     low, high = max(variants[0].cycles, 1) / _MARGIN, max(variants[-1].cycles, 1) * _MARGIN
+    # The loss axis is linear, with a tenth of room above the highest point.
     loss_at_top = 1.1 * max(_MIN_LOSS_SPAN, *(variant.expected_loss for variant in variants))
 
     def x(cycles: float) -> int:

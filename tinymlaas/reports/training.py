@@ -1,4 +1,9 @@
-"""Formats a training's report as text, for terminals, notebooks and web pages."""
+"""Formats a training's report as text, for terminals, notebooks and web pages.
+
+A window is the stretch of readings that the model sees at once. A doubt is a reason why the
+measured figures may not hold on a device. A report's `held_out` says what was kept apart for the
+test: whole "groups" (people or machines), whole "files", or "parts" of recordings.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +26,14 @@ _MAX_MATRIX_CLASSES = 20
 _MAX_HEADING_CHARS = 8
 _SKETCH_WIDTH = 600  # as in templates/recordings.html
 _INT16_STEPS = 1 << 15
+# The labels of the lines that a terminal shows only with --details.
 _DETAIL_LABELS = frozenset(
     {"detector", "weakest", "trained", "input", "figures"}
     | {"worst case", "first call", "energy", "precision"}
 )
+# The balanced accuracy is hidden if it is less than this below the plain one.
 _SIMILAR_ACCURACY = 0.03
+# Below this recall, the weakest class is shown even without --details.
 _POOR_RECALL = 0.5
 # For the reports of earlier versions, which have no `doubt`.
 _DOUBTS = {
@@ -196,6 +204,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
     converts cycles to milliseconds. Empty tables are left out.
     """
     hertz = board.clock_hz if board else None
+    # Only a regression has a mean absolute error, and only an anomaly detector has false alarms.
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced"
     rows = [
         (

@@ -1,4 +1,8 @@
-"""Runs a module on a user's data piece by piece, so that a whole test set fits into memory."""
+"""Runs a module on a user's data piece by piece, so that a whole test set fits into memory.
+
+A stream is a module that takes a live signal a few readings at a time. It keeps state between
+calls, and is reset at the `starts` of the samples, where a new recording begins.
+"""
 
 from __future__ import annotations
 
@@ -155,6 +159,7 @@ class BatchRunner:
         loaded = Samples([], None)
         expected = None
         evaluated = None
+        # These cases need all samples at once; an autoencoder is judged against its own inputs.
         if in_one_run or self.original is not None or may_be_autoencoder(self.tensors):
             if file.size > _PIECE_BYTES:
                 report("reading")
@@ -193,6 +198,7 @@ class BatchRunner:
         pieces = [*folder.split_into_batches(self.tensors, cut_settings(self.manifest))]
         classes = folder.load_class_labels(self.tensors)
         outcomes = list(self._run_on_batches(pieces, report))
+        # Each piece numbers its samples from 0, so shift the recordings' bounds when joining them.
         starts = list[int]()
         ends = list[int]()
         offset = 0

@@ -50,6 +50,7 @@ def open_original(
     summary = inspection.summary
     inputs = [tensor.spec for tensor in manifest.inputs]
     if manifest.front_end is not None:
+        # The module takes the raw signal. The model takes the features that are computed from it.
         inputs[0] = manifest.front_end.feeds
     _check_shapes(path.name, "inputs", summary.inputs, inputs)
     _check_shapes(
@@ -68,11 +69,11 @@ def _check_shapes(
         return [[size for size in spec.shape if size != 1] for spec in specs]
 
     if lengths(original) != lengths(module):
-        its, module_shapes = (
+        original_shapes, module_shapes = (
             ", ".join(format_shape(x.shape) for x in tensors[:8]) for tensors in (original, module)
         )
         raise UsageError(
-            f"--original: the {side} of {name} are {its}, but those of the module are "
+            f"--original: the {side} of {name} are {original_shapes}, but those of the module are "
             f"{module_shapes}: give the model that the module was compiled from"
         )
 

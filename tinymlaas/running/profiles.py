@@ -68,6 +68,7 @@ def check_timing(
         board=board.name,
         modelled_milliseconds=profile.milliseconds,
         error=round(ratio - 1, 4),
+        # The profile's correction factor with which the prediction would equal the measurement.
         correction=round((board.timing.correction if board.timing else 1) / ratio, 3),
     )
 
@@ -92,7 +93,9 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
         if board.core is not target.core:
             raise UsageError(f"the module is for a {target.core}; {board.name} has a {board.core}")
         return board
-    alike = [board for board in catalog.all_boards() if board.capability_class() == target]
+    same_class_boards = [
+        board for board in catalog.all_boards() if board.capability_class() == target
+    ]
     named_boards = [  # a later release may have corrected the board's memory
         board
         for board in catalog.all_boards()
@@ -101,9 +104,9 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
     ]
     if named_boards:
         return max(named_boards, key=lambda board: len(board.name))
-    part = re.fullmatch(rf"{archive.manifest.name}-([a-z0-9-]+)\.zip", file_name)
-    if part is not None:
+    part_number_match = re.fullmatch(rf"{archive.manifest.name}-([a-z0-9-]+)\.zip", file_name)
+    if part_number_match is not None:
         with contextlib.suppress(Rejection):  # it is no part number
-            if (board := catalog.get(part[1])).capability_class().describes(target):
+            if (board := catalog.get(part_number_match[1])).capability_class().describes(target):
                 return board
-    return alike[0] if len(alike) == 1 else None
+    return same_class_boards[0] if len(same_class_boards) == 1 else None

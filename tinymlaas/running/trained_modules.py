@@ -1,4 +1,8 @@
-"""Runs a module that `train` has made on readings in the form in which it was given them."""
+"""Runs a module that `train` has made on readings in the form in which it was given them.
+
+A reading, or step, has one value for each axis of the sensor. A window is the readings that one
+inference takes.
+"""
 
 from __future__ import annotations
 
@@ -42,33 +46,38 @@ def predict_recordings(
     Raises:
         UsageError: they have other axes than the module.
     """
-    length, axes = (int(str(training.design[name])) for name in ("window", "axes"))
+    window_steps, axes = (int(str(training.design[name])) for name in ("window", "axes"))
     x = objects.split_pair(samples)[0]
     if objects.has_headings(x):
         options = ReadOptions(columns=training.columns or None, rate=training.rate)
-        read = read_recordings(x, None, options).recordings
-        x = [log.readings for log in read]
-        x = x if read[0].is_window else np.concatenate(x)
+        logs = read_recordings(x, None, options).recordings
+        x = [log.readings for log in logs]
+        x = x if logs[0].is_window else np.concatenate(x)
     is_list = is_list_of_recordings(x)
     x = x if is_list else objects.to_array(x, "x")
     shape = () if is_list else x.shape
-    if len(shape) == 2 and axes > 1 and shape[1] == length * axes:  # a window in each row
-        x = x.reshape(len(x), length, axes)
+    if len(shape) == 2 and axes > 1 and shape[1] == window_steps * axes:  # a window in each row
+        x = x.reshape(len(x), window_steps, axes)
         shape = ()
     # One recording has the shape (steps,) or (steps, axes); anything else holds several.
     is_single = len(shape) == 1 or (len(shape) == 2 and (axes > 1 or shape[1] == 1))
-    parts = []
+    window_sets = []
     for index, recording in enumerate([x] if is_single else x):
         steps = to_steps(recording, axes, "x" if is_single else f"x[{index}]")
+        # Integer readings are raw counts, which the training's resolution turns into real units.
         unit = training.resolution if steps.dtype.kind in "iu" else None
         steps = steps.astype(np.float32) * np.float32(unit or 1)
-        padding = ((0, max(length - len(steps), 0)), (0, 0))
+        padding = ((0, max(window_steps - len(steps), 0)), (0, 0))
         steps = np.pad(steps, padding, "edge" if training.padding == "last" else "constant")
-        parts.append(steps[: len(steps) // length * length].reshape(-1, length, axes))
-    results = run(np.concatenate(parts))
+        # Cut it into windows that do not overlap, and drop the remainder.
+        window_sets.append(
+            steps[: len(steps) // window_steps * window_steps].reshape(-1, window_steps, axes)
+        )
+    results = run(np.concatenate(window_sets))
     results = results.reshape(len(results), -1)
     if not is_single:
-        counts = np.array([len(windows) for windows in parts])
+        counts = np.array([len(windows) for windows in window_sets])
+        # Average over each recording's windows; `reduceat` sums from each start to the next.
         results = np.add.reduceat(results, counts.cumsum() - counts) / counts[:, None].astype("f4")
     results = results if scores else to_answers(results, training)
     return results[0] if is_single and len(results) == 1 else results
@@ -79,8 +88,8 @@ def to_answers(outputs: Array, training: TrainingReport) -> Array:
     rows = outputs.reshape(-1, outputs.shape[-1] if training.mae is None else 1)
     if training.mae is not None:
         return rows[:, 0]
-    places = rows[:, 0] >= _DETECTOR_THRESHOLD if rows.shape[1] == 1 else rows.argmax(axis=1)
-    return np.asarray(_to_labels(training.classes)[places.astype(int)])
+    class_indices = rows[:, 0] >= _DETECTOR_THRESHOLD if rows.shape[1] == 1 else rows.argmax(axis=1)
+    return np.asarray(_to_labels(training.classes)[class_indices.astype(int)])
 
 
 def _to_labels(classes: tuple[str, ...]) -> Array:
@@ -88,6 +97,7 @@ def _to_labels(classes: tuple[str, ...]) -> Array:
 
     ("False", "True") gives booleans, and other names stay strings.
     """
+    # A number of at most 18 digits fits into int64.
     if all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in classes):
         numbers = [int(name) for name in classes]
         return np.array(numbers if tuple(map(str, numbers)) == classes else classes)

@@ -2,6 +2,7 @@
 
 `call` runs a function as a job. Its process is forked from a zygote within bubblewrap, and has
 namespaces, a tmpfs and limits of its own. Only bytes go in and come out.
+A zygote is a process that has imported the libraries already, so that jobs start quickly.
 A user who trusts the model may choose a plain subprocess instead (`plain`).
 """
 

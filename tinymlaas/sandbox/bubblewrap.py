@@ -1,4 +1,7 @@
-"""Builds the bubblewrap command (bwrap(1)) that starts a zygote, or a single job."""
+"""Builds the bubblewrap command (bwrap(1)) that starts a zygote, or a single job.
+
+A zygote is a process that imports the libraries once, and then forks each sandbox job.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +56,7 @@ def command(
         *_setenv_options(),
         *_system_mount_options(),
         *("--dev", "/dev"),
+        # Mapping /dev/zero could give anonymous shared memory, which `seccomp` otherwise forbids.
         *("--dev-bind", "/dev/null", "/dev/zero"),  # not /dev/shm, which has no limit
         *("--tmpfs", "/tmp"),  # noqa: S108 - inside, and read-only in the end
         *(_FOR_A_ZYGOTE if one_job is None else _standalone_job_options(one_job)),

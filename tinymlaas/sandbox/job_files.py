@@ -48,9 +48,9 @@ def write(folder: Path, files: Mapping[str, bytes]) -> None:
         validate_relative_path(path)
     try:
         for path, content in files.items():
-            place = folder / path
-            place.parent.mkdir(parents=True, exist_ok=True)
-            with place.open("xb") as file:
+            target_path = folder / path
+            target_path.parent.mkdir(parents=True, exist_ok=True)
+            with target_path.open("xb") as file:
                 file.write(content)
     except (FileExistsError, NotADirectoryError):
         raise CompilerCrashed(f"{path} is both a file and a folder, or appears twice") from None
@@ -64,8 +64,8 @@ def read(folder: Path, most_bytes: int = MAX_BYTES, most_files: int = MAX_FILES)
     """
     files: Files = {}
     left = most_bytes
-    for path, place in _walk_files(folder, most_files):
-        content = _read_regular_file(place, path, left)
+    for path, real_path in _walk_files(folder, most_files):
+        content = _read_regular_file(real_path, path, left)
         left -= len(content)
         files[path] = content
     return files
@@ -75,8 +75,8 @@ def _walk_files(folder: Path, max_files: int) -> Iterator[tuple[str, str]]:
     count = 0
     todo = [(str(folder), "")]
     while todo:
-        place, prefix = todo.pop()
-        with os.scandir(place) as entries:
+        real_folder, prefix = todo.pop()
+        with os.scandir(real_folder) as entries:
             for entry in sorted(entries, key=lambda child: child.name):
                 count += 1
                 if count > max_files:

@@ -143,6 +143,7 @@ def drop_capabilities() -> None:
         libc().prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for unknown ones
     libc().prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
     header = _CapabilityHeader(_CAPABILITY_VERSION_3, 0)
+    # Version 3 takes two structures, for the low and the high 32 capabilities. All are zero.
     none = (_CapabilitySets * 2)()
     _check(libc().capset(ctypes.byref(header), none), "capset")
 

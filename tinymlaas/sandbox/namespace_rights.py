@@ -17,10 +17,12 @@ _CONTAINER_OPTIONS = (
     f"seccomp={CONTAINER_PROFILE.name} --security-opt apparmor=unconfined (on Kubernetes: "
     "deploy/node/README.md)"
 )
+# The AppArmor profile that lets bubblewrap make user namespaces, and the path it applies to.
 _PROFILE = "bwrap-userns-restrict"
 _LOADED = f"/etc/apparmor.d/{_PROFILE}"
 _OFFERED = f"/usr/share/apparmor/extra-profiles/{_PROFILE}"  # by the package apparmor-profiles
 _PROFILED = "/usr/bin/bwrap"
+# The sysctls that forbid user namespaces when they are 0, each with the value to advise.
 _SWITCHES = {"kernel.unprivileged_userns_clone": 1, "user.max_user_namespaces": 15000}
 _CONTAINERS = (".dockerenv", "run/.containerenv", "run/secrets/kubernetes.io")
 

@@ -1,4 +1,7 @@
-"""Runs a job inside the sandbox: drops privileges, calls the function, and sends the result."""
+"""Runs a job inside the sandbox: drops privileges, calls the function, and sends the result.
+
+The job's supervisor is its parent process (`supervise`). A `bare` job runs without namespaces.
+"""
 
 from __future__ import annotations
 
@@ -87,6 +90,7 @@ def _set_resource_limits(limits: Limits) -> None:
         (resource.RLIMIT_DATA, limits.memory),
         (resource.RLIMIT_FSIZE, limits.files),
         (resource.RLIMIT_NPROC, limits.threads + 3),  # threads; the supervisors have two
+        # The soft limit below is one second less, and so equals `limits.cpu`.
         (resource.RLIMIT_CPU, limits.cpu + 1),
         (resource.RLIMIT_NOFILE, limits.descriptors),
         (resource.RLIMIT_CORE, 0),
@@ -128,6 +132,8 @@ def _drop_privileges(program: bytes, supervisor_socket: socket.socket, *, bare: 
         linux.drop_capabilities()
         linux.set_no_new_privs()
         listener = seccomp.install(program)
+        # The supervisor answers refused system calls through this descriptor. One byte of data must
+        # go with it.
         socket.send_fds(supervisor_socket, [b"."], [listener])
         os.close(listener)
     supervisor_socket.close()

@@ -72,6 +72,7 @@ class ResourceMonitor:
         """Use the open /proc folder `descriptor`, which `is_private` if it shows only this job."""
         self._proc = descriptor
         self._is_private = is_private
+        # How deeply our pid namespace is nested, as seen from that /proc.
         self._depth = 1 if is_private else len(self._read_status("self/status").inside)
 
     def usages(self) -> Iterator[ProcessUsage]:
@@ -112,6 +113,8 @@ class ResourceMonitor:
         if len(status.inside) != self._depth:
             return False
         try:
+            # Another job's namespace may be as deep as ours. So open the process that has the same
+            # inner pid in our namespace, and see below whether it is this very process.
             descriptor = linux.pidfd_open(status.inside[-1])
         except OSError as error:
             if error.errno in _NO_PROCESS:  # a thread of ours, or no process
@@ -156,6 +159,7 @@ class ResourceMonitor:
             elif line.startswith(b"NSpid:"):
                 inside = tuple(map(int, line.split()[1:]))
             elif line.startswith(_MEMORY_FIELDS):
+                # The fields are in KiB.
                 memory = (memory or 0) + (int(line.split()[1]) << 10)
         return _ProcStatus(threads, memory, inside)
 
@@ -200,11 +204,11 @@ def _mount_substitute_proc(staging: str) -> None:
     linux.mount("tmpfs", staging, _MOUNT_FLAGS, _TMPFS_OPTIONS)
     for name in _MACHINE_FILES:
         source = Path(PROC, name)
-        place = Path(staging, name)
+        mount_point = Path(staging, name)
         if source.is_file():
-            place.parent.mkdir(parents=True, exist_ok=True)
-            place.touch()
-            linux.bind_read_only(str(source), str(place), _MOUNT_FLAGS)
+            mount_point.parent.mkdir(parents=True, exist_ok=True)
+            mount_point.touch()
+            linux.bind_read_only(str(source), str(mount_point), _MOUNT_FLAGS)
     for name, target in _LINKS.items():
         Path(staging, name).symlink_to(target)
     # Bind the link itself, which differs for each process, and not its target.

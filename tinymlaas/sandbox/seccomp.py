@@ -63,6 +63,7 @@ _PROCESS = (
     "clock_gettime clock_getres gettimeofday time uname sysinfo getrandom personality capget "
     "pidfd_open pidfd_send_signal ioprio_get umask"
 )
+# For pairs of connected sockets, the only kind that a job can create.
 _PAIRS = "sendmsg recvmsg sendto recvfrom shutdown getsockopt setsockopt getsockname getpeername"
 _TOOLS = "execve execveat"
 # Newer calls that the C library can do without, and io_uring, which QEMU tries at each start. Users
@@ -103,6 +104,7 @@ def compile_filter(profile: Profile) -> bytes:
     no_namespace = libseccomp.Arg(0, libseccomp.MASKED_EQ, _NAMESPACES, 0)
     rules.add_rule(libseccomp.ALLOW, "clone", no_namespace)
     # No anonymous shared memory: once its pages are released (madvise), no limit counts it.
+    # Argument 3 has the flags. A call is allowed if either of the two bits is clear.
     for bit in (_MAP_ANONYMOUS, _MAP_SHARED):
         rules.add_rule(libseccomp.ALLOW, "mmap", libseccomp.Arg(3, libseccomp.MASKED_EQ, bit, 0))
     unix = libseccomp.Arg(0, libseccomp.EQ, _AF_UNIX)
@@ -126,8 +128,8 @@ def _is_known_syscall(libseccomp: Any, name: str) -> bool:
 
 
 _SYS_SECCOMP = {"x86_64": 317, "aarch64": 277, "riscv64": 277}
-_SET_MODE_FILTER = 1
-_NEW_LISTENER = 8
+_SET_MODE_FILTER = 1  # SECCOMP_SET_MODE_FILTER
+_NEW_LISTENER = 8  # SECCOMP_FILTER_FLAG_NEW_LISTENER
 
 
 class _BpfProgram(ctypes.Structure):
@@ -141,6 +143,7 @@ def install(program: bytes) -> int:
         OSError: the kernel refuses.
     """
     program_buffer = ctypes.create_string_buffer(program, len(program))
+    # The length counts BPF instructions, which have 8 bytes each.
     header = _BpfProgram(len(program) // 8, ctypes.addressof(program_buffer))
     number = _SYS_SECCOMP[os.uname().machine]
     descriptor = linux.libc().syscall(number, _SET_MODE_FILTER, _NEW_LISTENER, ctypes.byref(header))

@@ -108,8 +108,10 @@ def _mount_filesystems(limits: Limits, mounted: bool) -> tuple[Path, procfs.Reso
     else:
         linux.make_mounts_private()
         processes = procfs.mount_job_proc(JOB, limits.threads)
-        for place, (size, inodes) in _tmpfs_quotas(limits).items():
-            linux.mount("tmpfs", place, _MOUNT_FLAGS, f"size={size},nr_inodes={inodes},mode=0700")
+        for mount_point, (size, inodes) in _tmpfs_quotas(limits).items():
+            linux.mount(
+                "tmpfs", mount_point, _MOUNT_FLAGS, f"size={size},nr_inodes={inodes},mode=0700"
+            )
     folder = Path(JOB, "work")
     folder.mkdir()
     return folder, processes
@@ -207,6 +209,7 @@ class _SupervisedJob:
     def _deny_syscall(self) -> None:
         assert self._listener is not None  # noqa: S101 - for the type checker
         number = seccomp.deny_pending_syscall(self._listener)
+        # Each system call is reported once, and at most 100 different ones.
         if number is not None and number not in self._refused and len(self._refused) < 100:
             self._refused.add(number)
             self._connection.sendall(encode_frame(REFUSED, str(number).encode()))
@@ -253,11 +256,16 @@ class _SupervisedJob:
         if self._monitor is None:
             return ""
         processes, threads, memory = self._measure_usage()
-        for place, (_, inodes) in _tmpfs_quotas(self._limits).items():
-            facts = os.statvfs(place)
-            if facts.f_files - facts.f_ffree > inodes:  # bubblewrap's tmpfs has no such limit
+        for mount_point, (_, inodes) in _tmpfs_quotas(self._limits).items():
+            filesystem_stats = os.statvfs(mount_point)
+            if (
+                filesystem_stats.f_files - filesystem_stats.f_ffree > inodes
+            ):  # bubblewrap's tmpfs has no such limit
                 return "files"
-            memory += (facts.f_blocks - facts.f_bfree) * facts.f_frsize
+            # Files in a tmpfs take RAM too.
+            memory += (
+                filesystem_stats.f_blocks - filesystem_stats.f_bfree
+            ) * filesystem_stats.f_frsize
         if processes > self._limits.processes:
             return "processes"
         if threads > self._limits.threads:

@@ -80,6 +80,7 @@ def _serve(listener: socket.socket, bare: Path | None) -> None:
                 with contextlib.suppress(BlockingIOError):
                     ended.recv(4096)
             elif descriptor in running:
+                # The caller has hung up.
                 os.kill(running[descriptor].pid, signal.SIGKILL)
                 poll.unregister(descriptor)
         for descriptor, job in list(running.items()):

@@ -140,12 +140,11 @@ class Zygotes:
                 return zygote
             zygote.kill()  # nobody can reach it without its socket
         for other_zygote in self._started.values():
-            if (
-                not other_zygote.is_running and other_zygote.failed_to_nest
-            ):  # no other would fare better
+            # If one zygote could not nest namespaces, no other can, so do not start one.
+            if not other_zygote.is_running and other_zygote.failed_to_nest:
                 return other_zygote
-        place = self._socket_folder()
-        path = place / base.socket_name
+        socket_folder = self._socket_folder()
+        path = socket_folder / base.socket_name
         path.unlink(missing_ok=True)
         zygote = self._started[base] = _Zygote(path, base, bare=self._settings.bare)
         return zygote
@@ -333,7 +332,7 @@ def _error_from_output(output: str) -> NotInstalled:
     if lacks and (unseen := error_transfer.explain_unmounted(lacks[1])):
         return no_sandbox_error(unseen)
     if reason.startswith("bwrap: "):
-        first = reason.partition(". ")[0].rstrip(".")  # then come addresses of pages
+        first = reason.partition(". ")[0].rstrip(".")  # later sentences only have links
         obstacle = diagnose_obstacle()
         return no_sandbox_error(f"{first}; {obstacle.cause}", obstacle.command)
     return no_sandbox_error(reason)

@@ -103,6 +103,7 @@ def parse_version_range(text: str) -> Callable[[str], bool]:
     Raises:
         UsageError: `text` is no range.
     """
+    # Accept spaces in place of commas, as in ">=0.26 <0.28".
     range_text = re.sub(r"(?<=[\w*])\s+(?=[<>=!~])", ",", text.strip()).removeprefix("v")
     numbers_only = not re.search("[a-z+]", range_text)
     if range_text[:1].isdigit():
@@ -126,7 +127,8 @@ def parse_version_range(text: str) -> Callable[[str], bool]:
             for specifier in specifiers
         )
 
-    # If a range holds a later version, it holds one of its bounds or what follows right after it.
+    # "X+later" matches if the range holds any version from X on. It is enough to try each bound
+    # of the range, and a version just above that bound, which is written "BOUND.0.0.0.1".
     bounds = [
         Version(number)
         for number in re.findall(r"\d+(?:\.\d+)*", range_text)
@@ -161,15 +163,15 @@ def search(
             if info.key.path.endswith("/module.zip"):
                 copies[info.key.sha256 or ""].append(info.key)
     with ThreadPoolExecutor(_READER_THREADS) as pool:
-        read = dict(
+        modules_by_digest = dict(
             zip(copies, pool.map(lambda c: _read_module(store, c), copies.values()), strict=True)
         )
     readable_modules = sorted(
-        filter(None, read.values()), key=lambda module: (module.name, module.digest)
+        filter(None, modules_by_digest.values()), key=lambda module: (module.name, module.digest)
     )
     return Affected(
         store=store_name,
-        searched=len(read),
+        searched=len(modules_by_digest),
         modules=tuple(
             module
             for module in readable_modules
@@ -180,7 +182,7 @@ def search(
                 {f"{by.name} {by.version}" for module in readable_modules for by in module.made_by}
             )
         ),
-        unreadable=tuple(digest for digest, module in read.items() if module is None),
+        unreadable=tuple(digest for digest, module in modules_by_digest.items() if module is None),
     )
 
 
@@ -217,7 +219,7 @@ def _list_digests_of(
 
 
 def _list_training_digests(path: Path, pattern: str | None, index: Path | None) -> set[str]:
-    """Return the digests of the recordings at `path` as `train` packs them, and as 0.5 did."""
+    """Return the digests of the recordings at `path` as `train` packs them, or did in 0.5."""
     from tinymlaas.contract.job.training import Training
     from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions

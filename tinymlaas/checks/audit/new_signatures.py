@@ -1,7 +1,8 @@
 """Signs pinned and rolled-out modules with the keys that have replaced their signers.
 
-A rotated key's signatures end with its overlap, and a module of an earlier compiler cannot be built
-again to get a new one. So its statement is verified, and signed again as it is.
+After a rotation, the old key stays valid beside the new one for a time, which is called the
+overlap. Then its signatures end. A module of an earlier compiler cannot be built again to get a new
+one, so its provenance statement is verified, and signed again as it is.
 """
 
 from __future__ import annotations
@@ -99,11 +100,13 @@ class _SignatureRenewer:
         added = set[str]()
         for entry in filter(self._may_be_replaced, entries):
             successors = {self._successors.get(builder) for builder in entry.builders}
+            # Sign only if some builder of this key has a successor that has not signed yet.
             if successors - {None, *current, *added}:
                 added.update(self._sign(copy, entry, present[entry.fingerprint]))
         if not current | added:
             raise VerificationError(self._explain_unsigned(entries))
-        # Verifiers take only so many signatures. The earliest stays, as evidence.
+        # Verifiers accept a limited number of signatures, so ended ones are deleted. The earliest
+        # stays, as evidence.
         started_keys = (key_entry for key_entry in entries if key_entry.not_before <= self._now)
         ended = [
             key_entry for key_entry in started_keys if key_entry.refusal(self._now) is not None

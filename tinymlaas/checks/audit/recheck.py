@@ -138,7 +138,8 @@ def _recheck_archive(
     files = fetch_model_files(job, scratch)
     summary = job.task.summary
     io_specs = [tensor.spec for tensor in (*manifest.inputs, *manifest.outputs)]
-    # Earlier versions gave an SVM with probabilities no output for its class.
+    # Earlier versions gave an SVM with probabilities no output for its class. The name of that
+    # output, an index into the class names, ends in `PLACE`.
     added = [spec for spec in summary.outputs[len(manifest.outputs) :] if spec.name.endswith(PLACE)]
     if [(s.shape, s.dtype) for s in (*io_specs, *added)] != [
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
@@ -163,6 +164,7 @@ def _recheck_archive(
         runners=installed_compiler,
         arena_samples=arena_samples,
     )
+    # A module that was verified without a tolerance must be exact again.
     exact = recorded is not None and recorded.numerics.tolerance == 0
     verifier = Verifier(
         job,
@@ -194,7 +196,7 @@ def _recheck_archive(
 
 
 def _choose_excused(archive: Archive, files: ModelFiles) -> Singularity:
-    """Return the least singularity that excuses a difference from the reference.
+    """Return the mildest numerical trouble, such as overflow, that excuses a differing output.
 
     Earlier releases did not stop TFLite's floats at the largest one, and stored the resulting NaN
     as a golden output. An overflowing sum does not excuse such a module.
@@ -330,7 +332,8 @@ def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
     """Return which signature (entry point) of a TFLite model the module was compiled from.
 
     The provenance need not be trusted for this: with a wrong signature the module fails the check.
-    A farm's losers have none, so the inspection that they were built from has to tell.
+    A farm signs only the best candidate of a job. For the others, the signature is read from the
+    stored inspection of the model that they were built from.
 
     Raises:
         Rejection: that leaves several signatures.

@@ -57,6 +57,7 @@ def _make_tflite(
     tree = _new(schema.ModelT, version=3, buffers=[schema.BufferT()])
 
     def tensor(name: str, shape: Shape, kind: str, scale: float, *, fixed: bool = False) -> Any:
+        # A `fixed` tensor is a constant: the weights or the bias.
         new_tensor = _new(schema.TensorT, name=name, shape=list(shape))
         new_tensor.type = getattr(schema.TensorType, "FLOAT32" if is_float else kind.upper())
         if not is_float:

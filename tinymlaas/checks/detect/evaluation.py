@@ -1,4 +1,8 @@
-"""Evaluates a module's event detector on recordings, tunes it, and builds in the new settings."""
+"""Evaluates a module's event detector on recordings, tunes it, and builds in the new settings.
+
+A hop is the input of one call of a streaming module. A hit is a hop at which the detector fires. A
+false accept is a hit that belongs to no labelled event.
+"""
 
 from __future__ import annotations
 
@@ -180,9 +184,8 @@ def evaluate_detector(
     source_files = GivenFiles(
         Path(model) if model else None, Path(calibration) if calibration else None
     )
-    source = module_rebuild.require_built_model(
-        checked.archive, source_files, progress
-    )  # refuses early
+    # Without the model nothing can be rebuilt, so refuse that before the long measurement.
+    source = module_rebuild.require_built_model(checked.archive, source_files, progress)
     report = measure_detector(checked.archive, request, progress)
     if report.broken:
         return report
@@ -196,6 +199,7 @@ def evaluate_detector(
 
 def _to_paths_and_files(recordings: Samples) -> list[Path | UserFile]:
     """Return each recording as its path, or as a file if it is in memory."""
+    # A tuple of anything but paths is one recording in memory, not a list of recordings.
     pair = isinstance(recordings, tuple) and not all(
         isinstance(x, str | PathLike) for x in recordings
     )
@@ -251,32 +255,34 @@ def _measure(
     )
     player = Player(manifest, tensors, recordings)
     window = window_of(manifest.stream, manifest.front_end)
-    hop = player.hop_seconds
+    hop_seconds = player.hop_seconds
     filling_hops = window.hops - 1 if window else 0
-    window_seconds = (filling_hops + 1) * hop
+    window_seconds = (filling_hops + 1) * hop_seconds
     default_seconds = max(_DEFAULT_SECONDS, window_seconds)
     tolerance = _choose_tolerance(request.tolerance, default_seconds)
     ignore = _ignored_classes(request, header, spec.size, tensors.classes, remarks)
     detector = _resolve_detector_settings(
-        request, header, ignore, seconds_to_hops(default_seconds, hop)
+        request, header, ignore, seconds_to_hops(default_seconds, hop_seconds)
     )
+    # This is called only to refuse invalid ignored classes.
     detector.mask(spec.size, tensors.classes)
     classes = DetectorClasses(
         spec.size, tensors.classes, detector.ignored(spec.size, tensors.classes)
     )
     progress.stage(_PROGRESS_NAME, "reading the labels")
-    rows, folders = player.labels()
+    row_labels, folder_labels = player.labels()
     marks = {mark.label for source in recordings for mark in source.marks}
     marks |= {period.label for source in recordings for period in source.periods}
-    label_classes, assumed = classes.map_labels_to_classes(marks, folders, request.positive, rows)
-    row_classes = label_classes | {
-        "": None
-    }  # an empty row lies between events, unlike a mark without a label
+    label_classes, assumptions = classes.map_labels_to_classes(
+        marks, folder_labels, request.positive, row_labels
+    )
+    # A log's row with an empty label lies between events, unlike a mark without a label.
+    row_classes = label_classes | {"": None}
 
     # Clips are padded: before, until window and smoothing are full, and after, for the tolerance.
-    lead = filling_hops + max(MAX_SMOOTHED, detector.smooth) - 1
-    tail = seconds_to_hops(tolerance, hop)
-    total = player.estimate_hop_count(lead, tail)
+    lead_hops = filling_hops + max(MAX_SMOOTHED, detector.smooth) - 1
+    tail_hops = seconds_to_hops(tolerance, hop_seconds)
+    total = player.estimate_hop_count(lead_hops, tail_hops)
 
     def advanced(_: int, hops: int) -> None:
         share = f"{min(hops / total, 1):.0%}" if total else f"file {len(player.marked):,}"
@@ -289,15 +295,16 @@ def _measure(
         modules.installed_compiler,
         simulate=request.simulate,
     )
-    calls = player.calls(label_classes, row_classes, lead, tail, resumes=runner.resumes)
+    calls = player.calls(label_classes, row_classes, lead_hops, tail_hops, resumes=runner.resumes)
     values, machine = _collect_scores(runner.run_in_pieces(calls, advanced), score_output)
     scores = dataclasses.replace(
         detection.as_scores(values, manifest, player.starts),
         leads=np.array(player.leads),
     )
-    # A single score is hit as number 0, but its label is 1, so neither number is a clear name.
+    # A model with a single score hits with output index 0, but labels its events 1. Either number
+    # would confuse, so such hits are named after the last class, or "event".
     names = (tensors.classes[-1:] or ("event",)) if spec.size == 1 else tensors.classes
-    matcher = HitMatcher(player.marked, scores, hop, tolerance, spec.name, names)
+    matcher = HitMatcher(player.marked, scores, hop_seconds, tolerance, spec.name, names)
     if request.should_tune_settings:
         best_settings = _tune_settings(
             matcher, request, list(classes.ignored), window_seconds, progress
@@ -313,7 +320,7 @@ def _measure(
         events=len(matcher),
         seconds=sum(file.seconds for file in player.marked),
         background_seconds=matcher.background,
-        hop_seconds=hop,
+        hop_seconds=hop_seconds,
         tolerance=tolerance,
         machine=runner_description or machine,
         detector=Detector(**dict(detector)),
@@ -333,7 +340,7 @@ def _measure(
         doubts=judgement.doubts,
     )
     progress.end(_PROGRESS_NAME, "done")
-    remarks += [*player.remarks, *assumed, *_warnings(report)]
+    remarks += [*player.remarks, *assumptions, *_warnings(report)]
     return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
 
 

@@ -1,4 +1,8 @@
-"""Splits recordings into the input chunks (hops) of a streaming module, and labels into events."""
+"""Splits recordings into the input chunks (hops) of a streaming module, and labels into events.
+
+A recording is a WAV file or a sensor's log. A clip is a recording that is labelled as a whole, by
+its folder. A mark is an event that a label file lists, with its times.
+"""
 
 from __future__ import annotations
 
@@ -134,17 +138,17 @@ class Player:
         """
         rows = set[str]()
         folders = set[str]()
-        room = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
+        hops_left = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
         for index, source in enumerate(self._sources):
-            words: Sequence[str] = ()
+            row_labels: Sequence[str] = ()
             if index not in self._wavs and source.marked_in is None:
                 loaded = self._load_sensor_log(source)
-                words = loaded.words
-                room = room - len(loaded.samples)
-                if room >= 0 or len(self._sources) == 1:
+                row_labels = loaded.words
+                hops_left = hops_left - len(loaded.samples)
+                if hops_left >= 0 or len(self._sources) == 1:
                     self._kept[source.path] = loaded
-            rows.update(words)
-            if not words and source.folder is not None:
+            rows.update(row_labels)
+            if not row_labels and source.folder is not None:
                 folders.add(source.folder)
         return rows, folders
 
@@ -172,7 +176,7 @@ class Player:
             wav_index: _label_events(self._sources[wav_index], frames / rate, rate, meant)
             for wav_index, (rate, frames) in self._wavs.items()
         }
-        done = 0
+        hop_count = 0
         spec = self._tensors.inputs[0]
         before: Hop
         after: Hop
@@ -197,7 +201,7 @@ class Player:
             self.leads.append(lead if clip else 0)
             if clip:
                 hops = chain(repeat(before, lead), hops, repeat(after, tail))
-            self.starts.append(done)
+            self.starts.append(hop_count)
             for number, hop in enumerate(hops):
                 if not resumes and number * self._tensors.sample_bytes > MAX_OUT_BYTES:
                     raise UsageError(
@@ -205,7 +209,7 @@ class Player:
                         f"{self._manifest.compiler.name}, which cannot be run in pieces: cut it "
                         "into parts, or use --compiler native"
                     )
-                done += 1
+                hop_count += 1
                 # The module is reset before the first hop of each file.
                 yield hop, not number
 
@@ -259,11 +263,12 @@ class Player:
             )
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
         if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
-            lasts = np.array(loaded.ends)
+            last_hops = np.array(loaded.ends)
         else:
-            lasts = np.flatnonzero(np.append(labels[1:] != labels[:-1], True))
-            labels = labels[lasts]
-        edges = (np.append(0, lasts + 1) * self.hop_seconds).tolist()
+            # Each run of hops with the same label is one stretch of time.
+            last_hops = np.flatnonzero(np.append(labels[1:] != labels[:-1], True))
+            labels = labels[last_hops]
+        edges = (np.append(0, last_hops + 1) * self.hop_seconds).tolist()
         events = [
             LabelledEvent(edges[index], edges[index + 1], number)
             for index, label in enumerate(labels.tolist())
@@ -281,6 +286,7 @@ def _find_origin(source: RecordingSource, clock: LogClock, seconds: float) -> fl
 
     That is 0, unless the events only fit into the log as its own time stamps, or as times of day.
     """
+    # Row 1 of `lags` says how far the log's clock is ahead of the playback; take it at the end.
     length = seconds + float(clock.lags[1, -1])
     for origin in (0.0, clock.start, clock.start % DAY_SECONDS):
         if all(origin <= mark.end and mark.start <= origin + length for mark in source.marks):
@@ -317,6 +323,8 @@ def _label_events(
     origin = 0.0 if log_clock is None else _find_origin(source, log_clock, seconds + unplayed)
     file = LabelledClip(source.name, seconds, lags=lags)
     events = []
+    # Row 0 of `lags` has playback times, and row 1 how far the log's clock is ahead at each. Their
+    # sum is the log's own time.
     clock = None if lags is None else lags.sum(axis=0)
 
     def played(time: float) -> float:

@@ -147,24 +147,32 @@ def _find_recordings(
             readable = Folder.from_files(folder, wavs, "folder", None, spread=False)
             recordings = readable.paths
             remarks += readable.notes
+    # Splits are subfolders such as those for training and testing. Each is labelled on its own.
     splits = find_splits(folder)
-    for part in (folder, *splits):
+    for split_folder in (folder, *splits):
         split_files = [
-            file for file in recordings if next(filter(file.is_relative_to, splits), folder) == part
+            file
+            for file in recordings
+            if next(filter(file.is_relative_to, splits), folder) == split_folder
         ]
-        label_list = edge_impulse.find_list(part)
-        entries = edge_impulse.read_entries(part)
+        label_list = edge_impulse.find_list(split_folder)
+        entries = edge_impulse.read_entries(split_folder)
         periods = {file: edge_impulse.find_entry(entries, file).periods for file in split_files}
-        loose = [file for file in split_files if file.parent == part and len(periods[file]) < 2]
+        # Loose files lie in no class's subfolder, and have no list of several labelled periods.
+        loose = [
+            file for file in split_files if file.parent == split_folder and len(periods[file]) < 2
+        ]
         loose_labels = (
-            label_loose_files(part, loose, classes, remarks) if loose and not events else {}
+            label_loose_files(split_folder, loose, classes, remarks) if loose and not events else {}
         )
         for file in split_files:
-            label = find_subfolder(part, file) or loose_labels.get(file)
+            label = find_subfolder(split_folder, file) or loose_labels.get(file)
             if len(periods[file]) > 1:
                 yield RecordingSource(file, marked_in=label_list, periods=periods[file])
             else:
-                yield RecordingSource(file, folder=label or Path(os.path.abspath(part)).name)
+                yield RecordingSource(
+                    file, folder=label or Path(os.path.abspath(split_folder)).name
+                )
 
 
 def _ffmpeg_conversion_hint(path: Path) -> str:

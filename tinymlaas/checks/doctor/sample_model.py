@@ -29,8 +29,11 @@ def make_onnx_model(mark: str) -> bytes:
 
     The field numbers are those of https://github.com/onnx/onnx/blob/main/onnx/onnx.proto.
     """
+    # The numbers are arbitrary. They only have to vary, and be the same in every run.
     weights = [math.sin(3.0 * i + 1.0) / 2 for i in range(INPUTS * OUTPUTS)]
     bias = [0.1 * (i - 1.5) for i in range(OUTPUTS)]
+    # GraphProto: 1 node, 2 name, 5 initializer, 11 input, 12 output.
+    # NodeProto: 1 input, 2 output, 4 op_type.
     graph = _protobuf(
         (1, _protobuf((1, "x"), (1, "weights"), (1, "bias"), (2, "y"), (4, "Gemm"))),
         (2, "doctor"),
@@ -39,6 +42,8 @@ def make_onnx_model(mark: str) -> bytes:
         (11, _value_info("x", (1, INPUTS))),
         (12, _value_info("y", (1, OUTPUTS))),
     )
+    # OperatorSetIdProto: 2 version.
+    # ModelProto: 1 ir_version, 2 producer_name, 6 doc_string, 7 graph, 8 opset_import.
     opset = _protobuf((2, _OPSET))
     return _protobuf((1, _IR_VERSION), (2, "tinymlaas doctor"), (6, mark), (7, graph), (8, opset))
 
@@ -56,10 +61,13 @@ def make_calibration_samples() -> bytes:
 
 
 def _initializer(name: str, shape: Sequence[int], values: Sequence[float]) -> bytes:
+    # TensorProto: 1 dims, 2 data_type, 8 name, 9 raw_data.
     return _protobuf(*((1, size) for size in shape), (2, _FLOAT), (8, name), (9, _pack(values)))
 
 
 def _value_info(name: str, shape: Sequence[int]) -> bytes:
+    # ValueInfoProto: 1 name, 2 type. TypeProto: 1 tensor_type, with 1 elem_type and 2 shape.
+    # TensorShapeProto: 1 dim, with 1 dim_value.
     dimensions = _protobuf(*((1, _protobuf((1, size))) for size in shape))
     tensor = _protobuf((1, _FLOAT), (2, dimensions))
     return _protobuf((1, name), (2, _protobuf((1, tensor))))

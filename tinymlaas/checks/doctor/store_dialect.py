@@ -1,4 +1,7 @@
-"""Tries the S3 server's conditional writes as a scheduler does, with the caller's credentials."""
+"""Tries the S3 server's conditional writes as a scheduler does, with the caller's credentials.
+
+S3 servers differ in how they take such writes. That behaviour is called the server's dialect.
+"""
 
 from __future__ import annotations
 

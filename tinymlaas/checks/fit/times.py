@@ -36,29 +36,35 @@ def add_times(
 
     `profiles` has each board's profile by name, and `options` must be `checked`.
     """
-    able = [board for board in boards if board.verdict in (Verdict.FITS, Verdict.TIGHT)]
-    # The last board of each kind of core stays in `roomiest`, and the model is compiled for it.
-    able.sort(key=lambda board: (board.verdict is Verdict.FITS, board.ram_capacity))
-    roomiest = {core_group_key(profiles[board.board]): profiles[board.board] for board in able}
+    fitting_boards = [board for board in boards if board.verdict in (Verdict.FITS, Verdict.TIGHT)]
+    # For each kind of core, the model is compiled for the board with the most room. It sorts last,
+    # and so is the one that stays in the dictionary.
+    fitting_boards.sort(key=lambda board: (board.verdict is Verdict.FITS, board.ram_capacity))
+    roomiest = {
+        core_group_key(profiles[board.board]): profiles[board.board] for board in fitting_boards
+    }
     modules = {
         core: _compile(model, options, core_profile, progress)
         for core, core_profile in roomiest.items()
     }
     timed_fits = {}
-    for board in able:
+    for board in fitting_boards:
         profile = profiles[board.board]
-        module, mean_factor, worst_factor, error = modules[core_group_key(profile)] or (
+        module, mean_factor, worst_factor, time_error = modules[core_group_key(profile)] or (
             None,
             1.0,
             1.0,
             None,
         )
-        priced = None if module is None else profile_of(module, profile)
-        if priced is not None and priced.milliseconds is not None:
-            time_fields = {"milliseconds": mean_factor * priced.milliseconds, "time_error": error}
-            priced = priced.model_copy(update=time_fields)
+        timed_profile = None if module is None else profile_of(module, profile)
+        if timed_profile is not None and timed_profile.milliseconds is not None:
+            time_fields = {
+                "milliseconds": mean_factor * timed_profile.milliseconds,
+                "time_error": time_error,
+            }
+            timed_profile = timed_profile.model_copy(update=time_fields)
         timed_fits[board.board] = apply_time_limit(
-            board, priced, options["max_time"], worst_factor / mean_factor
+            board, timed_profile, options["max_time"], worst_factor / mean_factor
         )
     return [timed_fits.get(board.board, board) for board in boards]
 
@@ -72,15 +78,19 @@ def _compile(
     multiples of that input's time, and their error. Return None if no compiler succeeds.
     """
     for compiler in (NATIVE, "auto") if options.compiler == "auto" else (options.compiler,):
-        plain = replace(options, compiler=compiler, first=True, max_time=None, clock=None)
+        untimed_options = replace(options, compiler=compiler, first=True, max_time=None, clock=None)
         with tempfile.TemporaryDirectory() as folder:
             try:
-                done = compile_here(
-                    model, board.name, Path(folder), plain, PrefixedProgress(progress, board.name)
+                outcome = compile_here(
+                    model,
+                    board.name,
+                    Path(folder),
+                    untimed_options,
+                    PrefixedProgress(progress, board.name),
                 )
             except TinymlaasError:  # one core's failure must not hide the times of the others
                 continue
-            result = done.result
+            result = outcome.result
             if result.module is not None and result.chosen is not None:
                 module = read_archive(Path(result.module).read_bytes())
                 report = result.candidates[result.chosen]

@@ -194,18 +194,19 @@ def _submit(client: Client, entry: ModelEntry, board: str, files: Mapping[str, P
 
 def _job_notes(job: Job, *, has_data: bool) -> Iterator[str]:
     """Yield notes on a compiled model that the table of `tinymlaas check` does not show."""
-    end = job.result()
-    assert end.chosen is not None  # noqa: S101 - for the type checker: it has figures
-    winner = end.candidates[end.chosen]
+    final_status = job.result()
+    assert final_status.chosen is not None  # noqa: S101 - for the type checker: it has figures
+    winner = final_status.candidates[final_status.chosen]
     yield from winner.doubts or ()
     yield from warn_of_chance(winner.evaluation)
-    barred = [
+    # A candidate's shortfalls are the reasons for which it was not allowed to win.
+    quantised_shortfalls = [
         candidate.shortfalls
-        for candidate in end.candidates
+        for candidate in final_status.candidates
         if candidate.quantised and candidate.shortfalls
     ]
-    if barred and not winner.quantised:  # which explains a module that has grown
-        yield f"the quantised model was not chosen: {headline(barred[0])}"
+    if quantised_shortfalls and not winner.quantised:  # which explains a module that has grown
+        yield f"the quantised model was not chosen: {headline(quantised_shortfalls[0])}"
     if has_data and winner.accuracy is None and winner.evaluation is not None:
         yield (
             "there is no accuracy to compare with the baseline; use `limits` to check the other "

@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate.text import format_value
 
+# Keeps a figure that is exactly at its limit from failing by floating-point error.
 _ROUNDING = 1e-9
 
 
@@ -90,8 +91,7 @@ def regressions(before: Figures, now: Figures, allow: AllowedRegressions) -> Ite
 
 
 def untimed_notes(rows: Iterable[Row]) -> Iterator[str]:
-    """Yield a note for each model whose time is not checked, for lack of a cycle or instruction
-    count.
+    """Yield a note for each model whose time is not checked, as it has no cycles or instructions.
 
     Wall-clock times are not compared, because they differ from run to run.
     """

@@ -48,16 +48,16 @@ class BuildProgressReporter(NullJobObserver):
     def _register_candidate(self, job: FarmJob, item: WorkItem) -> str:
         """Record the display name of an unfinished candidate build, and return it."""
         task = candidate_of(item).task
-        place = plan_of(job).rows_by_build[item.digest]
+        row = plan_of(job).rows_by_build[item.digest]
         name = self._names[item.digest] = candidate_name(
             item.pool,
             task.kernels,
             task.options,
-            quantised=place.quantisation is not None,
-            mixed=place.quantisation is not None and place.quantisation.mixed,
-            int8_weights=place.quantisation is not None and place.quantisation.int8_weights,
+            quantised=row.quantisation is not None,
+            mixed=row.quantisation is not None and row.quantisation.mixed,
+            int8_weights=row.quantisation is not None and row.quantisation.int8_weights,
             all_options=bool(task.target.vendor_chip),
-            compression=place.compression,
+            compression=row.compression,
         )
         self._open.add(name)
         return name
@@ -71,11 +71,13 @@ class BuildProgressReporter(NullJobObserver):
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
         self._places[item.digest] = next(self._count)
         if item.runs_compiler:
-            self._register_candidate(job, item)  # a spare candidate was not announced with the plan
+            # A candidate that was held back at first was not announced with the plan.
+            self._register_candidate(job, item)
         else:
+            # A task that runs a module on samples is shown under that candidate's name.
             judged_rows = plan_of(job).rows_by_judge.get(item.digest, [])
-            for place in judged_rows:
-                if (build := place.item or place.build) is not None:
+            for row in judged_rows:
+                if (build := row.item or row.build) is not None:
                     self._names[item.digest] = self._names[build.digest]
 
     def on_task_end(

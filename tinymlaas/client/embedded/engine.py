@@ -1,6 +1,8 @@
 """Runs a farm inside one process: scheduler, workers in threads, and a folder for a store.
 
-Only the adapters differ from a farm's: each queue is a function call.
+Only the adapters differ from a farm's: each queue is a function call. A pool is the set of workers
+of one compiler; here the same threads serve all pools. A standing is the status that a worker
+reports of itself or of a task.
 """
 
 from __future__ import annotations
@@ -206,11 +208,11 @@ class InProcessFarm:
         for pool in (PREPARE_POOL, *compilers):
             if pool not in self._known:
                 self._known.add(pool)
-                about = None
+                description = None
                 if pool in compilers:
-                    about = describe(pool, compilers[pool], self._results, self._service)
+                    description = describe(pool, compilers[pool], self._results, self._service)
                 standing = WorkerStanding(
-                    pool=pool, worker=pool, service=self._service, description=about
+                    pool=pool, worker=pool, service=self._service, description=description
                 )
                 announcement = WorkerSeen(id=f"{pool}-is-here", source=SOURCE, data=standing)
                 self._send_to_scheduler(announcement.to_json())
@@ -237,7 +239,8 @@ class InProcessFarm:
             self._board.close()  # also after Ctrl-C, so that its firmware goes on
         self._workers.close(wait=wait)
         if wait and self._thread.ident is not None:
-            self._thread.join()  # it may still be recording a race for later ones
+            # It may still be storing how the candidates compared, which later jobs use.
+            self._thread.join()
 
     # Ports of the scheduler
 
@@ -299,6 +302,8 @@ class InProcessFarm:
         if not isinstance(work, JudgeTask) or work.measuring is not None:
             return None
         try:
+            # `comparing` asks to compare the module with the reference on the user's samples. With
+            # its `only`, no accuracy is measured besides.
             if work.comparing is not None:
                 files = [file.digest for file in work.comparing.files]
                 facts["check"] = stored_check(self._results, work.module, files, task.service, pool)
@@ -357,12 +362,12 @@ class InProcessFarm:
         name = "board"  # a step of the job, which progress displays do not take for a candidate
         images = functools.partial(link_image_locally, self.store, self._settings.toolchain_cache)
         # No time outlives the task: the user may change wait states or caches between two jobs.
-        place = TimingContext(
+        timing_context = TimingContext(
             MemoryStore(), self._workbench.pool, images, functools.partial(progress.stage, name)
         )
         # A scope of its own, so that the probe's server is not killed before the board is restored.
         with guardian.TaskProcessScope().track_children():
-            end = board.run_timing_task(task, task.pool, place)
+            end = board.run_timing_task(task, task.pool, timing_context)
         progress.end(name, "measured" if end.board_times and end.board_times.timed else "not used")
         return end
 

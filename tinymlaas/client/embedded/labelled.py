@@ -75,6 +75,7 @@ def _collect_notes(
     content = model.data or b""
     if order.streaming is not None or may_declare_state(content):
         return ()  # a recording is read for the module, once there is one
+    # `float_races` says that the model is also built as it is, and not only after quantising.
     if order.calibration is not None and order.features is not None and not order.float_races:
         return ()  # only the quantised form may be inspected
     if order.calibration is not None and order.features is None:

@@ -1,4 +1,8 @@
-"""Reads finished work from one user's store for the scheduler, and keeps job records in memory."""
+"""Reads finished work from one user's store for the scheduler, and keeps job records in memory.
+
+An action is the work of a task, named by a digest of its inputs. A race is the comparison of a
+job's candidate builds.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +54,7 @@ class LocalStore:
     ) -> OrderFacts:
         """Return the job's record and stored model inspection; see `SchedulerStore.read_facts`."""
         inspection = None
+        # The model's own inspection is needed only if it is also built without quantising.
         if order.float_races and not repair:
             facts = inspection_hash(order, service)
             key = keys.model_summary(order.model.digest, facts[:40])

@@ -26,7 +26,7 @@ from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested
 
-_SLICE_SECONDS = 1.0
+_SLICE_SECONDS = 1.0  # the longest single wait before the connection is examined again
 _CONFIRM_SECONDS = 5.0
 _VERBS = {CompileRequested.TYPE: COMPILE_KEY, CancelRequested.TYPE: CANCEL_KEY}
 _OPERATOR_ONLY = (
@@ -127,6 +127,7 @@ class BrokerConnection(EventDispatcher):
         Raises:
             BrokerError: see `send`.
         """
+        # The key is the tenant and the job's id.
         topic = f"{key[0]}.{key[1]}.*"
         with self.subscribe(key) as inbox:
             if events:
@@ -197,6 +198,7 @@ class BrokerConnection(EventDispatcher):
                 continue  # each node gets its turn, however short the patience is
             if problem is None or not problem.retryable:  # a refusal may be out of date
                 problem = self._diagnose()
+            # While no failure is recorded, allow extra time to reach another node of the cluster.
             failover = link.nodes.failover_seconds if link.nodes.failure is None else 0.0
             if time.monotonic() >= deadline + failover and not link.is_ready:
                 raise problem or BrokerUnavailable(

@@ -140,7 +140,8 @@ class LocalFarm:
         self._engine.files.update({file.digest: file for file in files})
         if isinstance(files[0], UserModelFile) and files[0].origin is not None:
             self._origins[order.model.digest, order.model.filename] = files[0].origin
-        if order.data is not None and order.race.limits.loss is None:  # else its job does so first
+        # With a limit on the loss, the job itself begins by checking the samples.
+        if order.data is not None and order.race.limits.loss is None:
             sample_notes = self._engine.check_labelled_samples(order)
             self.remarks += sample_notes
         if order.calibration is not None and order.calibration.only and not options.quantised_only:
@@ -148,11 +149,12 @@ class LocalFarm:
             self.remarks.append(
                 f"{name} is compiled as int8: for a float module leave out --calibration"
             )
-        if order.compiler in RACES:
+        if order.compiler in RACES:  # a choice that tries several compilers
             self.remarks += [
                 f"compiler {name} was not tried: {reason}"
                 for name, reason in sorted(self._engine.registry.unavailable.items())
-                # The result's one line is enough, unless more than a racer is lacking.
+                # The result names missing built-in compilers in one line. That is enough, unless
+                # something else does not work `without` this one.
                 if name not in BUILT_IN or BUILT_IN[name].without
             ]
             self._add_accelerator_compiler(order)

@@ -19,7 +19,7 @@ Event = tuple[str, bytes]  # the name and the data of a server-sent event
 
 # Long waits are cut into slices, because Ctrl-C does not interrupt a wait on Windows.
 _SLICE_SECONDS = 0.25
-_AGAIN_SECONDS = 1.0
+_AGAIN_SECONDS = 1.0  # between two polls, or two attempts to connect
 _FIRST_EVENT_SECONDS = 5.0  # a farm sends the present status at once
 _NEXT_EVENT_SECONDS = 25.0  # and a comment after 15 seconds without news
 _POLLING_SECONDS = 60.0  # before the stream is tried again
@@ -102,8 +102,10 @@ class _Follower:
     def __init__(self, requests: Requests, subject: WatchTarget) -> None:
         self._requests = requests
         self._subject = subject
+        # When the present outage of the farm began; None while the farm answers.
         self._away_since: float | None = None
         self._polled = b""
+        # Set once the caller has stopped listening, or the subject has ended.
         self.left = threading.Event()
 
     def events(self) -> Iterator[Event]:

@@ -91,6 +91,7 @@ class Requests:
         """
         self.url, host = _normalise_base_url(url)
         self.patience = patience
+        # Whether the token and the models cross a network without TLS.
         self.in_the_clear = self.url.startswith("http:") and not is_loopback(host)
         self._tokens = token_source(token, self.url)
         self._headers = {
@@ -247,8 +248,8 @@ class Requests:
         explanation = explained or f"it answers {format_status(answer.status)}"
         if answer.status in (*_TEMPORARY_STATUSES, *_GATEWAY_STATUSES):
             return FarmUnavailable(f"the farm at {self.url} is unavailable: {explanation}")
-        if place := answer.headers.get("Location"):
-            explanation += f"; it points to {place[:200]}"
+        if location := answer.headers.get("Location"):
+            explanation += f"; it points to {location[:200]}"
         if explained:
             return Failure(f"the request does not reach the farm at {self.url}: {explanation}")
         if answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
@@ -275,15 +276,15 @@ def _normalise_base_url(url: str) -> tuple[str, str]:
     try:
         parts = urlsplit(text if "://" in text else f"//{text}")
         host = parts.hostname or ""
-        place = parts.netloc.lower().encode("idna").decode()
+        authority = parts.netloc.lower().encode("idna").decode()
     except ValueError:
         host = ""
     if "@" in text:  # not quoted: it has a password
         raise UsageError(
             f"a farm's URL is that of its HTTP API, without user or token: set {API_TOKEN_VARIABLE}"
         )
-    plain = host and re.fullmatch(r"[!-~]*", place + parts.path)
-    if not plain or parts.scheme not in ("", "http", "https"):
+    is_plain_ascii = host and re.fullmatch(r"[!-~]*", authority + parts.path)
+    if not is_plain_ascii or parts.scheme not in ("", "http", "https"):
         raise UsageError(f"{text[:120]!a} is not a farm's URL: write it as http://localhost:9100")
     scheme = parts.scheme or ("http" if is_loopback(host) else "https")
-    return f"{scheme}://{place}{parts.path.rstrip('/').removesuffix('/v1')}", host
+    return f"{scheme}://{authority}{parts.path.rstrip('/').removesuffix('/v1')}", host

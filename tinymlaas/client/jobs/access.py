@@ -1,4 +1,10 @@
-"""Reads and queries the state of one tenant's jobs; the methods of `Client` are built on it."""
+"""Reads and queries the state of one tenant's jobs; the methods of `Client` are built on it.
+
+A job's `key` is the pair (tenant, job id). Its end is its final event, and its record is that event
+in the store. A refusal is an end for a request that never became a job; it has `retryafter` if the
+farm was only busy. A failed job can be sent again under its id, so an end may belong to an earlier
+attempt. Its `sendings` tell: they are the ids of the submissions that it answers.
+"""
 
 from __future__ import annotations
 
@@ -162,7 +168,7 @@ class JobAccess:
         self.connection = farm.connection
         self.patience = farm.patience
         self.promising = False  # see `Client.on`
-        self._latest: CompileRequested | None = None
+        self._latest: CompileRequested | None = None  # kept only while `promising`
         self._guard = threading.Lock()
         self._orders: OrderedDict[EventKey, _SubmittedRequest] = OrderedDict()
 

@@ -26,7 +26,7 @@ from tinymlaas.contract.wire import (
 
 EventKey = tuple[str, str]  # tenant and job id, or "" and a question's id
 BYTES = 8 * 1024 * 1024  # the default size of `RecentResults`
-_REFUSAL = "refusal-"
+_REFUSAL = "refusal-"  # begins the id of an event that refuses a request
 # Long waits are cut into slices, because Ctrl-C does not interrupt a wait on Windows.
 _SLICE_SECONDS = 1.0
 _log = logging.getLogger(__name__)

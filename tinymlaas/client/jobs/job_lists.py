@@ -23,6 +23,7 @@ _RECENT = timedelta(minutes=15)  # older jobs are in the store's history, whatev
 _STORE_SECONDS = 8.0
 _INDEXING = "the scheduler is still reading older jobs from the store: some are missing here"
 
+# Asks the scheduler for up to that many jobs that match the filter.
 View = Callable[[int, JobFilter], FarmView]
 
 
@@ -67,7 +68,9 @@ def _list_page(
     if before is None or before.end_time > datetime.now(UTC) - _RECENT:
         try:
             from_scheduler = view(
-                MAX_LISTED if before else min(max_jobs + 1, MAX_LISTED), job_filter
+                # The scheduler does not know the cursor, so a later page needs all that it has.
+                MAX_LISTED if before else min(max_jobs + 1, MAX_LISTED),
+                job_filter,
             )
         except NoScheduler:
             if lists_unfinished:

@@ -164,10 +164,12 @@ class JobWatcher:
         if self._last is None or self._last.status is not status.status:
             self._poll_seconds = LOOK_SECONDS  # only an answer says what the job waits for now
             self._next_poll_at = min(self._next_poll_at, time.monotonic() + LOOK_SECONDS)
+        # The scheduler sends answers to our questions, and events of its own accord. An event has
+        # `waits_for` only during an outage.
         if not received.answer and (status.waits_for or self._is_in_outage):
             self._is_in_outage = bool(status.waits_for)
         elif not received.answer and self._last is not None and self._last.status is status.status:
-            # Only answers say what a job waits for, unless that is an outage.
+            # Any other event lacks these fields, so keep those of the last status.
             answer_fields = ("position", "waits_for", "estimate_seconds")
             return status.model_copy(
                 update={name: getattr(self._last, name) for name in answer_fields}

@@ -82,6 +82,7 @@ def _describe_time(archive: Archive) -> Iterator[str]:
 
 
 def _find_slowest_work(first: Work, costs: InputCosts | None) -> SampleWork:
+    """Return the slowest input's work; if none is recorded, scale up that of the `first` input."""
     if costs and costs.work:
         return costs.work
     factor = costs.slowest / costs.first if costs and costs.first else 1.0
@@ -105,7 +106,8 @@ def _describe_calls(work: ModuleWork, slowest: SampleWork, board: DeviceProfile)
     if first := estimate_first_call(work.total, board, slowest):
         text += f", with empty caches {format_time(first.cycles)}"
     if steps := [estimate_cycles(step, board, work.total) for step in work.long_steps]:
-        # Only the first input is traced by steps. All that the slowest adds may fall into one.
+        # An inference can run in steps, but these were timed only for the first input. In the
+        # worst case, all extra cycles of the slowest input fall into the longest step.
         added = max(longest - estimate_cycles(work.total, board), 0)
         text += f", and its longest step {format_time(max(steps) + added)}"
     return text + (f" at {board.clock_hz / 1e6:g} MHz" if board.clock_hz else "")

@@ -65,6 +65,7 @@ class RamUse:
         board = self.board
         wifi = wifi and board.idf_target not in _WITHOUT_WIFI
         system = _WIFI_DATA_BYTES if wifi else _MIN_DATA_BYTES
+        # On every chip but the first ESP32, the code that runs from RAM shares it with the data.
         if board.idf_target != "esp32":
             system += _WIFI_RAM_CODE_BYTES if wifi else _MIN_RAM_CODE_BYTES
         elif arduino:
@@ -76,6 +77,7 @@ class RamUse:
         """Whether the arena fits into the PSRAM's heap; True for a board without PSRAM.
 
         ESP-IDF's allocator (TLSF) rounds a request up, and a free block down, to a size class.
+        A 32nd of the PSRAM is allowed for that.
         """
         return not self.board.psram_bytes or self.arena_bytes <= self.board.psram_bytes * 31 // 32
 

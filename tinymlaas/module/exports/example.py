@@ -1,4 +1,7 @@
-"""Chooses the test vectors and tolerances for the self-test example in an exported package."""
+"""Chooses the test vectors and tolerances for the self-test example in an exported package.
+
+They come from the module's golden samples: its test inputs, with their expected outputs.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ from tinymlaas.targets.cores import family_of
 
 _MAX_BYTES = 64 << 10
 _MAX_AVR_BYTES = 4 << 10  # weights compete for the first 64 KiB of its flash
-_ROW = 24
+_ROW = 24  # bytes in one line of a C array
 
 
 @dataclass(frozen=True)
@@ -91,6 +94,7 @@ def build_example(archive: Archive) -> SelfTestExample:
     if golden.proven:
         tolerances = float_tolerances(specs)
     elif numerics is not None and stepped:  # per-layer rounding errors may add up to more
+        # An output that must be exact keeps its tolerance of 0.
         tolerances = [relative and max(relative, numerics.tolerance) for relative in tolerances]
     elif numerics is not None and numerics.tolerance and len(specs) == 1:
         tolerances = [numerics.tolerance]
@@ -149,6 +153,7 @@ def _split_samples(raw: RawTensor, numbers: Iterable[int]) -> tuple[bytes, ...]:
 
 
 def _find_room(manifest: ModuleManifest) -> int:
+    """Return the bytes that samples may take, at most a quarter of the flash that is left."""
     room = _MAX_AVR_BYTES if family_of(manifest.target.core) is CoreFamily.AVR else _MAX_BYTES
     if (flash := manifest.target.capacity(MemoryKind.FLASH)) is not None:
         room = min(room, (flash - manifest.footprint.flash_bytes) // 4)

@@ -3,7 +3,7 @@
 The machine code is the module's position-independent image, behind one small function that
 MicroPython calls. Both are written as an .mpy file of version 6.3, whose format is in MicroPython's
 docs/reference/mpyfiles.rst and py/persistentcode.c. The file has no relocations, because the loader
-never frees code that has any.
+never frees code that has any. That small function is called the glue (`module.micropython_glue`).
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ _RESERVED_NAMES = frozenset(
 _VERSION = 6
 _SUB_VERSION = 3
 _SMALL_INT_BITS = 31
+# A block of code begins with its length, shifted left by 3. These two go into the low bits.
 _HAS_CHILDREN = 4
 _MACHINE_CODE = 2
 _FUNCTION_TABLE_OBJECT = b"\0"  # MP_PERSISTENT_OBJ_FUN_TABLE
@@ -153,6 +154,7 @@ def _count_heap_bytes(manifest: ModuleManifest, code_bytes: int) -> int:
 
 
 def _to_array_bytes(tensor: ExampleTensor, sample: int) -> bytes:
+    """Return one sample as the bytes of a MicroPython array, which holds float16 as float32."""
     data = tensor.samples[sample]
     size = tensor.spec.size
     if tensor.spec.dtype is not DType.FLOAT16:
@@ -161,6 +163,7 @@ def _to_array_bytes(tensor: ExampleTensor, sample: int) -> bytes:
 
 
 def _find_architecture(target: CapabilityClass) -> _Architecture:
+    # This is the version of the Thumb instruction set, 1 or 2. It is 0 on all but a Cortex-M.
     thumb = record_of(target.core).thumb
     if not thumb:
         return _Architecture.X64 if target.core is Core.HOST else _Architecture.RV32IMC
@@ -176,10 +179,16 @@ def _encode_mpy(
 ) -> bytes:
     """Return an .mpy file that defines `call`. Its code is a jump, the glue, and the image."""
     architecture = _find_architecture(target)
-    word = 8 if architecture is _Architecture.X64 else 4
-    entry, distance = (image.ALIGNMENT + offset for offset in glue.offsets)
-    code = bytearray(_encode_jump(architecture, entry).ljust(image.ALIGNMENT, b"\0") + glue.content)
-    code[distance : distance + word] = (len(code) - distance).to_bytes(word, "little")
+    word_bytes = 8 if architecture is _Architecture.X64 else 4
+    # The jump is padded to `image.ALIGNMENT` bytes, and the glue follows it.
+    entry_offset, distance_offset = (image.ALIGNMENT + offset for offset in glue.offsets)
+    code = bytearray(
+        _encode_jump(architecture, entry_offset).ljust(image.ALIGNMENT, b"\0") + glue.content
+    )
+    # The glue finds the image by this word, which holds the distance from itself to the image.
+    code[distance_offset : distance_offset + word_bytes] = (len(code) - distance_offset).to_bytes(
+        word_bytes, "little"
+    )
     code += module_image.content[: module_image.tensors - image.HEADER_BYTES]
     names = [f"{module}.mpy".encode(), b"call"]
     return b"".join(
@@ -201,6 +210,7 @@ def _encode_jump(architecture: _Architecture, to: int) -> bytes:
     """Return an instruction at offset 0 that jumps to the offset `to`, which is below 2 KiB."""
     if to >= 2048:
         raise UsageError("the model has too many inputs and outputs for MicroPython")
+    # x86 counts the distance from the end of the 5-byte jump, and Thumb from its address plus 4.
     if architecture is _Architecture.X64:
         return struct.pack("<Bi", 0xE9, to - 5)  # JMP
     if architecture is _Architecture.RV32IMC:

@@ -56,6 +56,7 @@ def find_requirements(manifest: ModuleManifest, sources: Mapping[str, bytes]) ->
     return Requirements(
         floats=any(_FLOAT_TYPE.search(_NOT_CODE.sub(b"", text)) for text in texts),
         fpu=not target.core.hosted and (target.fpu is not Fpu.NONE or target.mve is not Mve.NONE),
+        # Cores with Thumb-2 allow unaligned accesses.
         unaligned=record_of(target.core).thumb == 2 and not aligned_only,
         all_registers=any(map(_NEEDS_ALL_REGISTERS.search, texts)),
         fast_region=next((region for region in target.memory if region.name == fast), None),
@@ -65,7 +66,8 @@ def find_requirements(manifest: ModuleManifest, sources: Mapping[str, bytes]) ->
 def describe_unit(name: str, file: str, sources: Mapping[str, bytes]) -> dict[str, object]:
     """Return the variables for the text before and after `file`, a C file of the module `name`.
 
-    Only the module's first file besides its interface `reports` on the compiler's flags.
+    The interface is ``NAME_module.c``. The variable ``reports`` is true for exactly one of the
+    other files, so that the compiler's flags are reported on only once.
     """
     text = sources[file]
     interface = f"{name}_module.c"

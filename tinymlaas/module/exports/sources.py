@@ -18,9 +18,11 @@ from tinymlaas.module.source_list import SOURCE_LIST_PATH, SourceList
 
 _HEADERS = (".h", ".hh", ".hpp", ".inc", ".def")
 _CODE = (*_HEADERS, ".c", ".cc", ".cpp", ".S")
+# The groups are the directive, the opening quote or bracket, and the file's name.
 _INCLUDE = re.compile(rb'^([ \t]*#[ \t]*include[ \t]*)(["<])([^">\n]+)[">]', re.MULTILINE)
 _BY_MACRO = re.compile(rb"^[ \t]*#[ \t]*include[ \t]+\w", re.MULTILINE)
-_GIVEN_OBJECT = re.compile(rb"given_[\w.+-]+\.o/")  # its name in the library
+# The name, in the static library, of an object that a compiler supplied in place of a source file.
+_GIVEN_OBJECT = re.compile(rb"given_[\w.+-]+\.o/")
 # Results depend on these, and no pragma sets them.
 _ONLY_AS_FLAG = re.compile(r"-f(no-)?(un)?signed-char")
 
@@ -65,10 +67,17 @@ def c_files(archive: Archive) -> dict[str, bytes]:
     def resolve_include(path: str, include: re.Match[bytes]) -> str | None:
         sibling_folders = [posixpath.dirname(path)] if include[2] == b'"' else []
         name = include[3].decode(errors="replace")
-        places = (
+        candidate_paths = (
             posixpath.join(folder, name) for folder in (*sibling_folders, *source_list.include_dirs)
         )
-        return next((place for place in map(posixpath.normpath, places) if place in files), None)
+        return next(
+            (
+                candidate_path
+                for candidate_path in map(posixpath.normpath, candidate_paths)
+                if candidate_path in files
+            ),
+            None,
+        )
 
     texts: dict[str, bytes] = {}
     todo = [*source_list.sources, *(path for path in files if path.endswith(_HEADERS))]
@@ -80,6 +89,7 @@ def c_files(archive: Archive) -> dict[str, bytes]:
                 (resolve_include(path, directive) for directive in _INCLUDE.finditer(texts[path])),
             )
     new_names = _flat_names(sorted(texts), source_list, prefix)
+    # An #include that names its file by a macro cannot be rewritten.
     if new_names is None or any(map(_BY_MACRO.search, texts.values())):
         return {}
 
@@ -104,12 +114,17 @@ def _flat_names(paths: list[str], source_list: SourceList, prefix: str) -> dict[
     for path in paths:
         suffix = "" if path in source_list.sources or path.endswith(".h") else ".h"
         flat[path] = path.replace("/", "_") + suffix
-    short = {
+    prefixed_if_needed = {
         path: name if name.startswith(prefix) else prefix + name for path, name in flat.items()
     }
-    long = {path: prefix + name for path, name in flat.items()}
-    distinct = (new for new in (short, long) if len({*map(str.lower, new.values())}) == len(new))
-    return next(distinct, None)
+    always_prefixed = {path: prefix + name for path, name in flat.items()}
+    # Some file systems ignore case.
+    collision_free = (
+        names
+        for names in (prefixed_if_needed, always_prefixed)
+        if len({*map(str.lower, names.values())}) == len(names)
+    )
+    return next(collision_free, None)
 
 
 def _read_source_list(archive: Archive, files: Mapping[str, bytes]) -> SourceList:

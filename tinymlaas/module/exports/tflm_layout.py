@@ -1,4 +1,8 @@
-"""Lists the files of the export that stands in for TensorFlow Lite Micro (TFLM)."""
+"""Lists the files of the export that stands in for TensorFlow Lite Micro (TFLM).
+
+The agent is the client in a device's firmware that receives updates. It may bring its own copy of
+the module's C files.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,7 @@ FRONT_END_KERNEL_PATH = "src/tinymlaas/tflm/frontend_kernel.h"
 # Its content for an export without --features; outputs/tflm_front_end.py generates both.
 MICRO_SPEECH_KERNEL = Path(__file__).parent / "templates/tflm/micro_speech_kernel.h"
 
+# The headers that implement TFLM's interface. Those with TFLM's own names forward to them.
 _OWN = (
     "agent",
     "all",

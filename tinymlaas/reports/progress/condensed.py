@@ -52,9 +52,8 @@ class CondensedProgress:
     def __init__(self, progress: Progress, *, repeat: bool) -> None:
         self._progress = progress
         self._repeat = repeat
-        self._counts: defaultdict[str, CandidateCount] = defaultdict(
-            CandidateCount
-        )  # by item: one for each board
+        # The key is the name of the displayed item, of which there is one for each board.
+        self._counts: defaultdict[str, CandidateCount] = defaultdict(CandidateCount)
         self._shown: set[tuple[str, str]] = set()
         self._lock = threading.Lock()  # candidates are built on several threads
 

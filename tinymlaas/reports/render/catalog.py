@@ -30,7 +30,9 @@ def boards_table(profiles: Iterable[DeviceProfile]) -> UncutTable:
     for profile in profiles:
         capability = profile.capability_class()
         sizes = [capability.capacity(kind) for kind in (MemoryKind.FLASH, MemoryKind.RAM)]
-        simulator, _, _ = (profile.simulator or "–").partition("-atmega")  # the MCU is named
+        # An AVR simulator's name ends in the chip, which the column "MCU" shows already.
+        simulator, _, _ = (profile.simulator or "–").partition("-atmega")
+        # Without tools for Xtensa, such a module's C is checked on a RISC-V core instead.
         stood_in = record_of(profile.core).source_only and not runs_on_xtensa(capability)
         table.add_row(
             profile.name,
@@ -74,8 +76,10 @@ def board_details_table(profile: DeviceProfile) -> UncutTable:
             source = timing.milliwatts_source or "no source given"
             table.add_row("power", Text(f"{timing.milliwatts:g} mW ({source})"))
     for region in profile.memory:
-        place = f"{region.origin:#010x} … {region.origin + region.length - 1:#010x}"
-        table.add_row(f"{region.kind} {region.name}", f"{place}, {region.length / 1024:g} KiB")
+        address_range = f"{region.origin:#010x} … {region.origin + region.length - 1:#010x}"
+        table.add_row(
+            f"{region.kind} {region.name}", f"{address_range}, {region.length / 1024:g} KiB"
+        )
     if (flash := profile.flash) is not None:
         erased = (
             f"erased in pages of {flash.pages[-1]:,} B, written in units of {flash.write_bytes} B"

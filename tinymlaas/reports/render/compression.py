@@ -1,4 +1,8 @@
-"""Shows the result of `tinymlaas compress`."""
+"""Shows the result of `tinymlaas compress`.
+
+A `Form` is one compressed variant of the model. The report's `written` form is the one that was
+saved, and its `plain` form has all channels and 8 bits.
+"""
 
 from __future__ import annotations
 
@@ -72,6 +76,7 @@ def suggest_compile_command(report: CompressionReport, goal: Goal, board: str) -
     words += ["--compiler", NATIVE]
     if options["objective"] != "latency":
         words += ["--objective", options["objective"]]
+    # If the estimate assumed packed weights, the command must ask for them.
     for name, value in PACKED.items() & options.items():
         words += ["--option", f"{name}={value}"]
     return shlex.join(words)

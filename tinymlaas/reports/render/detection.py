@@ -21,8 +21,8 @@ from tinymlaas.reports.render.evaluation import evaluation_table
 from tinymlaas.reports.render.table import UncutTable
 from tinymlaas.reports.terminal import printable
 
-_ROWS = 10
-_LISTED = 50
+_ROWS = 10  # about as many thresholds are shown
+_LISTED = 50  # the most wrong hits, and the most missed events, that are listed
 _ORIGINS = {
     Origin.GIVEN: "as given",
     Origin.CHOSEN: "chosen for the fewest misses within the limits",

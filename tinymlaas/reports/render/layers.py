@@ -31,15 +31,18 @@ def layer_table(rows: Iterable[LayerNumerics], comparison: Layers) -> Renderable
             error_text,
             style="bold red" if exceeds_tolerance else "",
         )
-    of = (
+    compared_text = (
         f"{comparison.compared} of the model's {comparison.tensors} tensors "
         "can be compared in the module"
     )
-    return Group(table, Text(f"{of}; {comparison.exact} match the reference bit for bit"))
+    return Group(
+        table, Text(f"{compared_text}; {comparison.exact} match the reference bit for bit")
+    )
 
 
 def first_difference(comparison: Layers) -> str:
     """Name the first layer whose output differs from the reference, with its error."""
+    # Prefer the first layer that differs by more than rounding explains.
     blamed = comparison.beyond or comparison.first
     if blamed is None:
         return "no layer differs"

@@ -58,10 +58,12 @@ def label_value_table(title: str) -> UncutTable:
 
 def _shrink(widths: Sequence[int], minimums: Sequence[int], room: int) -> list[int]:
     """Narrow the widest columns until all fit into `room`, or each has its minimum."""
-    result = list(widths)
-    while sum(result) > room:
-        spare = [place for place, least in enumerate(minimums) if result[place] > least]
-        if not spare:
+    new_widths = list(widths)
+    while sum(new_widths) > room:
+        shrinkable = [
+            column for column, minimum in enumerate(minimums) if new_widths[column] > minimum
+        ]
+        if not shrinkable:
             break
-        result[max(spare, key=result.__getitem__)] -= 1
-    return result
+        new_widths[max(shrinkable, key=new_widths.__getitem__)] -= 1
+    return new_widths
