@@ -528,12 +528,16 @@ class Service:
         events = self._ports.events
         end = effect.event.data
         body = effect.event.to_json()
-        if effect.reply is not None:
-            events.reply(effect.reply, body)
-        key = routing_key(end.tenant, end.job_id, end.state)
-        events.publish(
-            key, body, self._calls.make_callback(self._after_refusal, effect), effect.correlation_id
-        )
+
+        def tell_listeners(_: Exception | None = None) -> None:
+            key = routing_key(end.tenant, end.job_id, end.state)
+            confirmed = self._calls.make_callback(self._after_refusal, effect)
+            events.publish(key, body, confirmed, effect.correlation_id)
+
+        if effect.reply is None:
+            tell_listeners()
+        else:  # without a confirm it would be dropped during an alarm; the queue may be gone
+            events.reply(effect.reply, body, self._calls.make_callback(tell_listeners))
 
     def _send_task(self, effect: do.SendTask, tries: int = 0) -> None:
         def confirmed(error: Exception | None) -> None:
