@@ -251,7 +251,17 @@ class Properties:
         world = self._world
         begun_at = self._begun_at.get(client.job.model, -math.inf)
         is_pausing = client.job.interruptions and world.now < begun_at + _MAX_RETRY_PAUSE_SECONDS
-        return client.sent_at < world.now and not (is_pausing or world.is_blocked(client))
+        is_held = world.now < begun_at + self._find_hold_seconds(client)
+        return client.sent_at < world.now and not (
+            is_pausing or is_held or world.is_blocked(client)
+        )
+
+    def _find_hold_seconds(self, client: Client) -> float:
+        """If other workers die too, a deadly task is held twice as long after each death."""
+        deaths = self.builds[client.job.model] if client.job.kills_worker else 0
+        if deaths <= _MAX_DEATHS:
+            return 0.0
+        return self._world.policy.worker_seconds * 2 ** (deaths - 1)
 
     def _find_stall_limit(self) -> int:
         world = self._world

@@ -20,6 +20,7 @@ class Shares:
         builds(a) / weight(a) - builds(b) / weight(b) <= 1 / weight(a) + 1 / weight(b)
 
     in every interval (Goyal, Vin, Cheng: "Start-time Fair Queueing", theorem 1).
+    A tenant of a new scheduler's backlog may catch up, so for it the interval is the whole run.
     """
 
     def __init__(self, world: FaultyWorld) -> None:
@@ -27,6 +28,7 @@ class Shares:
         self._inspected_at: dict[str, float] = {}
         self._begun_models: set[str] = set()
         self._overtaken: Counter[Job] = Counter()
+        self._builds: Counter[str] = Counter()  # by tenant
         # For each pair, the largest left side of any interval that ends now.
         self._leads: dict[tuple[str, str], float] = {}
 
@@ -50,6 +52,7 @@ class Shares:
     def on_build_begun(self, model: str, *, must_be_fair: bool) -> None:
         self._begun_models.add(model)
         served = [client.job for client in self._world.waiting if client.job.model == model]
+        self._builds.update({job.tenant for job in served})
         if not must_be_fair or len(served) != 1:
             self._leads.clear()
             return
@@ -69,5 +72,13 @@ class Shares:
             leads[tenant, job.tenant] = max(self._leads.get((tenant, job.tenant), 0.0) - cost, 0.0)
             # One build more, since two workers may begin theirs in either order.
             limit = 2 * cost + 1 / weight(tenant, 1.0)
+            if self._has_backlog(job.tenant):
+                others_share = self._builds[tenant] / weight(tenant, 1.0)
+                lead = min(lead, self._builds[job.tenant] * cost - others_share)
             assert lead <= limit + 1e-9, f"tenant {tenant} does not get its share"
         self._leads = leads
+
+    def _has_backlog(self, tenant: str) -> bool:
+        activated_at, _ = self._world.lock_holders[-1]
+        jobs = self._world.schedule.jobs
+        return any(job.tenant == tenant and job.at < activated_at for job in jobs)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.unit.scheduler.simulation.scenarios import make_scenario
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
 from tests.unit.scheduler.simulation.threads import current_process
 from tinymlaas.broker.topology import Topology
@@ -202,6 +203,27 @@ def test_a_queue_that_is_deleted_right_after_its_check_gets_its_binding_back(
     world = play([job], [excuse])
     assert world.broker.host.has_lost_queue
     assert list_states(world, job) == ["done"]
+
+
+def test_a_refusal_reaches_its_reply_queue_after_an_alarm() -> None:
+    first_job = replace(SHORT_JOB, at=1)
+    refused_job = replace(first_job, job_id="refused", model="m1")
+    world = play(
+        [first_job, refused_job], [Fault(4, 20, Kind.ALARM, EVERYBODY)], policy={"waiting": 1}
+    )
+    assert world.clients["a", "refused"].refusals
+
+
+def test_a_deadly_task_is_quarantined_although_other_workers_have_died() -> None:
+    job = replace(SHORT_JOB, at=30, kills_worker=True)
+    world = play([job], [Fault(8, 1, Kind.KILL, "cc-0"), Fault(8, 1, Kind.KILL, "prepare-0")])
+    assert list_states(world, job) == ["quarantined"]
+    assert world.crashes == 4
+
+
+@pytest.mark.slow
+def test_a_tenant_of_the_backlog_catches_up() -> None:
+    FaultyWorld(make_scenario(640182)).play()
 
 
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
