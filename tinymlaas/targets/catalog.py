@@ -1,4 +1,15 @@
-"""Finds a board's profile from a name, a part number, a core, a TOML file or a build file."""
+"""Finds a board's profile from a name, a part number, a core, a TOML file or a build file.
+
+A *profile* describes a board's core, clock and memory. A name can lead to one in three ways:
+
+- A *shipped* board has a TOML file in `profiles/`. The user's own files work alike.
+- A *listed* board is a row of `board_table`, which names its chip but is no profile.
+- A *part* is a chip that `families` knows by its part number. Its *line* is that number without
+  the codes for size and package. `part.others` has the other flash sizes that an incomplete number
+  may mean.
+
+For the last two, a profile is *derived*: generated, with a list of what had to be assumed.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +47,7 @@ PROFILES = profile_files.PROFILES
 _MAX_SHOWN_CANDIDATES = 8  # in the message for an ambiguous name
 _MIN_MCU_NAME_CHARS = 4  # a shorter name of an MCU is never matched as another's prefix
 _MIN_SIMILARITY = 0.8  # a suggested name must look like a typing error, not another product
+# What may follow the name of an Espressif chip in the name of a module or a variant of that chip.
 _ESP_PACKAGE = re.compile("wroom|wrover|mini1|pico1|[0-9]|[fnhr]+[0-9]")
 
 
@@ -175,8 +187,8 @@ def _resolve_file_or_name(text: str, user_overrides: Overrides) -> Board | Deriv
         return platformio_ini.read(
             Path(project[0]), project[1], user_overrides, _find_platformio_board
         )
-    if linked := profile_files.parse_map_spec(text):
-        return _read_map_file(Path(linked[0]), linked[1], user_overrides)
+    if map_spec := profile_files.parse_map_spec(text):
+        return _read_map_file(Path(map_spec[0]), map_spec[1], user_overrides)
     if profile_files.file_of(text):
         from tinymlaas.targets import zephyr_config
 
@@ -187,8 +199,8 @@ def _resolve_file_or_name(text: str, user_overrides: Overrides) -> Board | Deriv
         return board
     derivation = board if isinstance(board, Derived) else Derived(board.profile, {})
     # --ram-size and --flash-size are those of the chip, so they come first.
-    inside = overrides.apply(derivation.profile, user_overrides)[0]
-    return external_memory.add_memories(name, replace(derivation, profile=inside), additions)
+    chip_profile = overrides.apply(derivation.profile, user_overrides)[0]
+    return external_memory.add_memories(name, replace(derivation, profile=chip_profile), additions)
 
 
 def _read_map_file(path: Path, chip: str | None, user_overrides: Overrides) -> Derived:
@@ -196,20 +208,19 @@ def _read_map_file(path: Path, chip: str | None, user_overrides: Overrides) -> D
     from tinymlaas.targets import zephyr_config
     from tinymlaas.targets.map_profile import MapFile
 
-    linked = MapFile(path)
+    map_file = MapFile(path)
     config = path.with_name(profile_files.ZEPHYR_SUFFIX)
-    user_overrides = user_overrides.merge_over(
-        Overrides(flash=1, ram=1)
-    )  # nobody is asked for what the map has
+    # Placeholder sizes avoid the errors that ask for them; the map's regions replace them below.
+    user_overrides = user_overrides.merge_over(Overrides(flash=1, ram=1))
     if chip is None and path.name == zephyr_config.MAP_NAME and config.is_file():
-        return linked.with_regions(zephyr_config.read(config, user_overrides))
+        return map_file.with_regions(zephyr_config.read(config, user_overrides))
     if chip is None:
-        derivation = derived_profiles.profile_from_part(*linked.detect_chip())
+        derivation = derived_profiles.profile_from_part(*map_file.detect_chip())
     else:
         board = _resolve_board_name(chip, user_overrides)
         derivation = board if isinstance(board, Derived) else Derived(board.profile, {})
-    profile = linked.with_float_abi(derivation.profile)
-    return linked.with_regions(
+    profile = map_file.with_float_abi(derivation.profile)
+    return map_file.with_regions(
         Derived(profile, derivation.assumed, profile.mcu if chip is None else "")
     )
 
@@ -365,8 +376,9 @@ def _choose_listed(
         derivation = board_table.derive_profile(
             [board for board in listed_boards if board.part], smallest
         )
-        # Not every boot loader and partition is known, so the agent's slots could cover one. Only
-        # a name that used to give a shipped board keeps the slots that its devices have.
+        # A device's update agent stores modules in slots, which are laid out from the flash's pages
+        # (the field `flash`). Not every boot loader and partition is known, so a slot could cover
+        # one. Only a name that used to give a shipped board keeps the slots that its devices have.
         pages = {"flash": None if guess is None else _find_flash_geometry(smallest)}
         return replace(derivation, profile=derivation.profile.model_copy(update=pages))
     chip = listed_boards[0].chip
@@ -401,6 +413,7 @@ def _is_same_chip(chip: str, other: str) -> bool:
 def _derive_from_name(text: str) -> Derived | None:
     """Return the profile of the chip whose whole part number is in a name, as in NUCLEO-G474RE."""
     numbers = board_names.find_part_numbers(re.sub("[ -]+", "_", text))
+    # The last word of a name with several words may be a part number too.
     for number in (*numbers, *text.split()[1:][-1:]):
         if (part := families.find_supported(number)) and not part.others:
             derivation = derived_profiles.profile_from_part(number, part)
@@ -439,7 +452,7 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
     if not board.shipped or part is None or board_part is None or part.others:
         return None
     chip = derived_profiles.profile_from_part(text, part)
-    ends = {
+    flash_ends = {
         candidate.memory[0].origin + candidate.memory[0].length
         for candidate in (chip.profile, board.profile)
     }
@@ -448,7 +461,7 @@ def _derive_if_other_chip(text: str, board: Board) -> Derived | None:
         not (board_part.others or board_part.flash_assumed)
         and board_part.flash_kib == part.flash_kib
     )
-    same_flash = part.flash_assumed or len(ends) == 1 or same_size
+    same_flash = part.flash_assumed or len(flash_ends) == 1 or same_size
     return None if same_flash and (board_part.others or board_part.row == part.row) else chip
 
 

@@ -175,9 +175,9 @@ def _parse_and_validate(text: str) -> tuple[DeviceProfile | None, list[Problem]]
     except NotToml as error:
         return None, [_syntax_mistake(str(error), text)]
     data, problems = _convert_memory_sizes(data | plausibility.implied_defaults(data))
-    converted = {path for path, _ in problems}
+    reported_paths = {path for path, _ in problems}
     profile, errors = _validate(data)
-    problems += [(path, message) for path, message in errors if path not in converted]
+    problems += [(path, message) for path, message in errors if path not in reported_paths]
     problems += rules.find_violations(_collect_valid_values(data, {path for path, _ in problems}))
     if profile is not None and not problems:
         return profile, []
@@ -187,8 +187,8 @@ def _parse_and_validate(text: str) -> tuple[DeviceProfile | None, list[Problem]]
 
 
 def _syntax_mistake(message: str, text: str) -> Problem:
-    place = _SYNTAX_LINE.search(message)
-    line = int(place[1]) if place and place[1] else len(text.splitlines()) or 1
+    line_match = _SYNTAX_LINE.search(message)
+    line = int(line_match[1]) if line_match and line_match[1] else len(text.splitlines()) or 1
     return Problem(line, "", f"is not valid TOML: {_SYNTAX_LINE.sub('', message).strip()}")
 
 
@@ -205,12 +205,12 @@ def _convert_memory_sizes(data: dict[str, Any]) -> tuple[dict[str, Any], list[_P
         return data, []
     problems: list[_Problem] = []
     memory = list(data["memory"])
-    for place, region in enumerate(memory):
+    for index, region in enumerate(memory):
         if isinstance(region, dict) and isinstance(region.get("length"), str):
             try:
-                memory[place] = {**region, "length": parse_size(region["length"], exact=True)}
+                memory[index] = {**region, "length": parse_size(region["length"], exact=True)}
             except ValueError as error:
-                problems.append((("memory", place, "length"), str(error)))
+                problems.append((("memory", index, "length"), str(error)))
     return {**data, "memory": memory}, problems
 
 
@@ -278,9 +278,9 @@ def _collect_valid_values(data: dict[str, Any], wrong: set[KeyPath]) -> rules.Pr
     inner = [path for path in wrong if path[0] == "memory" and len(path) > 1]
     malformed = {path[1] for path in inner if path[2:] in _REGION_PARTS}
     regions = tuple(
-        (place, MemoryRegion(**{key: item[key] for key in fields}))
-        for place, item in enumerate(memory)
-        if place not in malformed
+        (index, MemoryRegion(**{key: item[key] for key in fields}))
+        for index, item in enumerate(memory)
+        if index not in malformed
     )
     return rules.ProfileValues(
         core=None if ("core",) in wrong else Core(data["core"]),

@@ -68,15 +68,15 @@ class CoreRecord:
     # What a board may have
     fpus: Mapping[Fpu, str] = field(default_factory=dict)  # with gcc's name
     always_fpu: bool = False  # its flags use the FPU, and pass floats in the FPU's registers
-    dsp: tuple[bool, ...] = (False,)
-    mve: bool = False
+    dsp: tuple[bool, ...] = (False,)  # whether it has Arm's DSP extension; both values if optional
+    mve: bool = False  # it may have Arm's vector extension, Helium
     flash_space: int = 1 << 32  # bytes that a pointer reaches
     ram_space: int = 1 << 32
 
     # Choosing kernels
     thumb: int = 0  # 1 or 2 on a Cortex-M
     small: bool = False  # int has 16 bits, and a profile names the chip
-    registers: int = 13  # how many values of 32 bits they hold, addresses included
+    registers: int = 13  # how many values of 32 bits its registers hold, addresses included
     loop_registers: int = 12  # how many of them an inner loop of our kernels may use
     long_multiply: bool = True  # 32 × 32 → 64 bits in one or two instructions
     signed_loads: bool = True  # a signed byte loads in one instruction at any offset
@@ -84,17 +84,19 @@ class CoreRecord:
     slow_fma: bool = False  # a fused multiply-add takes longer than its two parts
     spills: bool = False  # gcc computes values early, and then keeps them on the stack
     vectors: str = ""  # the name of its vector kernels
-    dots: str = ""  # and of the dot products of int8 that some of its processors have
+    dots: str = ""  # the name of the int8 dot products that some of its processors have
     tiles: tuple[tuple[int, int], ...] = ()  # pixels and channels whose sums stay in registers
 
     # Running
     source_only: bool = False  # its tools only check a module's C; firmware cannot link the result
     stand_in: str = ""  # the core on which its C is checked if its own tools are missing
-    without_pie: str = ""  # if it has the ESP32-S3's vector unit, the like core that has none
+    # Set only for a core with PIE, the ESP32-S3's vector unit: the name of a similar core without.
+    without_pie: str = ""
     machines: tuple[Machine, ...] = ()  # of qemu-system, the most similar first
     simulators: tuple[str, ...] = ()  # the other machines that a profile may name
     runner: str | None = None  # runs a hosted core's programs, unless this machine does
-    runner_cpu: str = ""  # the oldest of its kind, so that no newer instruction passes unseen
+    # The CPU that the runner emulates: the oldest of its kind, so that newer instructions fail.
+    runner_cpu: str = ""
     slowness: int = 1  # how much longer its simulator takes than QEMU for a Cortex-M4
     pipeline: type[Pipeline] = Pipeline
 
@@ -145,7 +147,7 @@ class CoreRecord:
 
     def _mcpu_flags(self, target: CapabilityClass) -> tuple[str, ...]:
         name = self.name
-        if len(self.dsp) > 1:  # gcc takes the options of Armv8-M as given
+        if len(self.dsp) > 1:  # on Armv8-M, gcc assumes DSP and FPU unless told otherwise
             if not target.dsp:
                 name += "+nodsp"
             if target.fpu is Fpu.NONE:

@@ -25,7 +25,9 @@ def _linux_gcc(triple: str, debian: str, machine: str) -> CrossTools:
 
 _ON_X86 = platform.machine() == "x86_64"
 _GCC = CrossTools("", "gcc libc6-dev binutils", "libc.so", ("EM_X86_64", "EM_AARCH64"))
+# The flags that all Linux cores except `host` have in common.
 _SHARED = ("-fPIC", "-U_FORTIFY_SOURCE")
+# The `tiles`, as (pixels, channels), for a core with sixteen vector registers.
 _SIXTEEN_REGISTERS = ((4, 8), (1, 16))
 
 _M3 = CoreRecord(
@@ -201,7 +203,8 @@ _XTENSA_LX6 = CoreRecord(
 _XTENSA_LX7 = replace(
     _XTENSA_LX6,
     name="xtensa-lx7",
-    flags=(*_XTENSA_LX6.flags, "-DTK_PIE"),  # the vector unit; ESP-IDF's headers tell of it
+    # PIE is its vector unit. In a build with ESP-IDF, that one's headers show that it is there.
+    flags=(*_XTENSA_LX6.flags, "-DTK_PIE"),
     without_pie=_XTENSA_LX6.name,
     idf_target="esp32s3",
     pipeline=pipelines.XtensaLx7,
@@ -214,7 +217,7 @@ _AVR = CoreRecord(
     flash_space=1 << 23,  # 22 bits of program words
     ram_space=1 << 16,
     small=True,
-    registers=6,  # a value takes four of its 32
+    registers=6,  # a 32-bit value takes four of its 32 registers
     loop_registers=4,
     long_multiply=False,
     simulators=tuple(f"simavr-atmega{chip}" for chip in ("1280", "1284p", "2560", "328p", "32u4")),
@@ -232,7 +235,7 @@ _MSP430 = CoreRecord(
     flash_space=1 << 20,
     ram_space=1 << 20,
     small=True,
-    registers=5,  # a value takes two of its sixteen
+    registers=5,  # a 32-bit value takes two of its sixteen registers
     loop_registers=4,
     long_multiply=False,
     simulators=("mspdebug-msp430",),

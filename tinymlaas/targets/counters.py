@@ -25,9 +25,12 @@ def choose_cycle_counter(target: CapabilityClass, board: DeviceProfile | None) -
         return Counter.STANDARD
     if board is not None:
         return Counter.ESPRESSIF if _ESPRESSIF_CHIPS.match(board.mcu) else Counter.STANDARD
-    unusual = (profile for profile in catalog.all_boards() if profile.counter is Counter.ESPRESSIF)
+    espressif_boards = (
+        profile for profile in catalog.all_boards() if profile.counter is Counter.ESPRESSIF
+    )
     if any(
-        _flash_origins(profile.capability_class()) & _flash_origins(target) for profile in unusual
+        _flash_origins(profile.capability_class()) & _flash_origins(target)
+        for profile in espressif_boards
     ):
         return Counter.NONE  # Espressif's chips share this address, but not their counters
     return Counter.STANDARD

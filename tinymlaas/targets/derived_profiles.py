@@ -89,7 +89,7 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         *(make_region(name, start, int(kib * _KIB)) for (name, start), kib in rams),
     )
     profile = from_core(number.upper(), family.core, family.fpu, mhz * 10**6, memory)
-    facts: dict[str, object] = {
+    profile_fields: dict[str, object] = {
         "vendor": numbering.vendor,
         "mcu": number.upper(),
         "datasheet": table.source[family.source].url,
@@ -97,11 +97,12 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
     }
     if family.timing is not None:
         waits = family.timing.wait_states + family.wait_states(mhz * 10**6)
-        facts["timing"] = family.timing.model_copy(update={"wait_states": waits})
+        profile_fields["timing"] = family.timing.model_copy(update={"wait_states": waits})
+    # For an AVR or an MSP430, the profile must name the exact chip.
     if record_of(family.core).small:
-        facts["cpu"] = cpu = row.cpu or part.line
+        profile_fields["cpu"] = cpu = row.cpu or part.line
         simulator_name = f"simavr-{cpu}"
-        facts["simulator"] = (
+        profile_fields["simulator"] = (
             simulator_name if simulator_name in record_of(family.core).simulators else None
         )
     assumed = {"clock": f"it runs at its highest clock, {mhz} MHz; to change that, use --clock"}
@@ -119,7 +120,7 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         assumed["flash"] = f"the core can address only {flash_kib} KiB of the flash"
     if note := row.note or family.note:
         assumed["part"] = note
-    return Derived(profile.model_copy(update=facts), assumed)
+    return Derived(profile.model_copy(update=profile_fields), assumed)
 
 
 def parse_core_name(text: str) -> tuple[Core, Fpu] | None:

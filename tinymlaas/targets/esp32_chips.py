@@ -89,9 +89,9 @@ def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> fa
 def _find_flash_bytes(part: families.Part, length: int, profile: DeviceProfile | None) -> int:
     """Infer the bytes of a board's whole flash chip from the `length` that a module may use."""
     chip_bytes = 1 << (length - 1).bit_length()
-    if (
-        length < max(chip_bytes, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES
-    ):  # a partition, or what is free
+    # Flash chips have a power of two of bytes. A `length` well below that is only a partition, or
+    # the free part of the flash, so the chip may be larger.
+    if length < max(chip_bytes, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES:
         return max(chip_bytes, part.flash_kib << 10)
     listed_boards = board_table.find_boards(profile.name) if profile else []
     listed_bytes = min(

@@ -42,7 +42,7 @@ _WINDOWS = {
         "sdram": _Window(MemoryKind.RAM, 0xC000_0000, 256 * _MIB, 250),
     },
 }
-"""By a pattern for the beginning of the chip's line."""
+"""The keys match the start of `Part.line`: the ESP32, the ESP32-S3, and the STM32F7 and H7."""
 
 
 def split_additions(text: str) -> tuple[str, dict[str, str | None]]:
@@ -126,12 +126,12 @@ def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DevicePro
     changes: dict[str, object] = {"wait_states": waits, "first_word_wait_states": 0}
     if window.kind is MemoryKind.RAM:
         rams = (region for region in profile.memory if region.kind is MemoryKind.RAM)
-        inside = max(rams, key=lambda region: region.length)
-        if size <= inside.length:
+        internal_ram = max(rams, key=lambda region: region.length)
+        if size <= internal_ram.length:
             raise UnknownBoard(
-                f"an external RAM must be larger than the chip's {inside.length:,} B"
+                f"an external RAM must be larger than the chip's {internal_ram.length:,} B"
             )
-        changes = {"ram_wait_states": waits, "fast_ram": inside.name}
+        changes = {"ram_wait_states": waits, "fast_ram": internal_ram.name}
     name = _region_name(window.kind)
     origin = window.origin
     memory = [  # an ESP32-S3's flash and PSRAM share one range of addresses

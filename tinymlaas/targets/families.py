@@ -1,4 +1,8 @@
-"""Looks up a microcontroller's part number in the table of chip families, `families.toml`."""
+"""Looks up a microcontroller's part number in the table of chip families, `families.toml`.
+
+A part number names a *line* and may have a *size code* for the flash. In STM32G474RE, the line is
+G474 and the size code is E.
+"""
 
 from __future__ import annotations
 

@@ -63,6 +63,7 @@ class Instruction:
 
 
 CONDITION = "(eq|ne|cs|hs|cc|lo|mi|pl|vs|vc|hi|ls|ge|lt|gt|le)?"
+# In each table, the first pattern that matches the start of a mnemonic gives its kind; else ALU.
 _THUMB = (
     (Kind.BRANCH, rf"(b|bl|bx|blx){CONDITION}$|cbn?z|wls"),
     (Kind.TABLE_BRANCH, r"tb[bh]"),
@@ -104,7 +105,9 @@ _RISCV_REGISTER = re.compile(r"\b(?:f?[ast]\d+|ra|[sgt]p)\b")
 _SPAN = re.compile(r"([sd])(\d+)-[sd](\d+)")
 _SHIFT = re.compile(r", (?:ls[lr]|asr|ror) ")
 _COMPARES = ("cmp", "cmn", "tst", "teq", "vcmp")
+# With only two operands, these also read the register that they write.
 _TWO_OPERANDS = ("ad", "sub", "sbc", "and", "orr", "eor", "bic", "ls", "asr", "ror", "mul")
+# The last operand of these counts as passing the shifter.
 _EXTRACTS = ("sxta", "uxta", "pkh", "bfi", "sbfx", "ubfx", "rev")
 
 
@@ -129,10 +132,11 @@ def decode_thumb(mnemonic: str, operands: str, size: int) -> Instruction:
 def _decode_vector(name: str, mnemonic: str, operands: str, size: int) -> Instruction:
     kind = _classify_mnemonic(mnemonic, _VECTOR)
     if kind is Kind.VECTOR_MEMORY:
-        values, _, place = operands.partition("[")
+        values, _, address_text = operands.partition("[")
         moved = tuple(_ARM_REGISTER.findall(values))
-        address = tuple(_ARM_REGISTER.findall(place))
-        lanes = 128 // int(re.sub(r"\D", "", mnemonic) or 32) if "q" in place else 1
+        address = tuple(_ARM_REGISTER.findall(address_text))
+        # A q register in the address means a gather or scatter, with one transfer for each lane.
+        lanes = 128 // int(re.sub(r"\D", "", mnemonic) or 32) if "q" in address_text else 1
         if name.startswith("vld"):
             return Instruction(name, kind, size, writes=moved, address=address, words=lanes)
         return Instruction(name, kind, size, late=moved, address=address, words=lanes)
@@ -164,12 +168,12 @@ def _decode_computation(name: str, kind: Kind, operands: str, size: int) -> Inst
 
 def _decode_load_store(name: str, kind: Kind, operands: str, size: int) -> Instruction:
     if "{" in operands:
-        place, _, values = _SPAN.sub(_expand_register_range, operands).partition("{")
-        place = place or "sp!"
+        address_text, _, values = _SPAN.sub(_expand_register_range, operands).partition("{")
+        address_text = address_text or "sp!"
     else:
-        values, _, place = operands.partition("[")
+        values, _, address_text = operands.partition("[")
     moved = tuple(_ARM_REGISTER.findall(values))
-    address = tuple(_ARM_REGISTER.findall(place))
+    address = tuple(_ARM_REGISTER.findall(address_text))
     words = sum(2 if register.startswith("d") else 1 for register in moved)
     loads = kind in (Kind.LOAD, Kind.LOAD_MANY)
     if words > 1:
@@ -181,7 +185,7 @@ def _decode_load_store(name: str, kind: Kind, operands: str, size: int) -> Instr
         writes=moved if loads else (),
         late=() if loads else moved,
         address=address,
-        updates=address[0] if address and ("!" in place or "]," in place) else "",
+        updates=address[0] if address and ("!" in address_text or "]," in address_text) else "",
         words=max(words, 1),
     )
 

@@ -25,12 +25,14 @@ _CHIP_CLUES = (
     r"[/\\](rp2350)[/\\]",
     r"[/\\](rp2040)[/\\]",
 )
+# The folder of gcc's Arm libraries, whose name shows the architecture and the float ABI.
 _MULTILIB = re.compile(r"thumb[/\\]v[\w.+-]{1,20}[/\\](?:fpv[\w-]{1,9}[/\\])?(hard|softfp|nofp)\b")
 # Chips with two kinds of core: the libraries of the one that their profiles lack, and its name.
 _SECOND_CORES = (
     ("STM32H7[45][57]", r"v7e-m\+fp|fpv4-sp", "cortex-m4f"),
     ("STM32WL5", "v6-m", "cortex-m0+"),
 )
+# Patterns for the names of linker regions. `_MORE_...` are those kept beside the main region.
 _NOT_FOR_DATA = re.compile("idt_list|itcm|rtc|bkp|backup|shared|ipc|noinit|retain|scratch|stack")
 # The script of a Teensy 4.1 always has ERAM, for a PSRAM that the board is sold without.
 _MORE_RAM = re.compile("(?<!^e)ram|tcm|ccm")
@@ -115,9 +117,8 @@ class MapFile:
             )
         notes: dict[str, str] = {}
         flash, ram = self._choose_esp_regions(chip) or self._choose_regions(chip, notes)
-        names = {
-            chip_region.origin: chip_region.name for chip_region in chip.memory
-        }  # which [timing] refers to
+        # Keep the chip's own names for regions, since the profile's [timing] table refers to them.
+        names = {chip_region.origin: chip_region.name for chip_region in chip.memory}
         names[flash[0].span.start] = "flash"
         memory: dict[str, MemoryRegion] = {}
         for kind, regions in ((MemoryKind.FLASH, flash), (MemoryKind.RAM, ram)):
@@ -128,9 +129,11 @@ class MapFile:
                 origin = region.span.start
                 length = len(region.span)
                 memory[name] = MemoryRegion(name=name, kind=kind, origin=origin, length=length)
-        settled = ("flash", "ram", "part", "addresses")
+        topics_settled_by_map = ("flash", "ram", "part", "addresses")
         assumed = {
-            key: text for key, text in derivation.assumed.items() if key not in settled
+            key: text
+            for key, text in derivation.assumed.items()
+            if key not in topics_settled_by_map
         } | notes
         if self._map.taken:
             used_flash = self._count_taken(flash[0])
@@ -230,6 +233,7 @@ def _cut_to_chip(region: LinkerRegion, chip: DeviceProfile, notes: dict[str, str
     largest = families.find_largest(part)
     memory = derived_profiles.profile_from_part(chip.mcu, largest).profile.memory
     banks = [bank for bank in memory if bank.kind is kind]
+    # The chip's own bank of memory in which the region begins.
     home = next((bank for bank in banks if 0 <= start - bank.origin < bank.length), None)
     if home is None:  # it is external, or an alias
         return region

@@ -33,12 +33,14 @@ class _Operand:
 _VECTORS = ("q0", "q1", "q2", "", "q4", "q5", "q6", "q7")
 _SCALARS = ("", "", "a0", "a1", "a2", "a3", "a4", "a5")
 _STEPS = tuple(str(16 * n) for n in (*range(128), *range(-128, 0)))
+# Q operands are vector registers, and RS operands integer registers.
 _QU = _Operand((10, 11, 12), _VECTORS)
 _QX = _Operand((29, 30, 31), _VECTORS)
 _QY = _Operand((26, 27, 28), _VECTORS)
 _RS1 = _Operand((15, 16, 17), _SCALARS)
 _RS2 = _Operand((20, 21, 22), _SCALARS)
 _LANE = _Operand((19, 20, 21, 22), tuple(map(str, range(16))))
+# The signed address increment of a store of the accumulator (QACC), by version.
 _STEP = {
     21: _Operand((9, 10, 11, 12, 20, 21, 22, 23), _STEPS),
     22: _Operand((9, 10, 11, 12, 21, 22, 23, 26), _STEPS),
@@ -83,7 +85,7 @@ def encode_p4_pie(line: str, version: int) -> int:
         if text not in operand.spellings:
             raise ValueError(f"{text} is not allowed in '{line}'")
         number = operand.spellings.index(text)
-        word |= sum((number >> bit & 1) << place for bit, place in enumerate(operand.bits))
+        word |= sum((number >> bit & 1) << position for bit, position in enumerate(operand.bits))
     return word
 
 
@@ -101,10 +103,12 @@ def _list_patterns() -> list[tuple[str, tuple[_Operand, ...], int, int]]:
     for name, words in _WORDS.items():
         for version, word in words.items():
             operands = _list_operands(name, version)
-            mask = ~sum(1 << place for operand in operands for place in operand.bits)
+            mask = ~sum(1 << position for operand in operands for position in operand.bits)
             patterns.append((name, operands, mask, word))
     return patterns
 
 
 def _spell(word: int, operand: _Operand) -> str:
-    return operand.spellings[sum((word >> place & 1) << n for n, place in enumerate(operand.bits))]
+    return operand.spellings[
+        sum((word >> position & 1) << n for n, position in enumerate(operand.bits))
+    ]

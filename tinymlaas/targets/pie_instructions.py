@@ -59,7 +59,10 @@ _QS = _q(12, 13, 14)
 _AS = _Operand((4, 5, 6, 7), "a")
 _AD = _Operand((8, 9, 10, 11), "a")
 _ZERO = _Operand(())
+# Immediates by which an address is incremented, in units of 4 and of 16 bytes.
 _BY_4, _BY_16 = (_Operand((*range(8, 15), 22), step=step) for step in (4, 16))
+# The operands of a multiply-accumulate that also loads a vector: the loaded register, the address,
+# its increment, and the two factors.
 _FUSED = (
     *(_q(19, 24, 25), _AS, _Operand((8, 9, 10, 11, 26, 27), step=16)),
     *(_q(14, 15, 0), _q(23, 12, 13)),
@@ -142,7 +145,7 @@ def encode_pie(line: str) -> bytes:
         # An immediate is signed, so half of its range is negative. Registers and lanes are not.
         if rest or not 0 <= number + (0 if operand.file or operand.lane else count // 2) < count:
             raise ValueError(f"{text} is out of range in '{line}'")
-        word |= sum((number >> bit & 1) << place for bit, place in enumerate(operand.bits))
+        word |= sum((number >> bit & 1) << position for bit, position in enumerate(operand.bits))
     return word.to_bytes(_size_of(word), "little")
 
 
@@ -152,11 +155,14 @@ def decode_pie(code: bytes) -> Instruction | None:
     word = int.from_bytes(code[:size], "little")
     # An instruction of three bytes can only be PIE if its lowest four bits are 4.
     for name, form in _FORMS.items() if size == 4 or word & 15 == 4 else ():
-        if word & ~sum(1 << place for field in form.operands for place in field.bits) != form.word:
+        if (
+            word & ~sum(1 << position for field in form.operands for position in field.bits)
+            != form.word
+        ):
             continue
         used = [("acc", form.accumulator)]
         for operand, role in zip(form.operands, form.roles, strict=True):
-            number = sum((word >> place & 1) << bit for bit, place in enumerate(operand.bits))
+            number = sum((word >> position & 1) << bit for bit, position in enumerate(operand.bits))
             used += [(f"{operand.file}{number}", role)] if operand.file else []
         writes, reads = (tuple(n for n, role in used if role in (way, "b")) for way in "wr")
         return Instruction(PREFIX + name, form.kind, size, writes, reads)
@@ -164,4 +170,5 @@ def decode_pie(code: bytes) -> Instruction | None:
 
 
 def _size_of(word: int) -> int:
+    """Return a PIE instruction's length in bytes: 4 if its lowest four bits are 14 or 15."""
     return 4 if word & 14 == 14 else 3

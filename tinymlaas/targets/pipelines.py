@@ -196,6 +196,7 @@ class CortexM55(CortexM33):
 
     def _ready_cycle(self, now: Instruction) -> int:
         """Return the first cycle in which all vector and float operands are available."""
+        # A register's lead is how many cycles before the instruction's start it is needed.
         leads = dict.fromkeys(now.late, -1 if now.kind is Kind.VECTOR_MEMORY else 0)
         leads |= dict.fromkeys(now.reads, 0)
         leads |= {
@@ -298,17 +299,18 @@ class CortexM7(Pipeline):
         for register in (*now.reads, *now.late, *now.shifted, *now.address):
             if register not in self._results:
                 continue
-            issue_cycle, maker = self._results[register]
-            latency = self._LATENCY.get(maker.kind, 1)
-            if maker.kind in _LOADS:
+            issue_cycle, producer = self._results[register]
+            latency = self._LATENCY.get(producer.kind, 1)
+            if producer.kind in _LOADS:
                 # The fourth letter marks a load of a byte or a half word: ldrb, ldrh, ldrsb, ldrsh.
-                latency += now.kind in _MULTIPLIES or maker.name[3:4] in ("b", "h", "s")
+                latency += now.kind in _MULTIPLIES or producer.name[3:4] in ("b", "h", "s")
             if register in now.shifted or register in now.address:
-                latency += maker.kind is not Kind.ALU or bool(maker.shifted)
+                latency += producer.kind is not Kind.ALU or bool(producer.shifted)
+            # The remaining registers are the `late` ones, which are accumulated or stored.
             elif register not in now.reads and now.kind is Kind.FLOAT_ACCUMULATE:
                 latency = self._LATENCY[Kind.FLOAT]  # of the sum, even after a load
             elif register not in now.reads:
-                latency -= 2 if maker.kind is Kind.FLOAT_ACCUMULATE else 1
+                latency -= 2 if producer.kind is Kind.FLOAT_ACCUMULATE else 1
             cycle = max(cycle, issue_cycle + latency)
         return cycle
 

@@ -229,9 +229,9 @@ def _leave_out_boot_loader(
         ram=project_overrides.ram if (project_overrides.ram or 0) > ram else None,
     )
     full_chip = replace(derivation, profile=overrides.apply(derivation.profile, larger)[0])
-    left = boot_loaders.leave_out(full_chip, loader)
-    flash, ram = (_measure_largest(left.profile, kind) for kind in _KINDS)
-    return left, Overrides(
+    without_loader = boot_loaders.leave_out(full_chip, loader)
+    flash, ram = (_measure_largest(without_loader.profile, kind) for kind in _KINDS)
+    return without_loader, Overrides(
         project_overrides.clock,
         project_overrides.flash and min(project_overrides.flash, flash),
         project_overrides.ram and min(project_overrides.ram, ram),

@@ -10,8 +10,9 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.targets import catalog
 
-# A profile is of a whole firmware, with start-up code and stack beside slot and arena. The image
-# is held against the device's exact sizes once it is made.
+# A device reports only its slot (the flash for a module) and its arena (the RAM). A profile is of
+# a whole firmware, so this much is added for start-up code and stack. The finished image is checked
+# against the device's exact sizes.
 _FIRMWARE_BYTES = 16 << 10
 _UNLIMITED = (1 << 31) - 1
 
@@ -53,9 +54,8 @@ def profile_of(facts: DeviceFacts) -> DeviceProfile:
         Rejection: no board has such a core.
     """
     boards = [profile for profile in catalog.all_boards() if profile.core.value == facts.core]
-    boards = [
-        profile for profile in boards if not profile.accelerator
-    ]  # an image can call no driver
+    # An image that is installed over the air cannot call an accelerator's driver.
+    boards = [profile for profile in boards if not profile.accelerator]
     if not boards:
         raise Rejection(
             f"{facts.name} reports the core {facts.core!a}, which no board has: correct its "

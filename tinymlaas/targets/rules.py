@@ -19,6 +19,7 @@ from tinymlaas.targets.toml_lines import KeyPath
 
 Found = Iterator[tuple[KeyPath, str]]
 
+# The bare-metal families whose profiles may choose another float ABI than the soft one.
 _TWO_ABIS = (CoreFamily.CORTEX_M, CoreFamily.CUSTOM)
 _MACHINES = sorted({name for record in RECORDS for name in record.machine_names})
 
@@ -142,12 +143,12 @@ _EXAMPLE = 'cpu = "atmega2560"'
 
 def _check_address_space(facts: ProfileValues, core: Core) -> Found:
     record = record_of(core)
-    for place, region in facts.regions:
+    for index, region in facts.regions:
         space = record.flash_space if region.kind is MemoryKind.FLASH else record.ram_space
         end = region.origin + region.length
         if end > space:
             yield (
-                ("memory", place, "length"),
+                ("memory", index, "length"),
                 f"{region.name} ends at {end:#x}, beyond the {space:#x} bytes a {core} addresses",
             )
 
@@ -163,13 +164,13 @@ def _check_memory_kinds(facts: ProfileValues, core: Core) -> Found:
 
 
 def _check_overlaps(facts: ProfileValues) -> Found:
-    for position, (place, region) in enumerate(facts.regions):
+    for position, (index, region) in enumerate(facts.regions):
         for _, other in facts.regions[:position]:
             if region.name == other.name:
-                yield ("memory", place, "name"), f'two regions are called "{region.name}"'
+                yield ("memory", index, "name"), f'two regions are called "{region.name}"'
             if _regions_overlap(region, other, facts.core):
                 yield (
-                    ("memory", place, "origin"),
+                    ("memory", index, "origin"),
                     f"{_format_region_range(region)} overlaps {_format_region_range(other)}",
                 )
 

@@ -8,8 +8,11 @@ The timing model adds the waits for memory to the cycles of the core's pipeline:
           + missed lines of code × cycles for a line of code, less what prefetching hides
           + missed lines of constants × cycles for a line of constants
 
-The trace has the misses for several sizes of cache. Those of flash are interpolated linearly
-between them.
+*Work* is the record of a simulated run: its cycles without waits, and its cache misses. A *line* is
+the unit in which memory is read. The *arena* is the module's working RAM.
+
+The misses are counted for each cache size in `CACHE_BYTES`. Index 0 is no cache, so it counts all
+reads, and index -1 is the largest. Those of flash are interpolated linearly between these sizes.
 """
 
 from __future__ import annotations
@@ -84,8 +87,10 @@ def _with_sample_times(
     """Replace the time of a report's first sample by the mean and the worst of all samples."""
     mean = round(work.mean_factor * estimate_cycles(work.total, board))
     cycles = estimate_worst_cycles(work, board)
-    took = cycles_to_milliseconds(cycles, board)
-    worst = WorstCase(cycles=cycles, milliseconds=took, samples=work.samples, given=work.given)
+    milliseconds = cycles_to_milliseconds(cycles, board)
+    worst = WorstCase(
+        cycles=cycles, milliseconds=milliseconds, samples=work.samples, given=work.given
+    )
     facts = {"sample_work": None, "worst_case": worst, **_describe_cycles(mean, board)}
     if report.longest_step_cycles is not None:
         # Only the first sample is traced by steps. All that the slowest adds may fall into one.
@@ -121,10 +126,10 @@ def estimate_first_call(
         return None
     samples = samples or SampleWork(total=work, slowest=(work,))
     cycles = round(samples.mean_factor * estimate_cycles(samples.total, board))
-    for slow in samples.slowest:
-        warm = round(samples.worst_factor * estimate_cycles(slow, board, samples.total))
-        cold = _with_first_reads(slow, work, samples.total)
-        added = wait_cycles(cold, board, cold=True) - wait_cycles(slow, board, samples.total)
+    for slow_work in samples.slowest:
+        warm = round(samples.worst_factor * estimate_cycles(slow_work, board, samples.total))
+        cold = _with_first_reads(slow_work, work, samples.total)
+        added = wait_cycles(cold, board, cold=True) - wait_cycles(slow_work, board, samples.total)
         cycles = max(cycles, warm + max(added, 0))
     return FirstCall(cycles=cycles, milliseconds=cycles_to_milliseconds(cycles, board))
 
@@ -137,13 +142,14 @@ def _with_first_reads(later: Work, first: Work, total: Work) -> Work:
     """
     if not (later.flash and first.flash and total.flash):
         return later
-    loads = later.flash.lines[0][0] / max(first.flash.lines[0][0], 1)
+    # `lines[0][0]` is for the narrowest flash without a cache, so it counts all reads of constants.
+    load_ratio = later.flash.lines[0][0] / max(first.flash.lines[0][0], 1)
     lines = tuple(
         tuple(
-            min(round(loads * first_misses), total_misses)
-            for first_misses, total_misses in zip(ones, totals, strict=True)
+            min(round(load_ratio * first_misses), total_misses)
+            for first_misses, total_misses in zip(first_row, total_row, strict=True)
         )
-        for ones, totals in zip(first.flash.lines, total.flash.lines, strict=True)
+        for first_row, total_row in zip(first.flash.lines, total.flash.lines, strict=True)
     )
     reads = {
         "code_bytes": tuple(map(max, later.flash.code_bytes, first.flash.code_bytes)),
@@ -238,10 +244,12 @@ def estimate_cycles(work: Work, board: DeviceProfile, inference_work: Work | Non
     `inference_work` is the complete inference, if `work` is only a part of it.
     """
     correction = (board.timing or _NO_WAITING).correction
-    waited: float = work.accelerator_cycles
+    accelerator_cycles: float = work.accelerator_cycles
     if board.clock_hz and board.accelerator_clock_hz:
-        waited *= board.clock_hz / board.accelerator_clock_hz
-    return round((work.cycles + waited) * correction) + wait_cycles(work, board, inference_work)
+        accelerator_cycles *= board.clock_hz / board.accelerator_clock_hz
+    return round((work.cycles + accelerator_cycles) * correction) + wait_cycles(
+        work, board, inference_work
+    )
 
 
 def wait_cycles(
@@ -308,11 +316,14 @@ class _FlashWaits:
     @staticmethod
     def of(timing: Timing, cycles: int, reads: FlashReads) -> _FlashWaits:
         # Prefetching reads a line of code while the one before is executed.
-        per_byte = cycles / max(reads.code_bytes[0], 1)
-        hidden = timing.line_bytes * per_byte - 1 if timing.prefetch else 0
-        used = _count_flash_data_reads(reads, timing)[_cache_size_index(4 * timing.line_bytes)]
-        data_line = line_wait_cycles(timing, cycles / max(used, 1))
-        return _FlashWaits(timing, max(timing.wait_states - hidden, 0), data_line)
+        cycles_per_code_byte = cycles / max(reads.code_bytes[0], 1)
+        hidden_cycles = timing.line_bytes * cycles_per_code_byte - 1 if timing.prefetch else 0
+        # The misses of a cache of four lines estimate how many lines of constants are used.
+        data_lines = _count_flash_data_reads(reads, timing)[
+            _cache_size_index(4 * timing.line_bytes)
+        ]
+        data_line = line_wait_cycles(timing, cycles / max(data_lines, 1))
+        return _FlashWaits(timing, max(timing.wait_states - hidden_cycles, 0), data_line)
 
     def count(self, reads: FlashReads, code: int | None, data: int | None) -> float:
         """Return the cycles that `reads` wait with these bytes of cache for `code` and `data`."""
@@ -379,6 +390,6 @@ def cycles_to_milliseconds(count: int, board: DeviceProfile) -> float | None:
 
 def cycles_to_microjoules(count: int, board: DeviceProfile) -> float | None:
     """Return the energy of `count` cycles; None if the power of `board` is not known."""
-    took = cycles_to_milliseconds(count, board)
+    milliseconds = cycles_to_milliseconds(count, board)
     power = (board.timing or _NO_WAITING).milliwatts
-    return None if took is None or power is None else round(took * power, 6)
+    return None if milliseconds is None or power is None else round(milliseconds * power, 6)

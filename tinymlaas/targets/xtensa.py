@@ -1,4 +1,9 @@
-"""Decides whether a module for an ESP32 is checked on Xtensa, or on an RV32 core in its place."""
+"""Decides whether a module for an ESP32 is checked on Xtensa, or on an RV32 core in its place.
+
+A module for an Xtensa core is delivered as C source for Espressif's compiler. To verify that C, we
+build and run it with clang and QEMU for Xtensa. If those are missing, or clang cannot compile it,
+a RISC-V core is the *stand-in*. That checks the results, but gives no time.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +50,14 @@ def runs_on_xtensa(target: CapabilityClass) -> bool:
 
 def explain_stand_in(target: CapabilityClass) -> str:
     """Return the note for a module that was checked on RV32, with what the Xtensa tools add."""
+    # With the Xtensa tools installed, the stand-in is used only if clang has failed on the module.
     if runs_on_xtensa(target):
         return REJECTED_BY_CLANG
+    # `AS_SOURCE` says that the module is C source, checked on RV32, with estimated sizes.
     if target.fpu is Fpu.NONE:  # the tools would not help an ESP32-S2
         return AS_SOURCE
     record = record_of(target.core)
+    # `without_pie` is a core's name, and is set only if this core has PIE, the S3's vector unit.
     kernels = WITHOUT_VECTOR_KERNELS if record.without_pie else WITHOUT_MAC16_KERNELS
     return (
         f"{AS_SOURCE}. {kernels}. To get them and a time, install the tools for Xtensa on the "

@@ -114,10 +114,10 @@ def _detect_core(config: _Config, table_chip: Derived | None) -> Core | None:
         s.removeprefix("CPU_") for s in config.values if s.startswith("CPU_") and config.is_on(s)
     ]
     if config.is_on("RISCV") and not config.is_on("64BIT") and not config.is_on("RISCV_ISA_RV32E"):
-        has = "".join(
+        extensions = "".join(
             extension for extension in "MAFC" if config.is_on(f"RISCV_ISA_EXT_{extension}")
         )
-        usable = has if config.is_on("FPU") else has.replace("F", "")
+        usable = extensions if config.is_on("FPU") else extensions.replace("F", "")
         names.append(f"RV32I{usable}")
     for name in names:
         if core_and_fpu := derived_profiles.parse_core_name(name):
@@ -144,14 +144,14 @@ def _memory_regions(
     offset = config.get_number("FLASH_LOAD_OFFSET")
     flash = config.get_number("FLASH_LOAD_SIZE") or config.get_number("FLASH_SIZE") * _KIB - offset
     ram = config.get_number("SRAM_SIZE") * _KIB
-    if (
-        table_chip and table_chip.profile.vendor == "Espressif"
-    ):  # its flash is mapped, and counted in bytes
+    # An Espressif chip's flash is mapped into memory, and its FLASH_SIZE is in bytes, not in KiB.
+    # So its flash region is taken from the chip table.
+    if table_chip and table_chip.profile.vendor == "Espressif":
         return chip_regions[0], chip_regions[1].model_copy(
             update={"length": min(ram or inf, chip_regions[1].length)}
         )
     regions = []
-    for place, (name, size, origin) in enumerate(
+    for index, (name, size, origin) in enumerate(
         (
             ("flash", flash, config.get_number("FLASH_BASE_ADDRESS") + offset),
             ("ram", ram, config.get_number("SRAM_BASE_ADDRESS")),
@@ -161,7 +161,7 @@ def _memory_regions(
             regions.append(derived_profiles.make_region(name, origin, size))
             assumed.pop(name, None)
         elif chip_regions:
-            regions.append(chip_regions[place])
+            regions.append(chip_regions[index])
         elif size := getattr(user_overrides, name):
             default_origin = derived_profiles.RAM_ORIGIN if name == "ram" else 0
             regions.append(derived_profiles.make_region(name, origin or default_origin, size))
