@@ -1,4 +1,8 @@
-"""Fits scikit-learn's linear models and forests to a window's features, or to a table's rows."""
+"""Fits scikit-learn's linear models and forests to a window's features, or to a table's rows.
+
+A `design` is the architecture to fit, and the `pool` holds the training windows. The capacity is
+the number of bytes that an updatable module reserves for a forest's trees.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +44,10 @@ _LEAVES_FACTOR = 4
 _MIN_LEAVES = 2
 # Each retry keeps at most this share of the leaves, so that a near miss takes few retries.
 _MAX_KEPT_SHARE = 0.95
+# The version of ONNX's file format, and the name of a regression's output.
 _IR_VERSION = 8
 _VALUE = "value"
+# The ridge penalties among which cross-validation chooses.
 _PENALTIES = np.geomspace(1e-3, 1e4, 15)
 # For a table or a regression, each split considers at least this many columns.
 _FEW_COLUMNS = 10
@@ -65,9 +71,10 @@ def fit_linear(design: Design, pool: WindowPool, rows: Array, effort: float) -> 
     if len(present_classes) > 1:
         with warnings.catch_warnings(action="ignore", category=ConvergenceWarning):
             model = LogisticRegression(C=0.5, class_weight="balanced").fit(x[rows], labels)
-        fitted = present_classes[-len(model.coef_) :]  # of two classes, only the second has a logit
-        weights[fitted] = model.coef_
-        bias[fitted] = model.intercept_
+        # Of two classes, only the second has a logit.
+        classes_with_logit = present_classes[-len(model.coef_) :]
+        weights[classes_with_logit] = model.coef_
+        bias[classes_with_logit] = model.intercept_
 
     def write() -> TrainedModelFile:
         graph = Graph([Tensor((1, *inputs.shape[1:]))])
@@ -99,6 +106,7 @@ def fit_forest(design: Design, pool: WindowPool, rows: Array, request: TrainingR
     capacity, they are trained again with fewer leaves.
     """
     x = pool.inputs(design).reshape(len(pool.x), -1)
+    # Of n features, each split considers 3√n, but at most 30%.
     feature_share = min(0.3, 3 / x.shape[1] ** 0.5)
     if design.features is None or pool.values is not None:
         feature_share = min(max(feature_share, _FEW_COLUMNS / x.shape[1]), 1.0)

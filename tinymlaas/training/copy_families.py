@@ -1,4 +1,8 @@
-"""Keeps a take and its near copies, such as augmented ones, on one side of every test."""
+"""Keeps a take and its near copies, such as augmented ones, on one side of every test.
+
+A take is one recording of one class. A group is a set of takes, such as one person's, that is held
+out as a whole.
+"""
 
 from __future__ import annotations
 
@@ -49,6 +53,7 @@ def group_near_copies(
     """
     families = find_copy_families([take.readings for take in takes])
     large_families = _find_majorities(takes, families)
+    # A family is numbered by its first take. A stray is in another group than that take.
     strays = [
         index for index, take in enumerate(takes) if take.group != takes[families[index]].group
     ]
@@ -60,7 +65,8 @@ def group_near_copies(
     groups = old_groups.copy()
     for index in moved:
         groups[index] = old_groups[families[index]]
-    # Names such as aug1 and aug2 may have passed for people. Only the families are apart then.
+    # Names such as aug1 and aug2 may have passed for people, so that one group now has most of a
+    # class. Such a group is divided by family.
     merged_groups = _find_majorities(takes, groups) - _find_majorities(takes, old_groups)
     groups = [
         f"{group}/{family}" if group in merged_groups else group

@@ -52,8 +52,9 @@ _MAX_PIECE_SHARE = 0.8  # of a class's readings; a longer recording is cut
 _MANY_GROUPS = 40
 _MANY_ROWS = 1000
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
+# Equal rows of a table count as copies only if at least this share of its rows is distinct.
 _MIN_DISTINCT_SHARE = 0.9
-_TABLE_PIECES = 16
+_TABLE_PIECES = 16  # as `_PIECES`, for a table whose neighbouring rows are alike
 _TEST_FOLDS = 4
 # When the test's groups are drawn, each class's recordings are repeated to about this many.
 _SAMPLES_PER_CLASS = 64
@@ -281,16 +282,15 @@ def split_into_folds(
     classes = np.array([class_of(recording) for recording in pooled])
     groups = _number_groups(recording.group for recording in pooled)
     folds = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=parts.by_time)
-    result = []
-    for number, (fit, test_rows) in enumerate(folds):
-        tested = test_rows[
-            np.isin(classes[test_rows], classes[fit])
-        ]  # the model must know every class
+    fold_splits = []
+    for number, (training_rows, test_rows) in enumerate(folds):
+        # The model must know every class that it is tested on.
+        tested = test_rows[np.isin(classes[test_rows], classes[training_rows])]
         training = [pooled[index] for index in np.setdiff1d(range(len(pooled)), tested)]
         # Only a classifier's fold can be empty, so no anomalies are lost with it.
         if test := [pooled[index] for index in tested]:
-            result.append(make_parts(training, test + anomalies[number :: len(folds)]))
-    return make_parts(pooled, anomalies), result
+            fold_splits.append(make_parts(training, test + anomalies[number :: len(folds)]))
+    return make_parts(pooled, anomalies), fold_splits
 
 
 def add_test_to_training(parts: TrainTestSplit) -> TrainTestSplit:
@@ -321,13 +321,13 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
     count = len(recording.readings)
     if not np.isfinite(recording.readings).all():
         raise UsageError(f"{recording.file}: holds NaN or infinity: fill in its missing values")
-    least = 1 if data.is_table else MIN_READINGS
+    min_readings = 1 if data.is_table else MIN_READINGS
     if labels is None:
-        yield from [recording] if count >= least and not data.classes else []
+        yield from [recording] if count >= min_readings and not data.classes else []
         return
     changes = [] if recording.is_window else (np.flatnonzero(np.diff(labels)) + 1).tolist()
     for start, end in pairwise((0, *changes, count)):
-        if end - start >= least and labels[end - 1] != UNLABELLED:
+        if end - start >= min_readings and labels[end - 1] != UNLABELLED:
             stretch = (
                 replace(recording, readings=recording.readings[start:end]) if changes else recording
             )
@@ -369,11 +369,11 @@ def _drop_duplicates(
 ) -> list[Recording]:
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([recording.readings[None]])[0] for recording in recordings]
-    tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
+    test_digests = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
     first_by_digest = dict[str, Recording]()
     copies_of_test = 0
     for digest, take in zip(digests, recordings, strict=True):
-        if digest in tested and not is_for_testing(take.split):
+        if digest in test_digests and not is_for_testing(take.split):
             copies_of_test += 1
         else:
             first_by_digest.setdefault(digest, take)
@@ -451,7 +451,7 @@ def _divide_single_groups(
     of_one_group = sorted(
         class_number for class_number, count in _count_groups(recordings).items() if count == 1
     )
-    result = [member for member in recordings if class_of(member) not in of_one_group]
+    regrouped = [member for member in recordings if class_of(member) not in of_one_group]
     # If pre-cut windows all have one group, that is only their file: they may be of many people.
     are_groups_unknown = len({x.group for x in recordings}) == 1 and recordings[0].is_window
     are_equal_rows_copies = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
@@ -464,11 +464,11 @@ def _divide_single_groups(
         if is_divisible and is_correlated:
             correlated_classes.append(label)
         if are_equal_rows_copies and not dependent_windows:
-            result += _group_equal_rows(of_class)
+            regrouped += _group_equal_rows(of_class)
         else:
             for number, piece in enumerate(_divide_class(of_class, dependent_windows, data)):
-                result += (replace(x, group=f"{x.group}/{label}/{number}") for x in piece)
-    return result, correlated_classes
+                regrouped += (replace(x, group=f"{x.group}/{label}/{number}") for x in piece)
+    return regrouped, correlated_classes
 
 
 def _group_equal_rows(rows: Sequence[Recording]) -> list[Recording]:
@@ -522,8 +522,8 @@ def _group_neighbours(
 def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recording]]:
     if recording.is_window:
         return [[recording]]
-    least = _MIN_PIECE_SECONDS * (data.rate or 0) if data.is_audio else _MIN_PIECE_READINGS
-    count = int(np.clip(len(recording.readings) // max(least, MIN_READINGS), 1, _PIECES))
+    min_readings = _MIN_PIECE_SECONDS * (data.rate or 0) if data.is_audio else _MIN_PIECE_READINGS
+    count = int(np.clip(len(recording.readings) // max(min_readings, MIN_READINGS), 1, _PIECES))
     pieces = [replace(recording, readings=x) for x in np.array_split(recording.readings, count)]
     if recording.values is not None:
         values = np.array_split(recording.values, count)
@@ -553,9 +553,8 @@ def _hold_out(
     classes = np.array([class_of(recording) for recording in recordings])
     groups = _number_groups(recording.group for recording in recordings)
     if by_time:
-        _, test_rows = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[
-            -1
-        ]  # the latest
+        # The last fold holds the latest recordings.
+        _, test_rows = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=True)[-1]
     else:
         test_rows = _draw_test_groups(classes, groups, seed)
     is_test = np.isin(np.arange(len(recordings)), test_rows)

@@ -1,4 +1,8 @@
-"""Lists the combinations of features, kind of model and size that training tries."""
+"""Lists the combinations of features, kind of model and size that training tries.
+
+Such a combination is a design. `Keys` are the settings of a front end, which computes features;
+None stands for no front end. The windows `x` are [windows, readings, axes].
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ _MIN_NETWORK_WINDOWS = 150
 _MIN_NETWORK_STEPS = 8
 _FORESTS = (8, 32)
 _MAX_PLAIN_VALUES = 1024  # of a window that a regression takes without features
+# Windows are aligned if their mean waveform has this share of their variance, beyond chance.
 _MIN_SHARED_VARIANCE = 0.3
 # int8 loses the detail if a typical window changes by fewer steps from one reading to the next.
 _MIN_INT8_STEPS = 2
@@ -63,14 +68,16 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
                 yield make(keys, family, width, int8=True)
 
     if data.is_table or data.has_values:
-        featured = [*spectra, *mel[:1]]
-        is_plain = x[0].size <= _MAX_PLAIN_VALUES or not featured
+        front_ends = [*spectra, *mel[:1]]
+        tries_raw_values = x[0].size <= _MAX_PLAIN_VALUES or not front_ends
         # [None], which stands for the values without features, or else an empty list.
-        plain = [None] * is_plain
-        return list(iter_classical([*featured, *plain]))
+        plain = [None] * tries_raw_values
+        return list(iter_classical([*front_ends, *plain]))
     if outputs > 1:
         return list(iter_classifiers())
-    # Synthetic faults favour spectra more than real ones do, so a rule makes this choice.
+    # What is left is an anomaly detector. The search compares those on synthetic faults, which
+    # favour spectra more than real ones do. So a rule chooses the features: aligned windows are
+    # compared as they are, and others by their spectra or else by a variogram.
     aligned = None in sequences and _are_aligned(x)
     views: list[Keys | None] = [] if aligned else [*spectra[-2:], *mel]
     family = "distance" if aligned or views else "variogram"
@@ -85,6 +92,7 @@ def _are_aligned(x: Array) -> bool:
     """
     centred = Scaler.fit(x).apply(x)
     centred -= centred.mean(axis=1, keepdims=True)
+    # The mean of n unrelated windows has 1/n of their variance. Allow for twice that.
     by_chance = 2 / len(x)
     return bool(centred.mean(axis=0).var() > (_MIN_SHARED_VARIANCE + by_chance) * centred.var())
 
@@ -92,6 +100,6 @@ def _are_aligned(x: Array) -> bool:
 def _has_fine_detail(x: Array) -> bool:
     """Return whether int8 would lose the windows' detail, as when their offsets differ widely."""
     scaler = Scaler.fit(x)
-    some = x[:: max(len(x) // 200, 1)]
-    changes = np.abs(np.diff(scaler.apply(some), axis=1)).mean(axis=(1, 2))
+    sampled_windows = x[:: max(len(x) // 200, 1)]
+    changes = np.abs(np.diff(scaler.apply(sampled_windows), axis=1)).mean(axis=(1, 2))
     return bool(np.median(changes) < _MIN_INT8_STEPS * scaler.int8_step)

@@ -1,4 +1,8 @@
-"""Fits anomaly detectors to normal windows: the Mahalanobis distance to the nearest prototype."""
+"""Fits anomaly detectors to normal windows: the Mahalanobis distance to the nearest prototype.
+
+Each window is reduced to a vector. The prototypes are the k-means centres of the normal vectors.
+Whitening is approximate: only the `_RANK` directions in which they vary most are scaled down.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +29,7 @@ from tinymlaas.training.request import Design
 from tinymlaas.training.windows import WindowPool
 
 FAMILIES = ("distance", "variogram")
+# The score from which a window counts as an anomaly.
 THRESHOLD = 0.5
 # Without features, a window is averaged down to about this many values.
 _MAX_VALUES = 256
@@ -139,8 +144,9 @@ def choose_limit(distances: Array) -> float:
     """
     roots = np.cbrt(distances)
     count = len(distances)
-    reach = student.ppf(1 - FALSE_ALARMS, count - 1) * np.sqrt(1 + 1 / count)
-    bound = float(roots.mean() + reach * roots.std(ddof=1)) ** 3
+    # The one-sided prediction bound for a new value: mean + t × √(1 + 1/n) × standard deviation.
+    bound_factor = student.ppf(1 - FALSE_ALARMS, count - 1) * np.sqrt(1 + 1 / count)
+    bound = float(roots.mean() + bound_factor * roots.std(ddof=1)) ** 3
     return max(bound, threshold_for_false_alarms(distances))
 
 
@@ -155,7 +161,7 @@ def distort(x: Array, seed: int) -> Array:
     mean = x.mean(axis=1, keepdims=True)
     spread = x.std(axis=1, keepdims=True)
     time = np.arange(steps)[:, None]
-    result = np.empty(x.shape, FLOAT)
+    distorted = np.empty(x.shape, FLOAT)
     for index in range(count):
         centred = x[index] - mean[index]
         sign = random.choice([-1, 1])
@@ -178,7 +184,7 @@ def distort(x: Array, seed: int) -> Array:
             centred = np.stack(
                 [np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in centred.T], 1
             )
-        result[index] = x[index] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (
+        distorted[index] = x[index] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (
             centred + mean[index] - x[index]
         )
-    return result
+    return distorted

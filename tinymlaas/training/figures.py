@@ -21,6 +21,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import Windows
 from tinymlaas.training.detectors import THRESHOLD
 from tinymlaas.training.windows import balance_weights
 
+# Without anomalies to test it, a detector counts as having learnt if it has fewer false alarms.
 _MAX_FALSE_ALARMS = 0.5
 
 
@@ -39,17 +40,18 @@ def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> In
     classified correctly.
     """
     weights = balance_weights(labels)
-    count = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
+    effective_size = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
     # A class with one group shows no variance between groups. That between classes is used instead.
     groups = np.zeros(len(labels), int) if dependence.groups is None else dependence.groups
-    pairs = np.unique(np.stack([labels, groups]), axis=1)
+    class_group_pairs = np.unique(np.stack([labels, groups]), axis=1)
     recalls = np.bincount(labels, right) / np.maximum(np.bincount(labels), 1)
     # Not a weighted sum: its rounding residue would count as an error that all windows share.
-    value = float(recalls[np.unique(labels)].mean())
-    expected = np.where(np.bincount(pairs[0]) > 1, recalls, value)[labels]
-    count /= dependence.design_effect(weights * (right - expected))
-    count = max(count, 1.0)
-    return intervals.wilson(value * count, count)
+    mean_recall = float(recalls[np.unique(labels)].mean())
+    expected = np.where(np.bincount(class_group_pairs[0]) > 1, recalls, mean_recall)[labels]
+    # The design effect is the factor by which correlated errors raise the variance of the mean.
+    effective_size /= dependence.design_effect(weights * (right - expected))
+    effective_size = max(effective_size, 1.0)
+    return intervals.wilson(mean_recall * effective_size, effective_size)
 
 
 def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
@@ -101,21 +103,24 @@ def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
     labels = test.labels
     is_detector = outputs.shape[1] == 1
     answers = (outputs[:, 0] >= THRESHOLD).astype(int) if is_detector else outputs.argmax(axis=1)
-    count = max(outputs.shape[1], 2)
+    class_count = max(outputs.shape[1], 2)
     right = answers == labels
     dependence = Dependence.of(test.groups, test.overlap, labels)
-    confusion = np.bincount(labels * count + answers, minlength=count**2).reshape(count, count)
+    confusion = np.bincount(labels * class_count + answers, minlength=class_count**2).reshape(
+        class_count, class_count
+    )
     fields: dict[str, Any] = {
         **sizes,
-        "recalls": tuple(_share(right, labels == label, dependence) for label in range(count)),
+        "recalls": tuple(
+            _share(right, labels == label, dependence) for label in range(class_count)
+        ),
         "confusion": tuple(map(tuple, confusion.tolist())),
     }
     tested_classes = len(np.unique(labels))
     if is_detector:
         alarms = _share(~right, labels == 0, dependence)
-        if (
-            tested_classes == 1
-        ):  # without anomalies, only its silence on normal windows can be judged
+        # Without anomalies, only its silence on normal windows can be judged.
+        if tested_classes == 1:
             quiet = alarms is not None and alarms.value < _MAX_FALSE_ALARMS
             return fields | {"false_alarms": alarms, "learnt": quiet}
         auc = auc_metric("", None, outputs[:, 0], labels == 1, dependence).module

@@ -34,8 +34,8 @@ from tinymlaas.training.request import Design
 from tinymlaas.training.windows import WindowPool, balance_weights
 
 MAX_FILTERS = 3072
-_SCALES = 8
-_PARTS = 4
+_SCALES = 8  # the most time scales, each with its own bank of filters
+_PARTS = 4  # the successive parts of a window in which firing is counted separately
 _FEW_FILTERS = 64  # a model with no more is a small one
 # The positions in a window at which a filter is applied, in a small model and in others.
 _FEW_POSITIONS = 128
@@ -93,6 +93,7 @@ def _add_convolution(graph: Graph, bank: _Bank, activation: str) -> Tensor:
     options: dict[str, Any] = {"padding": VALID, "stride_h": 1, "stride_w": 1}
     options |= {"dilation_h_factor": 1, "dilation_w_factor": 1}
     if bank.differences:
+        # A filter with the taps -1 and 1 for each channel takes the differences.
         pairs = np.stack([-np.eye(channels), np.eye(channels)], axis=1)[:, :, None]
         operands = x, constant(pairs), constant(np.zeros(channels))
         x = graph.add("CONV_2D", *operands, shape=(1, steps - 1, 1, channels), **options)
@@ -135,9 +136,11 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
     # Filters are shorter if the signal has many channels or few steps.
     taps = 9 if channels <= _MAX_MIXED and steps >= 16 else 5 if channels <= 16 else 3
     spacings = np.unique(np.geomspace(1, max((steps - 1) / (taps - 1), 1), _SCALES).astype(int))
-    positions, views = (_FEW_POSITIONS, [False]) if few else (_MAX_POSITIONS, [False, True])
+    positions, difference_options = (
+        (_FEW_POSITIONS, [False]) if few else (_MAX_POSITIONS, [False, True])
+    )
     banks = []
-    for spacing, differences in product(spacings.tolist(), views):
+    for spacing, differences in product(spacings.tolist(), difference_options):
         shortening = max(spacing // _MIN_DILATION, 1)
         dilation = spacing // shortening
         stride = -(-steps // shortening // positions)
@@ -150,10 +153,13 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
         patches = run_graph(graph, x).reshape(-1, taps, channels)
         weights = _draw_weights(patches, MAX_FILTERS // 2 // len(spacings), random)
         patches = patches[random.permutation(len(patches))[:_MAX_PATCHES]]
-        results = patches.reshape(len(patches), -1) @ weights.reshape(len(weights), -1).T
-        thresholds = results[random.integers(len(results), size=len(weights)), range(len(weights))]
-        distances = np.median(np.abs(results - thresholds), axis=0)
-        slopes = _SLOPE / np.maximum(distances, 0.02 * results.std(axis=0) + 1)
+        # A filter's threshold is its response to one random patch.
+        responses = patches.reshape(len(patches), -1) @ weights.reshape(len(weights), -1).T
+        thresholds = responses[
+            random.integers(len(responses), size=len(weights)), range(len(weights))
+        ]
+        distances = np.median(np.abs(responses - thresholds), axis=0)
+        slopes = _SLOPE / np.maximum(distances, 0.02 * responses.std(axis=0) + 1)
         weights = weights[:, :, None] * slopes[:, None, None, None]
         # At its threshold, a filter's output is in the middle of RELU6's range.
         banks.append(replace(bank, weights=weights, bias=_CEILING / 2 - thresholds * slopes))
@@ -167,18 +173,21 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
     """
     _, taps, channels = patches.shape
     rows = patches.reshape(len(patches), -1).astype(np.float64)
-    from_data = count // _FILTERS_PER_PATCH
+    patch_count = count // _FILTERS_PER_PATCH
     variances, axes = np.linalg.eigh(rows.T @ rows / len(rows))
+    # ZCA whitening. The added terms keep directions without variance from being blown up.
     whitening = axes / np.sqrt(np.maximum(variances, 0) + 1e-3 * variances.mean() + 1e-12) @ axes.T
-    drawn = (rows[random.integers(len(rows), size=from_data)] @ whitening).reshape(
-        from_data, taps, channels
+    patch_filters = (rows[random.integers(len(rows), size=patch_count)] @ whitening).reshape(
+        patch_count, taps, channels
     )
     # The argsort of random numbers is a random permutation, so this sets a third of the taps.
     patterns = np.where(
-        random.random((count - from_data, taps, 1)).argsort(axis=1) < taps // 3, 1.0, 0
+        random.random((count - patch_count, taps, 1)).argsort(axis=1) < taps // 3, 1.0, 0
     )
-    patterns = patterns * random.choice([-1, 1], (count - from_data, 1, channels))
-    weights = np.concatenate([drawn + 1e-3 * random.standard_normal(drawn.shape), patterns])
+    patterns = patterns * random.choice([-1, 1], (count - patch_count, 1, channels))
+    weights = np.concatenate(
+        [patch_filters + 1e-3 * random.standard_normal(patch_filters.shape), patterns]
+    )
     # Most filters ignore the signal's level; a few must see it, as it shows a sensor's attitude.
     weights -= weights.mean(axis=1, keepdims=True) * (random.random((count, 1, 1)) > 1 / 8)
     # Each filter reads a random subset of the channels, more often a small one.
@@ -211,12 +220,13 @@ class _Features:
         self.rows = run_graph(graph, inputs)
         self.mean = self.rows.mean(axis=0)
         self.rows -= self.mean
+        # All columns of a filter share one scale. The added terms damp filters that hardly vary.
         spread = np.sqrt(np.einsum("ij,ij->j", self.rows, self.rows) / len(inputs))
         spread = np.sqrt(np.bincount(self.owners, spread**2) / np.bincount(self.owners))
         self.factor = (1 / (spread + 0.1 * spread.mean() + 1e-3))[self.owners].astype(FLOAT)
         self.rows *= self.factor
         step = -(-len(inputs) // _MAX_TUNING_WINDOWS)
-        tried = [
+        tuning_results = [
             (
                 *_tune_ridge(
                     _mix_parts(self.rows[::step].copy(), self.owners, part_weight), pool, step
@@ -225,7 +235,7 @@ class _Features:
             )
             for part_weight in _PART_WEIGHTS
         ]
-        _, self.penalty, self.sharpness, self.part_weight = min(tried)
+        _, self.penalty, self.sharpness, self.part_weight = min(tuning_results)
         _mix_parts(self.rows, self.owners, self.part_weight)
 
 
@@ -237,16 +247,20 @@ def _mix_parts(rows: Array, owners: Array, weight: float) -> Array:
     """
     order = np.argsort(owners, kind="stable")
     sizes = np.bincount(owners)
-    places = np.searchsorted(np.unique(owners), owners)
+    filter_of_column = np.searchsorted(np.unique(owners), owners)
     sizes = sizes[sizes > 0]
     for block in np.array_split(rows, -(-len(rows) // 256)):
         sums = np.add.reduceat(block[:, order], sizes.cumsum() - sizes, axis=1)
-        block[...] = weight * block + (sums * ((1 - weight) / sizes).astype(FLOAT))[:, places]
+        block[...] = (
+            weight * block + (sums * ((1 - weight) / sizes).astype(FLOAT))[:, filter_of_column]
+        )
     return rows
 
 
 def _solve_dual(gram: Array, labels: Array, classes: int, penalty: float) -> Array:
     """Solve a class-balanced ridge regression in dual form; return each sample's coefficients."""
+    # `gram` has the samples' dot products. Dividing by `unit`, their mean squared norm, makes the
+    # penalty independent of the features' scale.
     unit = float(gram.diagonal().mean()) or 1.0
     system = gram / np.float64(unit) + 1  # the constant gives the intercept
     system[np.diag_indices(len(gram))] += penalty / balance_weights(labels)
@@ -261,6 +275,7 @@ def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[A
     if len(x) <= x.shape[1]:
         dual = _solve_dual(x @ x.T, labels, classes, penalty)
         return dual.T @ x, dual.sum(axis=0) * unit
+    # Weighted least squares: scale each row by the root of its weight, and add an intercept column.
     root = np.sqrt(balance_weights(labels)).astype(FLOAT)[:, None]
     x = np.hstack([x * root, unit**0.5 * root])
     system = x.T @ x + penalty * unit * np.eye(x.shape[1])
@@ -283,9 +298,11 @@ def _tune_ridge(x: Array, pool: WindowPool, step: int) -> tuple[float, float, fl
     trials = []
     for penalty in _PENALTIES:
         scores = np.zeros((len(labels), classes))
-        for fit, test_rows in (fold for fold in folds if len(fold[0])):
-            dual = _solve_dual(gram[np.ix_(fit, fit)], labels[fit], classes, penalty)
-            scores[test_rows] = (gram[np.ix_(test_rows, fit)] + unit) @ dual
+        for training_rows, test_rows in (fold for fold in folds if len(fold[0])):
+            dual = _solve_dual(
+                gram[np.ix_(training_rows, training_rows)], labels[training_rows], classes, penalty
+            )
+            scores[test_rows] = (gram[np.ix_(test_rows, training_rows)] + unit) @ dual
         for sharpness in _LOGIT_SCALES.tolist():
             errors = ((softmax(sharpness * scores) - np.eye(classes)[labels]) ** 2).sum(axis=1)
             trials.append((float(errors @ balance_weights(labels)), penalty, sharpness))
@@ -319,6 +336,7 @@ def fit_filters(design: Design, pool: WindowPool, rows: Array, effort: float) ->
         columns, weights, bias = pool.compute_once((key, rows.tobytes(), kept_filters.shape), fit)
         if kept_filters.shape[1] <= filters_per_bank or design.size >= MAX_FILTERS:
             break
+        # A filter's importance is the sum of its squared weights in the ridge.
         importance = np.bincount(
             features.owners[columns], (weights**2).sum(axis=0), bank_count * bank_size
         )
@@ -334,6 +352,7 @@ def fit_filters(design: Design, pool: WindowPool, rows: Array, effort: float) ->
             for bank, bank_filters in zip(features.banks, kept_filters, strict=True)
         ]
         graph, owners = _build_counts(banks, inputs.shape[1:])
+        # Fold the blending, scaling and centring of the features into the dense layer.
         dense = _mix_parts(weights.copy(), owners, features.part_weight)
         dense *= features.factor[columns]
         offset = bias - dense @ features.mean[columns]

@@ -1,4 +1,8 @@
-"""Proposes front ends for a data set, and computes a model's inputs with them."""
+"""Proposes front ends for a data set, and computes a model's inputs with them.
+
+A front end turns a window of int16 readings into features, and `Keys` are its settings. Its
+resolution is the real value of one int16 step. The windows `x` are [windows, readings, axes].
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from tinymlaas.samples.features.extraction import extract_features
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 Keys = dict[str, Any]
-ASSUMED_RATE = 100.0
+ASSUMED_RATE = 100.0  # in hertz, for a data set without a rate
 # The steps of an int16 on each side of zero.
 _STEPS = 1 << 15
 _HEADROOM = 4  # for readings beyond those of the training
@@ -36,7 +40,8 @@ def propose_spectra(data: DataSet, x: Array) -> list[Keys]:
     rate = data.rate or ASSUMED_RATE
     keys = {"kind": "motion", "sample_rate": rate, "axes": axes, "window": window}
     keys["resolution"] = resolution.tolist() if np.ptp(resolution) else float(resolution[0])
-    # The noise of rounding to steps: the default floor would hide signals in small units.
+    # The default floor would hide signals in small units. Use the noise of rounding instead: its
+    # power, step² / 12, is spread over rate / 2 hertz.
     keys["log_floor"] = min(float(resolution.min()) ** 2 / (6 * rate), 1e6)
     sizes = (x for x in (8, 32, 128, 512) if x <= window and axes * x <= 2 * _MAX_MOTION_FEATURES)
     return [keys | {"fft": size} for size in sizes][-3:]

@@ -1,4 +1,7 @@
-"""Splits recordings to test a model on people or machines that it has learnt from."""
+"""Splits recordings to test a model on people or machines that it has learnt from.
+
+A group is one such person or machine. A series is the recordings (takes) of one class and group.
+"""
 
 from __future__ import annotations
 

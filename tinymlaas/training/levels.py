@@ -14,6 +14,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
+# The level at each end of a recording is the mean of this many readings.
 _EDGE_READINGS = 5
 _MAX_RECORDINGS = 2000
 # The recordings needed beyond one of each class. Fewer may be ordered by class through chance.
@@ -33,16 +34,24 @@ def describe_telling_levels(
     step = -(-len(recordings) // _MAX_RECORDINGS)
     signals = [recording.readings for recording in recordings[::step]]
     names, classes = np.unique(classes[::step], return_inverse=True)
-    freedom = len(signals) - len(names)
-    if data.is_audio or data.is_table or len(names) < 2 or freedom < _MIN_SPARE_RECORDINGS:
+    degrees_of_freedom = len(signals) - len(names)
+    if (
+        data.is_audio
+        or data.is_table
+        or len(names) < 2
+        or degrees_of_freedom < _MIN_SPARE_RECORDINGS
+    ):
         return []
     starts = _rank(np.array([signal[:_EDGE_READINGS].mean(axis=0) for signal in signals]))
     ends = _rank(np.array([signal[-_EDGE_READINGS:].mean(axis=0) for signal in signals]))
+    # The mean product of standardised ranks is Spearman's correlation.
     tells_class = (starts * ends).mean(axis=0) >= _MIN_CORRELATION
     for levels in (starts, ends):
         means = np.array([levels[classes == label].mean(axis=0) for label in range(len(names))])
         # The share of the ranks' variance that the class explains, as an adjusted R².
-        tells_class &= 1 - ((levels - means[classes]) ** 2).sum(axis=0) / freedom >= _MIN_EXPLAINED
+        tells_class &= (
+            1 - ((levels - means[classes]) ** 2).sum(axis=0) / degrees_of_freedom >= _MIN_EXPLAINED
+        )
     if not tells_class.any():
         return []
     columns = np.array(data.axes or [f"axis {axis + 1}" for axis in range(len(tells_class))])

@@ -86,6 +86,7 @@ class Scaler:
         rows = subset.reshape(-1, inputs.shape[-1]).astype(np.float64)
         mean = rows.mean(axis=0)
         spread = rows.std(axis=0)
+        # A constant channel has no spread to divide by, so its magnitude stands in.
         varies = spread > np.maximum(1e-6 * np.abs(mean), 1e-30)
         factor = 1 / np.where(varies, spread, np.abs(mean) + 1)
         low, high = np.quantile(
@@ -137,6 +138,7 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
     full_graph = Graph([Tensor(scaled.shape)])
     centred = full_graph.add("SUB", full_graph.inputs[0], constant(scaler.mean))
     full_graph.append(Operator("MUL", [centred, constant(scaler.factor)], [scaled]))
+    # `types` has the precision of each operator; its keys are all operators, in their order.
     types = dict.fromkeys(full_graph.operators, DType.FLOAT32)
     types |= dict.fromkeys(graph.operators, DType.INT8)
     full_graph = Graph.of(full_graph.inputs, list(types), [result])

@@ -1,4 +1,8 @@
-"""Trains small convolutional networks on labels, reusing the code that distils students."""
+"""Trains small convolutional networks on labels, reusing the code that distils students.
+
+Distillation trains a student network to imitate a teacher's outputs. Here there is no teacher:
+the smoothed one-hot labels take the place of its outputs.
+"""
 
 from __future__ import annotations
 
@@ -92,12 +96,14 @@ def fit_network(design: Design, pool: WindowPool, rows: Array, effort: float) ->
     steps = round(min(effort * min(_STEPS, affordable), _EPOCHS * len(rows) / batch))
     term = DivergenceTerm(model.heads[0])
     steps = max(steps, _MIN_STEPS)
+    # The loss is a pair of a teacher's and a student's term. The labels need no term of their own.
     model = distillation.distil_student(
         examples, model, [(term, term)], steps, lambda _: None, distillation.NEW_RATE, batch
     )
 
     def score(test_rows: Array) -> Array:
         test_inputs = scaler.apply(inputs[test_rows], int8=design.int8)[:, None]
+        # `head.value` is the number of the tensor that holds the logits.
         return running.run_in_batches(model, [test_inputs], [term.head.value])[0][:, 0]
 
     def write() -> TrainedModelFile:

@@ -38,7 +38,7 @@ def pack_data_set(data: DataSet) -> bytes:
     """Serialise a data set for a training job. Readings are stored as int16 if that is exact."""
     names: dict[str, int] = {}
     rows = []
-    changing = [np.zeros(0, np.int32)]
+    changing_labels = [np.zeros(0, np.int32)]
     for recording in data.recordings:
         label = _NO_LABEL if recording.labels is None else int(recording.labels[0])
         # A stride of 0 means that one label was broadcast to all readings.
@@ -48,22 +48,22 @@ def pack_data_set(data: DataSet) -> bytes:
             and (recording.labels != label).any()
         ):
             label = _LABEL_PER_STEP
-            changing.append(recording.labels.astype(np.int32))
-        texts = (
+            changing_labels.append(recording.labels.astype(np.int32))
+        name_indices = (
             names.setdefault(x, len(names))
             for x in (recording.file, recording.group or "", recording.split)
         )
         # The row ends with the file, the group and the split, as indices into `names`.
-        rows.append((len(recording.readings), label, recording.is_window, *texts))
+        rows.append((len(recording.readings), label, recording.is_window, *name_indices))
     readings = np.concatenate([take.readings for take in data.recordings], dtype=np.float32)
     counts = _to_counts(readings, data.resolution) if data.resolution else None
-    facts = ("classes", "groups", "rate", "axes", "is_audio", "resolution")
-    header = {name: getattr(data, name) for name in facts} | {"names": [*names]}
+    header_fields = ("classes", "groups", "rate", "axes", "is_audio", "resolution")
+    header = {name: getattr(data, name) for name in header_fields} | {"names": [*names]}
     header |= {name: True for name in ("is_table", "has_values") if getattr(data, name)}
     file = io.BytesIO()
     file.write(_MAGIC + json.dumps(header).encode() + b"\n")
     stored = readings if counts is None else counts
-    for array in (np.array(rows, np.int32), stored, np.concatenate(changing)):
+    for array in (np.array(rows, np.int32), stored, np.concatenate(changing_labels)):
         np.save(file, array)
     if values := [take.values for take in data.recordings if take.values is not None]:
         np.save(file, np.concatenate(values, dtype=np.float32))
@@ -100,7 +100,7 @@ def unpack_data_set(packed: bytes) -> DataSet:
 def _read(file: io.BytesIO) -> DataSet:
     """Read what `pack_data_set` has written after the first line."""
     header = json.loads(file.readline())
-    rows, readings, changing = (np.lib.format.read_array(file) for _ in range(3))  # type: ignore[no-untyped-call, unused-ignore]
+    rows, readings, changing_labels = (np.lib.format.read_array(file) for _ in range(3))  # type: ignore[no-untyped-call, unused-ignore]
     names = header.pop("names")
     values = np.load(file).reshape(len(readings)) if header.pop("has_values", False) else None
     if readings.dtype == np.int16:
@@ -113,12 +113,12 @@ def _read(file: io.BytesIO) -> DataSet:
     recordings = []
     next_reading = 0
     next_label = 0
-    for length, label, is_window, *texts in rows.tolist():
+    for length, label, is_window, *name_indices in rows.tolist():
         labels: Array | None = np.broadcast_to(np.int32(label), length)
         if label == _LABEL_PER_STEP:
-            labels = changing[next_label : next_label + length]
+            labels = changing_labels[next_label : next_label + length]
             next_label = next_label + length
-        name, group, split = (names[name_index] for name_index in texts)
+        name, group, split = (names[name_index] for name_index in name_indices)
         truth = None if values is None else values[next_reading : next_reading + length]
         own_readings = readings[next_reading : next_reading + length]
         next_reading = next_reading + length

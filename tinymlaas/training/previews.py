@@ -20,8 +20,8 @@ from tinymlaas.training.streams.recordings import find_runs
 _MAX_CLASSES = 40
 _MAX_AXES = 3
 _MAX_POINTS = 40
-_TAKES = 3
-_MAX_CELLS = 6
+_TAKES = 3  # the recordings of each class that are sketched
+_MAX_CELLS = 6  # the values that are shown of a table's row
 _MAX_MISTAKES = 6
 _MAX_NAME_CHARS = 80
 _MAX_SUMMARY_BYTES = 80_000
@@ -45,6 +45,8 @@ def find_wrong_answers(outputs: Array, test: Windows, data: DataSet) -> list[Wro
     def describe(value: float) -> str:
         return data.classes[int(value)] if test.values is None else f"{value:.6g}"
 
+    # A lead is how far the answer is ahead of the truth, and 0 if it is right. Sort the wrong
+    # windows, worst first, and keep the first of each recording.
     wrong = np.argsort(-leads, kind="stable")[: np.count_nonzero(leads)]
     firsts = np.sort(np.unique(test.recordings[wrong], return_index=True)[1])
     return [
@@ -74,6 +76,7 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
             takes[label].append(recording.readings[start:end])
 
     def shorten(readings: Array) -> Array:
+        # Reduce the middle two windows to a few points. Audio is drawn as its loudness.
         start = max(len(readings) // 2 - window, 0)
         part = readings[start : start + 2 * window, :_MAX_AXES]
         blocks = np.array_split(part, min(len(part), _MAX_POINTS))
@@ -81,8 +84,8 @@ def make_preview(data: DataSet, window: int, wrong: Sequence[WrongAnswer]) -> Da
 
     excerpts_by_class = {}
     for label in sorted(takes)[:_MAX_CLASSES]:
-        places = np.unique(np.linspace(0, len(takes[label]) - 1, _TAKES).astype(int))
-        excerpts_by_class[label] = [shorten(takes[label][index]) for index in places]
+        take_indices = np.unique(np.linspace(0, len(takes[label]) - 1, _TAKES).astype(int))
+        excerpts_by_class[label] = [shorten(takes[label][index]) for index in take_indices]
     points = np.concatenate(
         [excerpt for shortened in excerpts_by_class.values() for excerpt in shortened]
     )

@@ -26,8 +26,8 @@ from tinymlaas.training.request import Design, TrainingRequest, TrainingResult
 from tinymlaas.training.units import measure_means, measure_rms
 from tinymlaas.training.verdict import add_verdict
 
-WHO = "train"
-_STAGE = b"train: "
+WHO = "train"  # the name under which progress is reported
+_STAGE = b"train: "  # begins each line of progress that the sandbox prints
 _VERIFIED_WINDOWS = 32
 _PROGRESS_STEPS = 20
 
@@ -131,15 +131,15 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
     model = _with_names(result, data)
-    tested = result.test.x
-    step = 1 if goal.asked.stream else -(-len(tested) // _VERIFIED_WINDOWS)
-    samples = encode_npz(tested[::step])
-    about: dict[str, object]
-    about = {"rate": data.rate, "resolution": data.resolution, "classes": result.classes}
-    about |= {"columns": data.axes, "rms": measure_rms(data)}
-    about |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
-    about |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
-    about["preview"] = make_preview(data, result.design.window, result.wrong_answers)
+    test_windows = result.test.x
+    step = 1 if goal.asked.stream else -(-len(test_windows) // _VERIFIED_WINDOWS)
+    samples = encode_npz(test_windows[::step])
+    report_fields: dict[str, object]
+    report_fields = {"rate": data.rate, "resolution": data.resolution, "classes": result.classes}
+    report_fields |= {"columns": data.axes, "rms": measure_rms(data)}
+    report_fields |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
+    report_fields |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
+    report_fields["preview"] = make_preview(data, result.design.window, result.wrong_answers)
     facts = {
         "model": sha256(model),
         "filename": f"trained.{result.format}",
@@ -147,7 +147,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         "features": result.features,
         "meaning": result.meaning,
         "report": add_verdict(
-            result.report.model_copy(update=about), result.notes, data.test_overlap
+            result.report.model_copy(update=report_fields), result.notes, data.test_overlap
         ),
         "notes": result.notes,
     }
@@ -155,6 +155,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
 
 
 def _find_held_out(data: DataSet, result: TrainingResult) -> str:
+    """Return what the test held out: "parts" of one source, whole "files", or named "groups"."""
     if any(map(Code.CLASS_FROM_ONE_GROUP.matches, result.notes)):
         return "parts"
     are_files = len(data.groups) > 1 and not has_named_groups(data)

@@ -4,6 +4,10 @@ The search is a racing algorithm: all designs run one fold at a time, and those 
 behind the leader run no further folds. Designs are ranked by score − c × log2(cycles), where c is
 the price of twice the cycles. A design drops out when its rating trails the leader's by more than
 `_MAX_SCORE_GAP` + 3 × √(share of the folds still to run) × the standard error of the difference.
+
+A design is one choice of window, features and model. A trial holds its results so far. `doubling`
+is the price c. `Needs` are a module's estimated cycles, flash and RAM. A group is a person, machine
+or recording, and a take is one recording of one class.
 """
 
 from __future__ import annotations
@@ -77,6 +81,8 @@ _FITS: dict[str, Callable[[Design, WindowPool, Array, float], Fitted]] = {
     **dict.fromkeys(networks.FAMILIES, networks.fit_network),
 }
 _FAMILIES = (*_FITS, "forest")
+# The most windows for choosing the window's length, for comparing designs, and for the full
+# training of random filters.
 _PROBE_WINDOWS = 800
 _SEARCH_WINDOWS = 2000
 _FILTER_WINDOWS = 4000
@@ -153,11 +159,13 @@ class _Trial:
 
     def rate_by_margins(self, doubling: float) -> float:
         """Return the result of `rate`, but count a barely right or wrong answer as about half."""
+        # `ndtr` is the normal distribution function: a smooth step from 0 to 1 at a margin of 0.
         shares = ndtr(self.margins / (_NARROW_MARGIN * self.margins.std() + 1e-12))
         return self.rate(doubling) - self.score + float(self.weights @ shares)
 
     def estimate_doubt(self) -> float:
         """Return the distance from the score to the low end of its Wilson confidence interval."""
+        # Kish's effective sample size, for weights that sum to 1.
         count = 1 / float(self.weights @ self.weights)
         score = max(self.score, 0)
         return score - intervals.wilson(score * count, count).low
@@ -290,7 +298,8 @@ class _Search:
             if not (trials := [candidate for candidate in trials if candidate.fits]):
                 return []
             leader = max(trials, key=lambda candidate: candidate.score)
-            # Discount a lead that varies between groups: it may not hold for new groups.
+            # Discount a lead that varies between groups: it may not hold for new groups. `excess`
+            # is the error that the groups add, and it raises the price of cycles.
             errors = {candidate: candidate.estimate_errors(leader) for candidate in trials}
             excess = [
                 sqrt(max(by_group**2 - by_window**2, 0)) for by_window, by_group in errors.values()
@@ -300,16 +309,16 @@ class _Search:
                 doubling = _SCORE_PER_DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
             trials.sort(key=lambda candidate: -candidate.rate(doubling))
             best = trials[0]
-            share = (number + 1) / len(folds)
+            folds_share = (number + 1) / len(folds)
             behind = [
                 candidate
                 for candidate in trials
                 if best.rate(doubling) - candidate.rate(doubling)
-                > _MAX_SCORE_GAP + 3 * sqrt(1 - share) * max(*candidate.estimate_errors(best), 0.01)
+                > _MAX_SCORE_GAP
+                + 3 * sqrt(1 - folds_share) * max(*candidate.estimate_errors(best), 0.01)
             ]
-            if (
-                best.is_flawless and share >= _MIN_FLAWLESS_SHARE
-            ):  # slower equals wait until it errs
+            # Slower designs that are flawless too are set aside, and resume if the best one errs.
+            if best.is_flawless and folds_share >= _MIN_FLAWLESS_SHARE:
                 behind += [
                     candidate
                     for candidate in trials[1:]
@@ -385,8 +394,8 @@ class _Search:
 
     def _run_folds(self, trial: _Trial, folds: Sequence[Fold]) -> None:
         """Train and score a candidate model on the `folds` that it has not yet been run on."""
-        for fit, test_rows in folds[trial.folds_done :]:
-            self._run_fold(trial, fit, test_rows)
+        for training_rows, test_rows in folds[trial.folds_done :]:
+            self._run_fold(trial, training_rows, test_rows)
             trial.folds_done += 1
 
     def _run_fold(self, trial: _Trial, fit: Array, test_rows: Array) -> None:
@@ -401,6 +410,8 @@ class _Search:
             normal, faulty_distances = (
                 detector.measure(x.inputs(design)[test_rows]) for x in (pool, faulty)
             )
+            # For each normal window, the share of distorted ones that lie further out. The mean of
+            # these shares is the area under the ROC curve.
             results = intervals.delong_placements(normal, faulty_distances)[0]
             trial.distances = np.concatenate([trial.distances, normal])
             write: Callable[[], TrainedModelFile] = partial(detector.write, 1.0)
@@ -436,7 +447,7 @@ class _Search:
 
     def _set_needs(self, trial: _Trial, needs: Needs) -> None:
         trial.needs = needs
-        # A kept design was built before, so the real build decides whether it fits.
+        # A design that the request fixes was built before, so the real build decides if it fits.
         is_kept = self._request.design is not None
         trial.fits = is_kept or not list_excesses(trial.needs, self._request)
 
@@ -485,11 +496,11 @@ def train_model(
             if winner.fits:
                 break
         else:
-            misses = {x: list_excesses(x.needs or _UNBUILDABLE, request) for x in search.trials}
-            nearest = min((x for x in misses if misses[x]), key=lambda x: max(misses[x]))
+            excesses = {x: list_excesses(x.needs or _UNBUILDABLE, request) for x in search.trials}
+            nearest = min((x for x in excesses if excesses[x]), key=lambda x: max(excesses[x]))
             raise DoesNotFit(
                 f"no model meets the limits: the nearest, {nearest.design.name}, needs "
-                f"{' and '.join(text for _, text in misses[nearest])}; raise them, or give "
+                f"{' and '.join(text for _, text in excesses[nearest])}; raise them, or give "
                 "shorter windows, fewer axes or a lower rate"
             )
         design = winner.design
@@ -506,16 +517,17 @@ def train_model(
         outputs, test = join_tests(tests)
         figures = measure_model(outputs, test)
         if not (parts.hides_lengths or parts.event_length or request.design):
-            # Steady signals were padded, so the model may know nothing but their lengths.
+            # Steady signals were padded, so the model may know nothing but their lengths. Test it
+            # with the lengths hidden, and report that result if it then learns nothing.
             hidden = [replace(split, hides_lengths=True) for split in folds or [parts]]
             control = _test_design(request, hidden, search, design)
             figures = figures if control["learnt"] else control
         is_retrained = False
         if not folds and not request.has_test:
             progress("training on all recordings", 0.97)
-            everything = _Search(request, add_test_to_training(parts), lambda *_: None)
+            full_search = _Search(request, add_test_to_training(parts), lambda *_: None)
             retrained_trial = replace(winner)
-            retrained = everything.train_fully(retrained_trial)
+            retrained = full_search.train_fully(retrained_trial)
             if is_retrained := retrained_trial.fits:  # a forest may have outgrown a limit
                 file, pool = retrained
                 winner.needs = retrained_trial.needs

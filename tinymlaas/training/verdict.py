@@ -1,4 +1,8 @@
-"""Lists the doubts that stand beside a training's figure, and the one thing to record next."""
+"""Lists reasons to doubt a training's test result, and the one thing to record next.
+
+A doubt is shown beside that result, such as an accuracy, which is its subject. The advice
+says what to record next. A group is a person or machine, and a take is one recording.
+"""
 
 from __future__ import annotations
 
@@ -68,8 +72,12 @@ def add_verdict(
 
 
 def _advise_by_figures(report: TrainingReport) -> str:
-    new = report.stream.found if report.stream else report.accuracy
-    if new and report.known_groups and report.known_groups.value > new.value + _GROUP_GAP:
+    new_group_score = report.stream.found if report.stream else report.accuracy
+    if (
+        new_group_score
+        and report.known_groups
+        and report.known_groups.value > new_group_score.value + _GROUP_GAP
+    ):
         return f"{_OTHERS}: the model does better on those that it knows"
     if report.false_alarms is not None:
         return "normal running under other conditions" if report.auc else "some faults, as a test"

@@ -1,4 +1,8 @@
-"""Finds the classes whose takes are events, and simulates a sensor at rest around short takes."""
+"""Finds the classes whose takes are events, and simulates a sensor at rest around short takes.
+
+A take is one recording of one class, as [readings, axes]. Its course is how its level changes from
+its start to its end.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,7 @@ def _has_burst(take: Array) -> bool:
     count = int(np.clip(len(changes) // _BLOCK_READINGS, 1, _PARTS_PER_TAKE))
     activity = np.array([block.mean(axis=0) for block in np.array_split(changes, count)])
     # A coarse sensor at rest repeats its value, so a flicker of one step is no burst.
+    # The sensor's step on each axis is taken to be its smallest change.
     steps = np.where(changes > 0, changes, changes.max(axis=0)).min(axis=0)
     only_flickers = np.ptp(take, axis=0) <= _MAX_FLICKER_STEPS * steps
     activity = np.maximum(activity, only_flickers * steps / 2)

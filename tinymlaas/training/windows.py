@@ -34,6 +34,7 @@ _MAX_SLOW_RATE = 500
 _FAST_READINGS = (256, 1024, 4096)
 _UNTIMED_READINGS = (32, 128, 512)
 _MIN_WINDOW = 8
+# The longest recording, in readings, that is tried as one window beside the usual lengths.
 _MAX_WHOLE = 4096
 # A recording of up to this many times a window's length is a clip, which gives only one window.
 _MAX_CLIP_FACTOR = 1.5
@@ -53,7 +54,7 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
 
     Takes stay whole if a class of events is longer than the shortest class, or if a class cannot
     fill the user's window. A note warns if a steady signal is padded, since a device never sees
-    where that was cut.
+    where that was cut. Otherwise `hides_lengths` stays set; see `cut_training_windows`.
     """
     data = parts.training
     lengths = _measure_lengths(data.recordings, _LONG_TAKE_QUANTILE)
@@ -63,7 +64,7 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
     max_clip = (
         np.inf if data.recordings[0].is_window else _MAX_CLIP_FACTOR * _list_usual_lengths(data)[-1]
     )
-    events = [
+    event_classes = [
         number
         for number, length in lengths.items()
         if parts.are_clips
@@ -71,12 +72,12 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
         and not is_background_name(data.classes[number])
         and are_events([x.readings for x in data.recordings if class_of(x) == number])
     ]
-    longest = max((lengths[label] for label in events), default=0)
+    longest = max((lengths[label] for label in event_classes), default=0)
     if min(longest, window or longest) > max_similar_length:
         parts = replace(parts, event_length=longest)
     elif not window or not _describe_unfilled_window(data, window, events=()):
         return parts
-    notes = _describe_unfilled_window(data, window or longest, events)
+    notes = _describe_unfilled_window(data, window or longest, event_classes)
     return replace(parts, hides_lengths=False, notes=(*parts.notes, *notes))
 
 
@@ -193,8 +194,8 @@ def cut_test_windows(parts: TrainTestSplit, length: int) -> Windows:
     """Cut the test windows, with no more unpadded readings than the training windows have."""
     test = parts.test
     if parts.is_detector:
-        least = _find_shortest_testable(parts, length)
-        usable = [x for x in test.recordings if not class_of(x) or len(x.readings) >= least]
+        min_readings = _find_shortest_testable(parts, length)
+        usable = [x for x in test.recordings if not class_of(x) or len(x.readings) >= min_readings]
         test = replace(test, recordings=usable)
     cut, sizes = _cut_windows(test, length, pad=not parts.hides_lengths)
     if not parts.hides_lengths:

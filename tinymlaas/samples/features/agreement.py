@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 
+# Common numbers of features in a frame. They are tried on a flat array that ours does not divide.
 _USUAL_WIDTHS = (10, 13, 40, 64)
 _TINY = 1e-30
 _MIN_FRAMES = 8  # with fewer, a line through each feature's values fits nearly anything
@@ -55,15 +56,16 @@ def layouts(user_features: Array, width: int) -> list[Array]:
         widths = [width] if values.size % width == 0 else [*_USUAL_WIDTHS, values.size]
         widths = [frame_width for frame_width in widths if values.size % frame_width == 0]
         return [
-            v
+            layout
             for frame_width in widths
-            for v in (values.reshape(-1, frame_width), values.reshape(frame_width, -1).T)
+            for layout in (values.reshape(-1, frame_width), values.reshape(frame_width, -1).T)
         ]
     if values.ndim == 2:
         return [values, values.T]
     orders = (
         [values.transpose(order) for order in permutations(range(3))] if values.ndim == 3 else []
     )
+    # A third axis of up to three planes, such as features and their deltas, joins the frame.
     if planes := [view.reshape(len(view), -1) for view in orders if view.shape[1] <= 3]:
         return planes
     raise UsageError(
@@ -106,12 +108,14 @@ def _compare_features(our_features: Array, user_features: Array) -> Agreement:
     if frames >= _MIN_FRAMES:
         # Each feature counts the same, or the first coefficient of MFCC would decide alone.
         by_column = float((residuals(0).std(axis=0) / (y.std(axis=0) + 1e-3 * spread)).mean())
+    # `unfitted` is the relative RMS difference as it is. u / (1 + u) keeps its term below 1.
     unfitted = float(np.sqrt(((x - y) ** 2).mean())) / spread
     # The fit for each feature weighs most, so that a wrong scale does not hide right settings.
     distance = by_column + 0.2 * overall + 0.02 * unfitted / (1 + unfitted)
     if our_features.shape == user_features.shape:
         error = float(np.abs(x - y).max() / np.ptp(y))
         return Agreement(our_features, user_features, error, distance, overall, by_column)
+    # The penalty grows with the log ratio of the sizes, plus a fixed cost for each wrong axis.
     shape_mismatch = np.abs(np.log(np.divide(our_features.shape, user_features.shape)))
     penalty = float(shape_mismatch.sum() + 0.05 * np.count_nonzero(shape_mismatch))
     return Agreement(

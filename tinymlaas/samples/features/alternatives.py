@@ -11,6 +11,7 @@ from tinymlaas.contract.front_ends.feature_keys import Definition, Library
 Keys = dict[str, Any]
 """Keys of a features file. In a change, None removes a key."""
 
+# The values that are tried for each key.
 _VALUES: dict[str, tuple[Any, ...]] = {
     "center": (True, False),
     "pad": ("constant", "reflect"),
@@ -100,6 +101,7 @@ def _width_changes(definition: Definition, width: int) -> Iterator[Keys]:
             yield delta_keys | _REMOVE_MFCC_KEYS | {"kind": "log-mel", "bands": without_deltas}
             yield delta_keys | {"kind": "mfcc", "coefficients": without_deltas}
     if definition.like is not None:
+        # Or the features are a plain spectrogram, which has fft / 2 + 1 bins.
         fft = 2 * (width - 1)
         sizes = {"fft": fft, "window": min(definition.window, fft), "low": None, "high": None}
         yield _REMOVE_MFCC_KEYS | _REMOVE_MEL_KEYS | sizes | {"kind": "spectrogram"}
@@ -114,6 +116,7 @@ def _candidate_hops(definition: Definition, frames: int, samples: int) -> list[i
         *_SIZES,
         definition.window // 2,
     ]
+    # The hops that give that many frames without padding, and with frames that are centred.
     exact = [(samples - definition.span) // (frames - 1), samples // (frames - 1)]
     return [hop for hop in (*common_hops, *exact) if 0.75 < hop * frames / samples < 1.25]
 
@@ -153,6 +156,6 @@ def _logarithm_changes(definition: Definition) -> Iterator[Keys]:
         yield {"log": log}
         yield {"log": log, "top_db": None, "log_floor": None, "log_offset": None}
     if definition.log != "none":
-        for small in _LOG_FLOORS:
-            yield {"log_offset": small, "log_floor": None}
-            yield {"log_floor": small, "log_offset": None}
+        for floor in _LOG_FLOORS:
+            yield {"log_offset": floor, "log_floor": None}
+            yield {"log_floor": floor, "log_offset": None}

@@ -118,6 +118,7 @@ class FloatArithmetic:
         bits = np.ascontiguousarray(energies[..., 0]).view(np.int32)
         # Split each float into 2^exponent × rest, with rest from √½ to √2, where the series
         # converges fast.
+        # A float32's exponent lies above its 23 bits of mantissa.
         exponents = (bits - _ROOT_OF_HALF) >> 23
         rest = (bits - exponents * (1 << 23)).view(np.float32)
         z = (rest - 1) / (rest + 1)
@@ -144,7 +145,11 @@ class FloatArithmetic:
 
 
 class Fixed:
-    """Fixed-point feature extraction arithmetic: 32-bit values and Q15 coefficients."""
+    """Fixed-point feature extraction arithmetic: 32-bit values and Q15 coefficients.
+
+    Samples have 15 bits after the point. An energy is a pair [mantissa, exponent] and stands for
+    mantissa × 2^exponent, with a mantissa of at most 31 bits.
+    """
 
     name = "fixed"
     log_unit = 2.0**-14
@@ -161,16 +166,20 @@ class Fixed:
         return np.asarray(now.astype(np.int64) * _ONE - factor * before.astype(np.int64))
 
     def convert_centred_samples(self, differences: Array) -> Array:
+        # From 8 bits after the point to 15.
         return differences * 128
 
     def scale_for_fft(self, frames: Array) -> tuple[Array, Array]:
-        # No bin is larger than the sum of all magnitudes.
+        # No bin is larger than the sum of all magnitudes. `bound` is that sum in units of 2^12,
+        # with each term rounded up. The shift leaves it 17 bits, so the sum stays below 2^29.
         bound = (np.abs(frames) >> 12).sum(axis=-1, keepdims=True) + frames.shape[-1]
         shift = bit_length(bound) - 17
+        # The exponent also accounts for the samples' 15 bits after the point.
         return _shift_right(frames, shift), shift - 15
 
     def energy(self, real: Array, imaginary: Array, exponents: Array, power: int) -> Array:
         real, imaginary = np.abs(real), np.abs(imaginary)
+        # With 15 bits in the larger part, the sum of the squares fits 31 bits.
         shift = bit_length(real | imaginary) - 15
         squares = _shift_right(real, shift) ** 2 + _shift_right(imaginary, shift) ** 2
         exponents = exponents + shift
@@ -196,12 +205,12 @@ class Fixed:
         length = bit_length(energies[..., 0])
         # Move the leading 1 to bit 30. The next 5 bits select an entry of `logs`, and the 15 after
         # those interpolate to the next entry.
-        top = energies[..., 0] << 31 - length
-        place = top >> 25 & 31
-        between = top >> 10 & 0x7FFF
-        low, high = (self.logs[place + side].astype(np.int64) for side in (0, 1))
+        mantissa = energies[..., 0] << 31 - length
+        table_index = mantissa >> 25 & 31
+        fraction = mantissa >> 10 & 0x7FFF
+        low, high = (self.logs[table_index + side].astype(np.int64) for side in (0, 1))
         exponents = np.where(length > 0, energies[..., 1] + length - 1, _NO_EXPONENT)
-        return np.asarray(exponents * (1 << 14) + low + ((high - low) * between >> 15))
+        return np.asarray(exponents * (1 << 14) + low + ((high - low) * fraction >> 15))
 
     def encode_log2(self, value: float) -> Any:
         return round(value / self.log_unit)
@@ -215,6 +224,7 @@ class Fixed:
         return (_ONE << exponents) // peaks.astype(np.int64), -exponents
 
     def frame_energies(self, frames: Array, exponents: Array) -> Array:
+        # Dropping 6 of the 15 bits after the point leaves 9, which the exponent accounts for.
         sums = ((np.abs(frames) >> 6) ** 2).sum(axis=-1, keepdims=True)
         shift = bit_length(sums >> 31)
         return np.concatenate([sums >> shift, shift + 2 * (exponents - 9)], axis=-1)
@@ -223,6 +233,7 @@ class Fixed:
         mantissas = energies[..., 0].astype(np.float32)
         exponents = energies[..., 1]
         values = np.ldexp(mantissas, np.maximum(exponents, -126).astype(np.int32))
+        # -126 is the lowest exponent of a normal float32.
         return np.where(exponents < -126, np.float32(0), values)
 
 
@@ -243,6 +254,7 @@ class FixedQ30(Fixed):
 
     def scale_for_fft(self, frames: Array) -> tuple[Array, Array]:
         exponents = super().scale_for_fft(frames)[1]
+        # The shift is that of `Fixed`, but half a step is added first, to round to the nearest.
         shift = exponents + 15
         return _shift_right(frames + (1 << np.maximum(shift, 0) >> 1), shift), exponents
 
@@ -261,9 +273,9 @@ def bit_length(values: Array) -> Array:
 
 def isqrt(values: Array) -> Array:
     """Return the square root of each integer, rounded down."""
-    near = np.sqrt(values.astype(np.float64)).astype(np.int64)
+    roots = np.sqrt(values.astype(np.float64)).astype(np.int64)
     # The root of a float may be off by one in either direction.
-    return np.asarray(near - (near * near > values) + ((near + 1) ** 2 <= values))
+    return np.asarray(roots - (roots * roots > values) + ((roots + 1) ** 2 <= values))
 
 
 def _shift_right(values: Array, right: Array) -> Array:

@@ -18,9 +18,15 @@ from tinymlaas.models.arrays import Array
 class InputConversion:
     """Converts raw features to a network's input: clip(raw × factor + addend), as `dtype`.
 
-    With a `shift` these are integers, and the sum is shifted right. Integers are made from floats
-    by cutting the fraction off; `addend` and the limits then count from `base`, so that none is
-    negative. `factor`, `addend` and `shift` are numbers, or arrays with one for each feature.
+    `low` and `high` are the limits of the clipping. There are three forms:
+
+    - With a `shift`, all arithmetic is in integers, and the sum is shifted right by that many bits.
+    - Without one, an integer `dtype` is made from floats by cutting the fraction off. That rounds
+      down only if the value is not negative, so `addend` and the limits count from `base`, the
+      lowest result, which is added last.
+    - For float32, the clipped sum is the result.
+
+    `factor`, `addend` and `shift` are numbers, or arrays with one for each feature.
     """
 
     dtype: DType
@@ -43,26 +49,26 @@ class InputConversion:
             return InputConversion(
                 DType.FLOAT32, *_float32(factor, definition.offset), *_float32(low, high)
             )
-        steps = feeds.quantization or Quantization(scale=1, zero_point=0)
+        quantization = feeds.quantization or Quantization(scale=1, zero_point=0)
         limits = np.iinfo(feeds.dtype.value)
-        ends = np.floor(np.array([low, high]) / steps.scale + steps.zero_point + 0.5)
-        least, highest = map(int, ends.clip(limits.min, limits.max))
-        factor = factor / steps.scale
+        ends = np.floor(np.array([low, high]) / quantization.scale + quantization.zero_point + 0.5)
+        lowest, highest = map(int, ends.clip(limits.min, limits.max))
+        factor = factor / quantization.scale
         # The added half makes the later rounding down a rounding to the nearest step.
-        addend = definition.offset / steps.scale + steps.zero_point + 0.5
+        addend = definition.offset / quantization.scale + quantization.zero_point + 0.5
         if definition.arithmetic == "float" or definition.log == "none":
             return InputConversion(
                 feeds.dtype,
-                *_float32(factor, addend - least),
+                *_float32(factor, addend - lowest),
                 0.0,
-                float(highest - least),
-                base=least,
+                float(highest - lowest),
+                base=lowest,
             )
         # The largest shift that keeps the factor within 30 bits and the addend within 60.
         shift = max(min(30 - frexp(factor)[1], 60 - frexp(addend)[1], 60), 0)
         fixed_factor = round(np.clip(factor * 2**shift, -(2**30), 2**30))
         addend = round(np.clip(addend * 2**shift, -(2**60), 2**60))
-        return InputConversion(feeds.dtype, fixed_factor, addend, least, highest, shift)
+        return InputConversion(feeds.dtype, fixed_factor, addend, lowest, highest, shift)
 
     @property
     def by_column(self) -> bool:

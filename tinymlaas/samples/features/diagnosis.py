@@ -1,5 +1,8 @@
 """Compares a front end with the user's own features of a clip, and looks for what differs.
 
+A front end is the preprocessing that turns a signal into features. `keys` are its settings, as a
+features file has them. A trial computes the clip's features with one set of keys.
+
 The search changes one setting at a time and goes on from the closest result so far. A change is
 only called an explanation if the features that it gives were computed, and match.
 """
@@ -42,7 +45,10 @@ _AFFINE = dict.fromkeys(("scale", "offset", "mean", "std"))
 
 @dataclass(frozen=True, eq=False)
 class _Trial:
-    """The features that one set of `keys` gives for the clip, compared with the user's."""
+    """The features that one set of `keys` gives for the clip, compared with the user's.
+
+    `found` is the full definition that the keys resolve to, and `result` is the comparison.
+    """
 
     keys: Keys
     found: Definition
@@ -78,8 +84,8 @@ def diagnose(
     if report.matches:
         fixed = search.try_change(keys, {"arithmetic": "fixed"})
         return report.model_copy(update={"fixed_error": fixed.result.error if fixed else None})
-    if misrated := search.diagnose_default_rate():
-        return report.model_copy(update={"explained": True, "notes": (misrated,)})
+    if rate_note := search.diagnose_default_rate():
+        return report.model_copy(update={"explained": True, "notes": (rate_note,)})
     # Values that a wrong scale pushes beyond `clip` would give the search nothing to go by.
     best = search.fit_scale_and_offset(first) if "clip" in keys else first
     if best.error > _EXACT:
@@ -193,6 +199,7 @@ class _SettingsSearch:
 
     def _rank(self, trial: _Trial) -> float:
         """Rank a trial by its distance from the user's features, plus a cost per change."""
+        # Each changed key costs 3%. Adding `_EXACT` lets that decide between exact matches too.
         return (trial.result.distance + _EXACT) * 1.03 ** len(_diff(self.first.keys, trial.keys))
 
     def _neighbours(self, trial: _Trial) -> Iterator[_Trial]:
@@ -245,12 +252,13 @@ class _SettingsSearch:
             lambda candidate: candidate.result.overall,
             lambda candidate: candidate.result.by_column,
         )
-        small = (error_of for error_of in measures if error_of(trial) <= TOLERANCE)
-        measure = next(small, lambda candidate: candidate.result.distance)
+        # So judge by the strictest measure by which the trial matches, or else by its distance.
+        matching_measures = (error_of for error_of in measures if error_of(trial) <= TOLERANCE)
+        measure = next(matching_measures, lambda candidate: candidate.result.distance)
         for change in _diff(self.first.keys, trial.keys):
-            other = self.try_change(trial.keys, {change.key: change.was})
-            if other and measure(other) <= measure(trial) / _PROGRESS + _EXACT:
-                trial = other
+            reverted = self.try_change(trial.keys, {change.key: change.was})
+            if reverted and measure(reverted) <= measure(trial) / _PROGRESS + _EXACT:
+                trial = reverted
         return trial
 
 
@@ -298,9 +306,9 @@ def _cause_hints(result: Agreement, user_features: Array) -> Iterator[str]:
         )
         return
     wrong = np.abs(result.ours - result.theirs) > TOLERANCE * np.ptp(result.theirs)
-    ends = max(len(wrong) // 10, 1)
+    edge_frames = max(len(wrong) // 10, 1)
     columns = np.flatnonzero(wrong.any(axis=0))
-    if len(wrong) > 2 * ends and not wrong[ends:-ends].any():
+    if len(wrong) > 2 * edge_frames and not wrong[edge_frames:-edge_frames].any():
         yield "only the first or last frames differ: look at how your code pads the clip"
     elif len(columns) <= wrong.shape[1] // 10:
         yield f"only these features differ, counted from 0: {', '.join(map(str, columns[:20]))}"

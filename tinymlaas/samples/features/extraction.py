@@ -20,6 +20,8 @@ from tinymlaas.samples.features.mel import MelPlan
 from tinymlaas.samples.features.micro import MicroPlan
 from tinymlaas.samples.features.motion import MotionPlan, clipping_text
 
+# A plan holds the tables and constants of one kind of features, and computes them. Its `found` is
+# the `Definition` that it was made from.
 Plan = MelPlan | MicroPlan | MotionPlan
 
 _SAMPLES_PER_BATCH = 1 << 20
@@ -40,6 +42,7 @@ def make_plan(definition: Definition) -> Plan:
 
 def history_samples(definition: Definition) -> int:
     """Return how many samples a streaming feature extractor must keep from the previous call."""
+    # A negative `start` puts the first frame before the call's signal. Pre-emphasis reads one more.
     return max(bool(definition.preemphasis) - definition.start, 0) if definition.continuous else 0
 
 
@@ -75,22 +78,24 @@ def extract_features(definition: Definition, signal: Array) -> Array:
             f"delta_window, {definition.delta_window}, frames or more: give a longer clip"
         )
     clips = signal.reshape(-1, samples, *trailing)
-    before = history_samples(definition)
-    silence = ((0, 0), (before, 0), *[(0, 0)] * len(trailing))
-    result = np.empty((len(clips), frames, definition.width), np.float32)
+    history_length = history_samples(definition)
+    padding = ((0, 0), (history_length, 0), *[(0, 0)] * len(trailing))
+    features = np.empty((len(clips), frames, definition.width), np.float32)
     plan = make_plan(definition)
-    step = max(_SAMPLES_PER_BATCH // (samples * definition.axes), 1)
-    for first in range(0, len(clips), step):
-        counts = np.pad(_to_sensor_counts(definition, clips[first : first + step]), silence)
-        raw = plan.unscaled(counts, definition.start + before, frames)
-        result[first : first + step] = _convert_raw_features(plan, raw, None)
+    clips_per_batch = max(_SAMPLES_PER_BATCH // (samples * definition.axes), 1)
+    for first in range(0, len(clips), clips_per_batch):
+        counts = np.pad(
+            _to_sensor_counts(definition, clips[first : first + clips_per_batch]), padding
+        )
+        raw = plan.unscaled(counts, definition.start + history_length, frames)
+        features[first : first + clips_per_batch] = _convert_raw_features(plan, raw, None)
     if (
         definition.kind == "motion"
         and signal.dtype != np.int16
         and (clipping := clipping_text(definition, signal))
     ):
         warnings.warn(f"the signal {clipping}", stacklevel=3)
-    return result.reshape(*signal.shape[:time_axis], frames, definition.width)
+    return features.reshape(*signal.shape[:time_axis], frames, definition.width)
 
 
 def pad_or_trim(signal: Array, samples: int) -> Array:
@@ -146,8 +151,10 @@ class Extractor:
 
     def reset(self) -> None:
         """Clear the sample history and the noise estimate that earlier calls left."""
-        sample = self._front_end.input.shape[2:]
-        self._before: Array = np.zeros((1, history_samples(self._definition), *sample), np.int16)
+        sample_shape = self._front_end.input.shape[2:]
+        self._before: Array = np.zeros(
+            (1, history_samples(self._definition), *sample_shape), np.int16
+        )
         self._noise = np.zeros((1, self._definition.bands), np.int64)
 
     def __call__(self, inputs: Sequence[Array]) -> list[Array]:

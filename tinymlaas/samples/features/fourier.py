@@ -55,14 +55,15 @@ class Fourier:
     def stages(self) -> tuple[FftStage, ...]:
         """The FFT's stages in order. The largest radix comes last, where it needs no twiddles."""
         radices = list[int]()
-        left = self.points
-        for radix in (4, 2, *range(3, int(left**0.5) + 1, 2)):
-            while left % radix == 0:
+        unfactored = self.points
+        # Factorise the number of points. What is left after the loop is 1 or a prime.
+        for radix in (4, 2, *range(3, int(unfactored**0.5) + 1, 2)):
+            while unfactored % radix == 0:
                 radices.append(radix)
-                left //= radix
+                unfactored //= radix
         stages = []
         stride = 1
-        for radix in sorted([*radices, left] if left > 1 else radices):
+        for radix in sorted([*radices, unfactored] if unfactored > 1 else radices):
             stages.append(FftStage(radix, self.points // stride // radix, stride))
             stride *= radix
         return tuple(stages)
@@ -70,8 +71,11 @@ class Fourier:
     @cached_property
     def twiddles(self) -> Array:
         """The FFT's twiddle factors: as many powers of exp(−2πi / `points`) as its stages read."""
-        reach = [(s.radix - 1) * s.stride * (s.groups - 1 + s.radix % 2) for s in self.stages]
-        return self._twiddle_table(max(reach, default=0) + 1, self.points)
+        # The highest power that each stage may read, in its butterflies too if its radix is odd.
+        highest_powers = [
+            (s.radix - 1) * s.stride * (s.groups - 1 + s.radix % 2) for s in self.stages
+        ]
+        return self._twiddle_table(max(highest_powers, default=0) + 1, self.points)
 
     @cached_property
     def splitters(self) -> Array:
@@ -114,15 +118,17 @@ class Fourier:
             y = [(ar + cr, ai + ci), (br + di, bi - dr), (ar - cr, ai - ci), (br - di, bi + dr)]
         else:
             y = self._odd_radix_butterflies(stage.radix, r, i)
-        places = (np.arange(stage.groups) * stage.stride)[:, None, None]
+        group_powers = (np.arange(stage.groups) * stage.stride)[:, None, None]
         for j in range(1, stage.radix if stage.groups > 1 else 0):
-            y[j] = self._twiddle(y[j], self.twiddles[places * j])
+            y[j] = self._twiddle(y[j], self.twiddles[group_powers * j])
         real, imaginary = (np.stack(part, axis=1) for part in zip(*y, strict=True))
         return real.reshape(self.points, -1), imaginary.reshape(self.points, -1)
 
     def _odd_radix_butterflies(self, radix: int, r: Array, i: Array) -> list[Pair]:
         """Return butterflies of an odd radix, from the sums and differences of opposite points."""
         times = self.arithmetic.multiply
+        # Points k and -k share a cosine and have opposite sines, and so do outputs j and -j.
+        # `a` sums the cosine terms and `b` the sine terms; `first` is output 0, the plain sum.
         outputs = np.arange(1, radix // 2 + 1)[:, None, None, None]
         first = (r[0], i[0])
         ar = r[0]
@@ -130,20 +136,22 @@ class Fourier:
         br = 0 * r[0]
         bi = 0 * r[0]
         for k in range(1, radix // 2 + 1):
-            turn = self.twiddles[outputs * k % radix * (self.points // radix)]
-            sr = r[k] + r[-k]
-            si = i[k] + i[-k]
-            first = first[0] + sr, first[1] + si
-            ar = ar + times(sr, turn[..., 0])
-            ai = ai + times(si, turn[..., 0])
-            br = br + times(i[k] - i[-k], turn[..., 1])
-            bi = bi + times(r[k] - r[-k], turn[..., 1])
+            twiddle = self.twiddles[outputs * k % radix * (self.points // radix)]
+            sum_real = r[k] + r[-k]
+            sum_imaginary = i[k] + i[-k]
+            first = first[0] + sum_real, first[1] + sum_imaginary
+            ar = ar + times(sum_real, twiddle[..., 0])
+            ai = ai + times(sum_imaginary, twiddle[..., 0])
+            br = br + times(i[k] - i[-k], twiddle[..., 1])
+            bi = bi + times(r[k] - r[-k], twiddle[..., 1])
         upper = list(zip(ar + br, ai - bi, strict=True))
         return [first, *zip(ar - br, ai + bi, strict=True), *upper[::-1]]
 
     def _split_real_spectrum(self, x: Pair) -> Pair:
         """Turn the half-size complex FFT `x` into twice the real signal's spectrum."""
         (r, i) = x
+        # The even samples were the real parts and the odd ones the imaginary parts. The sum and the
+        # difference of mirrored bins separate their spectra, and a radix-2 butterfly joins them.
         low = np.arange(self.points // 2 + 1)
         high = (self.points - low) % self.points
         even_real = r[low] + r[high]

@@ -1,4 +1,7 @@
-"""Spectrograms, log-mel and MFCC, step for step as ``features/mel.c.j2`` computes them."""
+"""Spectrograms, log-mel and MFCC, step for step as ``features/mel.c.j2`` computes them.
+
+The steps are pre-emphasis, window, FFT, mel filters, logarithm, DCT (for MFCC) and deltas.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,9 @@ from tinymlaas.samples.features import tables
 from tinymlaas.samples.features.arithmetic import ARITHMETICS
 from tinymlaas.samples.features.fourier import Fourier
 
+# How much each kind of logarithm grows when its argument doubles: the factor to convert from log2.
 PER_OCTAVE = {"db": 10 * log10(2), "ln": log(2), "log10": log10(2)}
+# The lowest floor under an energy, which keeps its logarithm finite.
 MIN_ENERGY = 1e-30
 _MAX_DELTA_TAP = 2  # delta filters are divided by this, since stored factors cannot exceed 1
 
@@ -22,38 +27,40 @@ _MAX_DELTA_TAP = 2  # delta filters are divided by this, since stored factors ca
 class MelPlan:
     """The tables and constants that compute spectrogram, log-mel or MFCC features.
 
-    `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
+    `found` is the definition of the features. `units` has, for each feature, the real value of a 1
+    in the result of `unscaled`.
     """
 
     def __init__(self, definition: Definition) -> None:
         """Precompute the window, FFT, mel filter and DCT tables for these feature settings."""
         self.found = definition
-        self.arithmetic = numbers = ARITHMETICS[definition.arithmetic]
+        self.arithmetic = arithmetic = ARITHMETICS[definition.arithmetic]
         self.fourier = Fourier(
-            definition.fft, ARITHMETICS["fine"] if _needs_q30(definition) else numbers
+            definition.fft, ARITHMETICS["fine"] if _needs_q30(definition) else arithmetic
         )
         # python_speech_features cuts a frame that is longer than its FFT.
         self.window = self.fourier.arithmetic.to_table(
             tables.window(definition, definition.window)[: definition.fft]
         )
-        self.emphasis = numbers.to_table(np.array(definition.preemphasis))
-        self.frame_emphasis = numbers.to_table(np.array(definition.frame_preemphasis))
-        self.bands, largest = self._normalised_filters()
-        step = definition.full_scale * (1 if definition.normalize else definition.resolution)
+        self.emphasis = arithmetic.to_table(np.array(definition.preemphasis))
+        self.frame_emphasis = arithmetic.to_table(np.array(definition.frame_preemphasis))
+        self.bands, largest_weight = self._normalised_filters()
+        # The value that one count of the signal has in the library that is imitated.
+        count_value = definition.full_scale * (1 if definition.normalize else definition.resolution)
         # Energies are computed without these factors, which the logarithm makes one addend.
-        gain = largest * (step / (1 + self.fourier.halved)) ** definition.power
+        gain = largest_weight * (count_value / (1 + self.fourier.halved)) ** definition.power
         if definition.like == "python_speech_features":
             gain /= definition.fft
-        self.offset = numbers.constant(definition.log_offset / gain)
-        self.gain = numbers.encode_log2(log2(gain))
-        self.floor = numbers.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
-        self.frame_gain = numbers.encode_log2(2 * log2(step))
-        least = max(definition.energy_floor, definition.log_floor, MIN_ENERGY)
-        self.frame_floor = numbers.encode_log2(log2(least))
+        self.offset = arithmetic.constant(definition.log_offset / gain)
+        self.gain = arithmetic.encode_log2(log2(gain))
+        self.floor = arithmetic.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
+        self.frame_gain = arithmetic.encode_log2(2 * log2(count_value))
+        energy_floor = max(definition.energy_floor, definition.log_floor, MIN_ENERGY)
+        self.frame_floor = arithmetic.encode_log2(log2(energy_floor))
         # How far below a clip's loudest value `top_db` cuts off, as a logarithm of base 2.
-        self.depth = numbers.encode_log2(definition.top_db / PER_OCTAVE["db"])
+        self.depth = arithmetic.encode_log2(definition.top_db / PER_OCTAVE["db"])
         self.dct = (
-            numbers.to_table(tables.dct_matrix(definition)) if definition.coefficients else None
+            arithmetic.to_table(tables.dct_matrix(definition)) if definition.coefficients else None
         )
         self.units = self._feature_units(gain)
 
@@ -101,20 +108,21 @@ class MelPlan:
         on.
         """
         definition = self.found
-        numbers = self.arithmetic
+        arithmetic = self.arithmetic
         gains = [
             np.repeat(clip_gains, frames)[:, None]
             for clip_gains in self._normalisation_gains(signal)
         ]
         parts = []
-        done = 0
+        first_frame = 0
         for part in iter_batches(self._cut_frames(signal, start, frames)):
             parts.append(
                 self._log_bands(
-                    part, *(frame_gains[done : done + len(part)] for frame_gains in gains)
+                    part,
+                    *(frame_gains[first_frame : first_frame + len(part)] for frame_gains in gains),
                 )
             )
-            done += len(part)
+            first_frame += len(part)
         logs = np.concatenate(parts).reshape(len(signal), frames, self.levels)
         loudest = logs.max(axis=(1, 2), keepdims=True)
         if definition.top_db:
@@ -123,7 +131,7 @@ class MelPlan:
             logs = logs - loudest
         values = logs if self.dct is None else self._compute_cepstra(logs, self.dct)
         if definition.subtract_mean:
-            values = values - numbers.mean(values, axis=1)
+            values = values - arithmetic.mean(values, axis=1)
         return self._append_deltas(values) if definition.deltas else values
 
     def _normalisation_gains(self, signal: Array) -> tuple[Array, Array]:
@@ -139,50 +147,52 @@ class MelPlan:
         definition = self.found
         before = np.pad(signal, ((0, 0), (1, 0)))[:, :-1]
         signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
-        beyond = start + (frames - 1) * definition.hop + definition.window - signal.shape[1]
-        ends = ((0, 0), (max(-start, 0), max(beyond, 0)))
+        overhang = start + (frames - 1) * definition.hop + definition.window - signal.shape[1]
+        padding = ((0, 0), (max(-start, 0), max(overhang, 0)))
         mode: Any = definition.pad if definition.center else "constant"
-        windows = to_windows(np.pad(signal, ends, mode), max(start, 0), frames, definition)
+        windows = to_windows(np.pad(signal, padding, mode), max(start, 0), frames, definition)
         return windows[..., : len(self.window)]
 
     def _log_bands(self, frames: Array, factors: Array, shifts: Array) -> Array:
         """Return the log energy in each band of audio frames; linear if `log` is "none"."""
         definition = self.found
-        numbers = self.arithmetic
-        precise = self.fourier.arithmetic
+        arithmetic = self.arithmetic
+        fft_arithmetic = self.fourier.arithmetic
         if definition.remove_dc:
-            frames = frames - numbers.mean(frames, axis=1)
+            frames = frames - arithmetic.mean(frames, axis=1)
         if definition.normalize:
-            frames = numbers.multiply(frames, factors)
-        energy = numbers.frame_energies(frames, shifts) if self.frame_energy else None
+            frames = arithmetic.multiply(frames, factors)
+        energy = arithmetic.frame_energies(frames, shifts) if self.frame_energy else None
         if definition.frame_preemphasis:
             before = np.concatenate([frames[:, :1], frames[:, :-1]], axis=1)
-            frames = frames - numbers.multiply(before, self.frame_emphasis)
-        frames, exponents = precise.scale_for_fft(precise.multiply(frames, self.window))
-        spectrum = numbers.energy(
+            frames = frames - arithmetic.multiply(before, self.frame_emphasis)
+        frames, exponents = fft_arithmetic.scale_for_fft(
+            fft_arithmetic.multiply(frames, self.window)
+        )
+        spectrum = arithmetic.energy(
             *self.fourier.transform(frames), exponents + shifts, definition.power
         )
         sums = self._apply_filter_bank(spectrum)
         if definition.log == "none":
-            return numbers.energies_to_float(sums)
-        logs = np.maximum(numbers.log2(sums) + self.gain, self.floor)
+            return arithmetic.energies_to_float(sums)
+        logs = np.maximum(arithmetic.log2(sums) + self.gain, self.floor)
         if energy is None:
             return np.asarray(logs)
-        level = np.maximum(numbers.log2(energy) + self.frame_gain, self.frame_floor)
+        level = np.maximum(arithmetic.log2(energy) + self.frame_gain, self.frame_floor)
         return np.column_stack([logs, level])
 
     def _apply_filter_bank(self, energies: Array) -> Array:
         """Return each band's weighted sum of `energies`, adding one bin of all bands at a time."""
-        numbers = self.arithmetic
+        arithmetic = self.arithmetic
         bands = self.bands
         sums = np.tile(self.offset, (len(energies), len(bands.counts), 1))
-        firsts = np.cumsum(bands.counts) - bands.counts
+        weight_starts = np.cumsum(bands.counts) - bands.counts
         for tap in range(bands.counts.max()):
             bands_with_tap = np.flatnonzero(bands.counts > tap)
-            read = energies[:, bands.starts[bands_with_tap] + tap]
-            weights = bands.weights[firsts[bands_with_tap] + tap]
-            sums[:, bands_with_tap] = numbers.add(
-                sums[:, bands_with_tap], numbers.weight_energies(read, weights)
+            bin_energies = energies[:, bands.starts[bands_with_tap] + tap]
+            weights = bands.weights[weight_starts[bands_with_tap] + tap]
+            sums[:, bands_with_tap] = arithmetic.add(
+                sums[:, bands_with_tap], arithmetic.weight_energies(bin_energies, weights)
             )
         return sums
 
@@ -199,6 +209,8 @@ class MelPlan:
         planes = [values]
         for matrix in self.deltas(frames):
             size = len(matrix)
+            # The filter is centred on its frame, but is moved inwards at the ends of the clip.
+            # Row n of the matrix has the taps for the frame at position n within the filter.
             firsts = (np.arange(frames) - size // 2).clip(0, frames - size)
             taps = matrix[np.arange(frames) - firsts]
             sums = np.zeros_like(values)

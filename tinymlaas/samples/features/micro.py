@@ -2,6 +2,8 @@
 
 Its arithmetic is that of ``tensorflow/lite/experimental/microfrontend/lib`` with KISS FFT in 16
 bits: window, FFT, mel filters, square root, noise reduction, gain control (PCAN) and logarithm.
+PCAN is per-channel amplitude normalisation: each band's gain falls as its noise estimate rises.
+The bit widths, roundings and overflows are that library's, so none of them is free to change.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ _LN2 = 45426
 class MicroPlan:
     """The tables and constants of TensorFlow Lite Micro's audio "micro front end".
 
-    `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
+    `found` is the definition of the features. `units` has, for each feature, the real value of a 1
+    in the result of `unscaled`.
     """
 
     def __init__(self, definition: Definition) -> None:
@@ -37,10 +40,14 @@ class MicroPlan:
         self.twiddles = _twiddle_table(-2 * np.pi * np.arange(max(3 * points // 4, 1)) / points)
         self.splitters = _twiddle_table(-np.pi * (np.arange(1, points // 2 + 1) / points + 0.5))
         self.order = _digit_reversal_order(np.arange(points)).astype(np.uint16)
+        # All stages have radix 4, but an odd power of two needs one stage of radix 2 first.
         self.first_radix = 2 if points.bit_length() % 2 == 0 else 4
         self.filters = micro_tables.mel_filter_weights(definition)
         self.bands = SparseFilterBank.from_dense(self.filters)
+        # The left shift that restores the amplitudes' scale, log2(fft) - 6. The FFT divides by its
+        # size, and the filter weights add 12 bits, of which the square root leaves 6.
         self.correction = definition.fft.bit_length() - 7
+        # The factors of noise reduction have 14 bits after the point.
         self.smoothing = [
             int(_F(s) * _F(1 << 14)) for s in (definition.even_smoothing, definition.odd_smoothing)
         ]
@@ -48,6 +55,7 @@ class MicroPlan:
         self.gains = micro_tables.pcan_gain_table(
             definition, definition.smoothing_bits - self.correction
         )
+        # log2(1 + x) - x for x from 0 to 1, with 16 bits after the point: see `_log`.
         steps = np.arange(129) / 128
         self.logs = np.round((np.log2(1 + steps) - steps) * 65536).astype(np.uint16)
         self.units = np.ones(definition.bands)
@@ -67,18 +75,20 @@ class MicroPlan:
         noise = np.zeros((len(signal), definition.bands), np.int64) if noise is None else noise
         # Noise reduction: subtract a running average of each band, but keep a share of the signal.
         # The factors have 14 bits after the point.
-        raised = levels << definition.smoothing_bits & _UINT32_MASK
+        scaled_levels = levels << definition.smoothing_bits & _UINT32_MASK
         estimates = np.empty_like(levels)
         smoothing = np.resize(self.smoothing, definition.bands)
         for frame in range(frames):
-            noise[:] = raised[:, frame] * smoothing + noise * ((1 << 14) - smoothing) >> 14
+            noise[:] = scaled_levels[:, frame] * smoothing + noise * ((1 << 14) - smoothing) >> 14
             estimates[:, frame] = noise
-        above = np.maximum(raised - estimates, 0) >> definition.smoothing_bits
-        levels = np.maximum(above, levels * self.remaining >> 14)
+        above_noise = np.maximum(scaled_levels - estimates, 0) >> definition.smoothing_bits
+        levels = np.maximum(above_noise, levels * self.remaining >> 14)
         if definition.pcan:
+            # `ratio` has 12 bits after the point, so 8192 is 2.
             shift = definition.gain_bits - self.correction - 12
             ratio = levels * (self._pcan_gain(estimates) & _UINT32_MASK) >> shift & _UINT32_MASK
             # PCAN compresses the ratio of signal to noise: a parabola at first, and then a line.
+            # They are x² / 4 below 2 and x - 1 from there on, with 6 bits after the point.
             levels = np.where(ratio < 8192, np.minimum(ratio, 8192) ** 2 >> 20, (ratio >> 6) - 64)
         return self._log(
             levels << max(self.correction, 0) >> max(-self.correction, 0) & _UINT32_MASK
@@ -87,6 +97,7 @@ class MicroPlan:
     def _amplitudes(self, windows: Array) -> Array:
         """Return the square root of the energy in each band."""
         frames = np.zeros((len(windows), self.found.fft), np.int64)
+        # The window has 12 bits after the point. Each frame is then shifted up to fill 16 bits.
         frames[:, : self.found.window] = windows.astype(np.int64) * self.window >> 12
         shift = 15 - bit_length(_to_int16(np.abs(frames)).max(axis=1, keepdims=True, initial=0))
         frames = _to_int16(frames << shift)
@@ -109,15 +120,17 @@ class MicroPlan:
         radix = self.first_radix
         while length < self.points:
             r, i = (_divide_q15(p, radix).reshape(len(p), -1, radix, length) for p in (r, i))
-            places = np.arange(length) * (self.points // radix // length)
+            twiddle_powers = np.arange(length) * (self.points // radix // length)
             x = [(r[:, :, 0], i[:, :, 0])]
             x += [
-                _twiddle(r[:, :, j], i[:, :, j], self.twiddles[places * j]) for j in range(1, radix)
+                _twiddle(r[:, :, j], i[:, :, j], self.twiddles[twiddle_powers * j])
+                for j in range(1, radix)
             ]
             xr, xi = zip(*x, strict=True)
             if radix == 2:
                 y = [[p[0] + p[1], p[0] - p[1]] for p in (xr, xi)]
             else:
+                # a, b are the sum and the difference of points 0 and 2; c, d those of 1 and 3.
                 (ar, br, cr, dr), (ai, bi, ci, di) = (
                     (p[0] + p[2], p[0] - p[2], p[1] + p[3], p[1] - p[3]) for p in (xr, xi)
                 )
@@ -131,6 +144,8 @@ class MicroPlan:
         """Turn a half-size complex FFT into the real signal's spectrum, without DC and Nyquist
         bins.
         """
+        # a is a bin and b the conjugate of its mirror bin, both halved. s is their sum, and t their
+        # difference times a twiddle factor.
         low = np.arange(1, self.points // 2 + 1)
         high = self.points - low
         ar, ai, br, bi = (
@@ -150,9 +165,12 @@ class MicroPlan:
     def _pcan_gain(self, noise: Array) -> Array:
         """Return the automatic gain (PCAN) for a noise level, from one parabola per octave."""
         octave = bit_length(noise)
-        value, slope, curve = np.moveaxis(self.gains[octave].astype(np.int64), -1, 0)
-        part = noise << 11 >> octave & 0x3FF
-        return _to_int16((((curve * part >> 5) + slope * 32) * part + (1 << 14) >> 15) + value)
+        start_gain, slope, curve = np.moveaxis(self.gains[octave].astype(np.int64), -1, 0)
+        # The position within the octave: the 10 bits that follow the leading 1.
+        fraction = noise << 11 >> octave & 0x3FF
+        return _to_int16(
+            (((curve * fraction >> 5) + slope * 32) * fraction + (1 << 14) >> 15) + start_gain
+        )
 
     def _log(self, levels: Array) -> Array:
         """Return the natural logarithm of `levels`, times 2 ** `scale_shift`.
@@ -161,11 +179,11 @@ class MicroPlan:
         it, and `logs` has the correction in 128 segments.
         """
         exponents = np.maximum(bit_length(levels) - 1, 0)
-        part = levels << 16 >> exponents & 0xFFFF
-        low, high = (self.logs[(part >> 9) + side].astype(np.int64) for side in (0, 1))
-        binary = (exponents << 16) + part + low + ((high - low) * (part & 511) >> 16)
-        natural = binary * _LN2 + (1 << 15) >> 16
-        return np.asarray((natural << self.found.scale_shift) + (1 << 15) >> 16)
+        fraction = levels << 16 >> exponents & 0xFFFF
+        low, high = (self.logs[(fraction >> 9) + side].astype(np.int64) for side in (0, 1))
+        log2_levels = (exponents << 16) + fraction + low + ((high - low) * (fraction & 511) >> 16)
+        ln_levels = log2_levels * _LN2 + (1 << 15) >> 16
+        return np.asarray((ln_levels << self.found.scale_shift) + (1 << 15) >> 16)
 
 
 def _twiddle_table(angles: Array) -> Array:

@@ -1,7 +1,7 @@
 """Computes the tables of TFLM's audio micro front end, rounding exactly as its C code does.
 
 TFLM computes them in float32, TensorFlow's operator partly in float64. A few weights of the filters
-differ by 1 between the two, and so do some features.
+differ by 1 between the two, and so do some features. TFLM is TensorFlow Lite Micro.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from tinymlaas.models.arrays import Array
 _F = np.float32
 # Where glibc 2.36's log1pf(hertz / 700) is not the nearest float, measured for the multiples of 10
 # and of 15.625 Hz up to 8 kHz. These are the usual limits, and the bins at 8 and 16 kHz.
+# A step is the distance between two neighbouring float32 values.
 _A_STEP_ABOVE = (
     420, 510, 578.125, 640.625, 950, 970, 1030, 1078.125, 1328.125, 1360, 1609.375, 1610, 1750,
     2770, 2780, 2850, 3062.5, 3078.125, 3110, 3150, 3200, 3234.375, 3265.625, 3359.375, 3610, 3625,
@@ -45,6 +46,7 @@ def mel_filter_weights(definition: Definition) -> Array:
     def mels(hertz: Any) -> Any:
         hertz = np.asarray(hertz, _F)
         logs = _log1pf(hertz) if float_type is _F else np.log1p(hertz.astype(float_type) / 700)
+        # The mel scale: 1127 ln(1 + hertz / 700).
         return (1127 * logs).astype(_F)
 
     points = definition.fft // 2
@@ -53,16 +55,17 @@ def mel_filter_weights(definition: Definition) -> Array:
         definition.bands + 2, dtype=_F
     )
     hertz_per_bin = _F(definition.sample_rate / 2 / points)
+    # Bins that are up to half a bin above `low` are left out.
     bins = np.arange(int(float_type(1.5) + _F(definition.low) / hertz_per_bin), points)
-    places = mels(bins.astype(_F) * hertz_per_bin)
+    bin_mels = mels(bins.astype(_F) * hertz_per_bin)
     # Between two corners, a bin lies on the falling side of one band and the rising side of the
     # next.
-    interval = np.searchsorted(corners[1:], places)
-    bins, places, interval = (
-        part[interval <= definition.bands] for part in (bins, places, interval)
+    interval = np.searchsorted(corners[1:], bin_mels)
+    bins, bin_mels, interval = (
+        part[interval <= definition.bands] for part in (bins, bin_mels, interval)
     )
     falling = (
-        (corners[interval + 1] - places) / (corners[interval + 1] - corners[interval])
+        (corners[interval + 1] - bin_mels) / (corners[interval + 1] - corners[interval])
     ).astype(float_type)
     matrix = np.zeros((definition.bands + 2, points), np.int16)
     matrix[interval, bins], matrix[interval + 1, bins] = _to_q12(falling), _to_q12(1 - falling)
@@ -71,9 +74,13 @@ def mel_filter_weights(definition: Definition) -> Array:
 
 def pcan_gain_table(definition: Definition, fraction_bits: int) -> Array:
     """Return the automatic gain (PCAN) table: value, slope and curvature per octave of noise."""
-    first = np.array([0, *(1 << bits for bits in range(32))])
-    ends = np.stack([first, first + first // 2, 2 * first]).astype(_F)
-    levels = ends / _F(2.0**fraction_bits) + _F(definition.pcan_offset)
+    # The gain is (noise + offset) ** -strength. Each octave gets the parabola start + slope x +
+    # curvature x² through its gains at x = 0, 1/2 and 1.
+    octave_starts = np.array([0, *(1 << bits for bits in range(32))])
+    noise_points = np.stack(
+        [octave_starts, octave_starts + octave_starts // 2, 2 * octave_starts]
+    ).astype(_F)
+    levels = noise_points / _F(2.0**fraction_bits) + _F(definition.pcan_offset)
     powers = (levels.astype(np.float64) ** float(_F(-definition.pcan_strength))).astype(_F)
     start, middle, end = np.minimum(powers * _F(1 << definition.gain_bits) + 0.5, 32767).astype(
         np.int64

@@ -17,23 +17,24 @@ from tinymlaas.samples.features.arithmetic import ARITHMETICS, isqrt
 from tinymlaas.samples.features.fourier import Fourier
 from tinymlaas.samples.features.mel import MIN_ENERGY, PER_OCTAVE, iter_batches, to_windows
 
-_LISTED = 3
+_LISTED = 3  # the number of clipped axes that a message names
 
 
 class MotionPlan:
     """The tables and constants that compute spectral features of a motion sensor's signal.
 
     `units` has, for each feature, the real value of a 1 in the result of `unscaled`. `gains` has
-    a row for each sensor axis.
+    a row for each sensor axis. `found` is the definition of the features.
     """
 
     def __init__(self, definition: Definition) -> None:
         """Precompute the window, FFT and gain tables for a `definition` of motion features."""
         self.found = definition
-        self.arithmetic = numbers = ARITHMETICS[definition.arithmetic]
-        self.fourier = Fourier(definition.fft, numbers)
+        self.arithmetic = arithmetic = ARITHMETICS[definition.arithmetic]
+        self.fourier = Fourier(definition.fft, arithmetic)
         window = tables.window(definition, definition.fft)
-        self.window = numbers.to_table(window)
+        self.window = arithmetic.to_table(window)
+        # Welch's method averages the spectra of segments that overlap by half.
         self.segments = range(
             0, definition.window - definition.fft + 1, definition.fft - definition.fft // 2
         )
@@ -45,12 +46,19 @@ class MotionPlan:
         # Each bin stands for its mirror image too, except the one at half the sample rate.
         sides = [1 + (2 * bin_ != definition.fft) for bin_ in definition.bins]
         self.gains = np.array(
-            [[numbers.encode_log2(log2(g * side_count)) for side_count in sides] for g in gains]
+            [
+                [arithmetic.encode_log2(log2(gain * side_count)) for side_count in sides]
+                for gain in gains
+            ]
         )
-        self.floor = numbers.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
-        levels = [numbers.log_unit * PER_OCTAVE[definition.log]] * len(sides)
+        self.floor = arithmetic.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
+        log_units = [arithmetic.log_unit * PER_OCTAVE[definition.log]] * len(sides)
+        # The raw mean counts in 1/256. So does the raw deviation, which is the root of a sum of
+        # squares that is not yet divided by the window's length.
         steps = [resolution / 256 for resolution in definition.resolutions]
-        self.units = np.ravel([[step, step / sqrt(definition.window), *levels] for step in steps])
+        self.units = np.ravel(
+            [[step, step / sqrt(definition.window), *log_units] for step in steps]
+        )
 
     def unscaled(self, signal: Array, start: int, frames: int) -> Array:
         """Compute unscaled features [clips, frames, width] of motion [clips, samples, axes]."""
@@ -62,17 +70,17 @@ class MotionPlan:
 
     def _axis_features(self, windows: Array) -> Array:
         """Return mean, deviation and log spectrum of each row, which is one axis of a window."""
-        numbers = self.arithmetic
+        arithmetic = self.arithmetic
         bins = self.found.bins
-        sums = numbers.constant(0)
+        sums = arithmetic.constant(0)
         for first in self.segments:
-            part = windows[:, first : first + self.found.fft]
-            centred = numbers.convert_centred_samples(part * 256 - _window_means(part))
-            frames, exponents = numbers.scale_for_fft(numbers.multiply(centred, self.window))
-            energies = numbers.energy(*self.fourier.transform(frames), exponents, 2)
-            sums = numbers.add(sums, energies[:, bins.start : bins.stop])
+            segment = windows[:, first : first + self.found.fft]
+            centred = arithmetic.convert_centred_samples(segment * 256 - _window_means(segment))
+            frames, exponents = arithmetic.scale_for_fft(arithmetic.multiply(centred, self.window))
+            energies = arithmetic.energy(*self.fourier.transform(frames), exponents, 2)
+            sums = arithmetic.add(sums, energies[:, bins.start : bins.stop])
         gains = np.tile(self.gains, (len(windows) // self.found.axes, 1))
-        logs = np.maximum(numbers.log2(sums) + gains, self.floor)
+        logs = np.maximum(arithmetic.log2(sums) + gains, self.floor)
         spread = isqrt(((windows * 256 - _window_means(windows)) ** 2).sum(axis=1, keepdims=True))
         return np.concatenate([_window_means(windows), spread, logs], axis=1, dtype=logs.dtype)
 
@@ -83,17 +91,17 @@ def clipping_text(definition: Definition, signal: Array) -> str:
     `signal` is [..., axes], in real units. The text continues a sentence that names the signal.
     """
     rows = signal.reshape(-1, definition.axes)
-    ends = 32768 * np.array(definition.resolutions)
-    counts = np.count_nonzero((rows > ends) | (rows < -ends), axis=0)
-    over = [
-        f"{counts[axis]:,} of {len(rows):,} samples of axis {axis} beyond ±{ends[axis]:g}"
+    limits = 32768 * np.array(definition.resolutions)
+    counts = np.count_nonzero((rows > limits) | (rows < -limits), axis=0)
+    excesses = [
+        f"{counts[axis]:,} of {len(rows):,} samples of axis {axis} beyond ±{limits[axis]:g}"
         for axis in np.flatnonzero(counts)
     ]
-    if not over:
+    if not excesses:
         return ""
-    remainder = f" and of {len(over) - _LISTED} more axes" if len(over) > _LISTED else ""
+    remainder = f" and of {len(excesses) - _LISTED} more axes" if len(excesses) > _LISTED else ""
     return (
-        f"has {', '.join(over[:_LISTED])}{remainder}, where the sensor's range ends: they were "
+        f"has {', '.join(excesses[:_LISTED])}{remainder}, where the sensor's range ends: they were "
         "clipped; resolution may be a list with a step for each axis"
     )
 

@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 
+# The factor a in the window (1 - a) - a cos(2πn / N). Povey's is Hann's, raised to a power.
 _COSINES = {"hann": 0.5, "hamming": 0.46, "rectangular": 0.0, "povey": 0.5}
 _POVEY_POWER = 0.85
 # Slaney's scale is linear below this frequency, and has 27 steps from there to 6.4 times as much.
@@ -94,17 +95,18 @@ def _triangular_filters(places: Array, corners: Array) -> Array:
 
 def _whole_bin_filters(bins: int, corners: Array) -> Array:
     """Return triangular mel filters whose corners lie on whole FFT bins, which may coincide."""
-    places = np.arange(bins)
+    bin_numbers = np.arange(bins)
     left = corners[:-2]
     middle = corners[1:-1]
     right = corners[2:]
-    rising = (places - left) / np.maximum(middle - left, 1)
-    falling = (right - places) / np.maximum(right - middle, 1)
-    return np.asarray(np.maximum(np.where(places < middle, rising, falling), 0))
+    rising = (bin_numbers - left) / np.maximum(middle - left, 1)
+    falling = (right - bin_numbers) / np.maximum(right - middle, 1)
+    return np.asarray(np.maximum(np.where(bin_numbers < middle, rising, falling), 0))
 
 
 def _hertz_to_mels(hertz: Array, slaney: bool) -> Array:
     if not slaney:
+        # HTK's mel scale.
         return np.asarray(2595 * np.log10(1 + hertz / 700))
     above = _KNEE_MELS + np.log(np.maximum(hertz, _KNEE_HERTZ) / _KNEE_HERTZ) / _LOG_STEP
     return np.where(hertz < _KNEE_HERTZ, hertz * _KNEE_MELS / _KNEE_HERTZ, above)
@@ -141,19 +143,24 @@ def delta_matrices(definition: Definition, frames: int) -> Array:
 
     The middle row serves all frames of a clip that are far enough from its ends.
     """
-    reach = definition.delta_window // 2
-    offsets = np.arange(-reach, reach + 1)
+    half_width = definition.delta_window // 2
+    offsets = np.arange(-half_width, half_width + 1)
     if definition.like == "librosa":
         # The derivative of a fitted polynomial of that order, which is the same in all its frames.
         fits = [np.linalg.pinv(np.vander(offsets, n + 1))[0] * factorial(n) for n in (1, 2)]
         return np.stack([np.tile(fit, (len(fit), 1)) for fit in fits[: definition.deltas]])
+    # The taps that give the slope of the least-squares line through the neighbouring frames.
     slope = offsets / (offsets**2).sum()
-    size = min(2 * reach * definition.deltas + 1, frames)
-    first = _edge_padded_filter_matrix(slope, size)
+    size = min(2 * half_width * definition.deltas + 1, frames)
+    first_order = _edge_padded_filter_matrix(slope, size)
     # Kaldi repeats the frames at the ends once; the others repeat their deltas again.
     kaldi = definition.like == "kaldi"
-    second = _edge_padded_filter_matrix(np.convolve(slope, slope), size) if kaldi else first @ first
-    return np.stack([first, second][: definition.deltas])
+    second_order = (
+        _edge_padded_filter_matrix(np.convolve(slope, slope), size)
+        if kaldi
+        else first_order @ first_order
+    )
+    return np.stack([first_order, second_order][: definition.deltas])
 
 
 def _edge_padded_filter_matrix(taps: Array, size: int) -> Array:

@@ -9,6 +9,10 @@ Each part uses only those above it:
 - `folders` finds a folder's files, splits and annotations, and reads its logs.
 - `loading` and `recordings` combine these for a model; `folder_samples` packs a folder for them.
 - `training_sets` reads a whole data set without a model.
+
+A log is a table with a row for each reading of a sensor. A take is one continuous recording in
+it, such as one repetition of a gesture. A group is the person, machine or session that was
+recorded. A packed folder is an ``.npz`` file that holds a folder's files and their labels.
 """
 
 from tinymlaas.samples.readers.formats.python_objects import encode_npz

@@ -52,6 +52,7 @@ def layout_of(array: Shape, input_shape: Shape) -> ArrayLayout:
     Raises:
         LayoutMismatch: none fits, or more than one.
     """
+    # Try the array as a batch, then as one sample, and then again without a leading axis of 1.
     while True:
         if array and prod(array[1:]) == prod(input_shape):
             return ArrayLayout(array[0], array[1:], _find_axis_order(array[1:], input_shape))
@@ -83,14 +84,14 @@ def _find_axis_order(sample: Shape, input_shape: Shape) -> Shape | None:
 
 def _is_merged_shape(few: Sequence[int], many: Sequence[int]) -> bool:
     """Return whether the shape `few` results from merging adjacent axes of the shape `many`."""
-    left = list(many)
+    unmerged = list(many)
     for size in few:
         product = 1
-        while left and product < size:
-            product *= left.pop(0)
+        while unmerged and product < size:
+            product *= unmerged.pop(0)
         if product != size:
             return False
-    return not left
+    return not unmerged
 
 
 def format_shape(shape: Sequence[int]) -> str:

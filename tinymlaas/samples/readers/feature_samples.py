@@ -38,6 +38,7 @@ def load_as_features(
     def has_logs() -> bool:
         """Return whether the file is a packed folder of logs, which can be read in no other way."""
         file.seek(0)
+        # An .npz file is a ZIP file, which begins with "PK".
         packed = file.read(2) == b"PK"
         file.seek(0)
         return packed and LOGS in open_arrays(file, name).names
@@ -51,9 +52,9 @@ def load_as_features(
         if len(of.inputs) != 1:
             advice = "with several inputs besides its state, calibration needs whole windows"
             raise UsageError(*refusal.reasons, advice) from None
-        if (cut := load_windows(file, name, of, hop, axis, limit)) is None:
+        if (loaded_windows := load_windows(file, name, of, hop, axis, limit)) is None:
             raise refusal from None
-        return cut
+        return loaded_windows
 
     if features is None or not tensors.inputs:
         try:
@@ -68,10 +69,10 @@ def load_as_features(
         )
     from tinymlaas.samples.features.extraction import Extractor
 
-    extraction = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
+    clip_front_end = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
     # Try the file as raw signals, then as finished features, and then as one long recording.
     signal_tensors = replace(
-        tensors, inputs=(extraction.input, *tensors.inputs[1:]), front_end=extraction
+        tensors, inputs=(clip_front_end.input, *tensors.inputs[1:]), front_end=clip_front_end
     )
     try:
         loaded = load(
@@ -84,8 +85,9 @@ def load_as_features(
         try:
             return load(file, name, tensors, limit, spread=True, readings=False)
         except UsageError:
+            # The stream's hop counts frames of features, and the recording's counts samples.
             loaded = windows(signal_tensors, hop and hop * features.definition.hop, 1, as_signal)
-    extractor = Extractor(extraction)
+    extractor = Extractor(clip_front_end)
     computed = np.stack([extractor([clip])[0] for clip in loaded.inputs[0]])
     return replace(loaded, inputs=[computed, *loaded.inputs[1:]])
 
@@ -96,10 +98,12 @@ def _load_images(
     """Read pictures or frames and compute the network's input; or else read that input itself."""
     from tinymlaas.samples.features.image import ImageExtractor
 
-    framed = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
-    max_frames = 2 * MAX_OUT_BYTES // framed.sample_bytes
+    frame_tensors = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
+    max_frames = 2 * MAX_OUT_BYTES // frame_tensors.sample_bytes
     try:
-        loaded = load(file, name, framed, limit and min(limit, max(max_frames, 1)), spread=True)
+        loaded = load(
+            file, name, frame_tensors, limit and min(limit, max(max_frames, 1)), spread=True
+        )
     except UsageError as as_frames:
         file.seek(0)
         if PICTURES in open_arrays(file, name, 1).names:

@@ -1,6 +1,7 @@
 """Numbers and finds the groups of samples: the person, machine or recording that each is from.
 
 Samples of one group are alike, so they are not independent evidence, and no split may divide them.
+A take is one continuous recording within a log, such as one repetition of a gesture.
 """
 
 from __future__ import annotations
@@ -34,11 +35,11 @@ def is_constant(values: Array | None) -> bool:
 
 def to_names(values: Array) -> Array:
     """Return labels or groups as text; a whole number has no decimals, whatever its type."""
-    kinds, places = np.unique(values.reshape(-1), return_inverse=True)
-    if kinds.dtype.kind == "S":
-        return np.asarray(np.char.decode(kinds, "utf-8", "replace")[places])
-    texts = [f"{kind:.15g}" if isinstance(kind, float) else str(kind) for kind in kinds.tolist()]
-    return np.asarray(np.array(texts, str)[places])
+    distinct, indices = np.unique(values.reshape(-1), return_inverse=True)
+    if distinct.dtype.kind == "S":
+        return np.asarray(np.char.decode(distinct, "utf-8", "replace")[indices])
+    texts = [f"{kind:.15g}" if isinstance(kind, float) else str(kind) for kind in distinct.tolist()]
+    return np.asarray(np.array(texts, str)[indices])
 
 
 def number_groups(values: Array) -> Groups:
@@ -46,8 +47,8 @@ def number_groups(values: Array) -> Groups:
 
     For example, ["bo", "anna", "bo"] gives the numbers [1, 0, 1] and the names ("anna", "bo").
     """
-    kinds, numbers = np.unique(values.reshape(-1), return_inverse=True)
-    return Groups(numbers.astype(np.int64), tuple(to_names(kinds).tolist()))
+    distinct, numbers = np.unique(values.reshape(-1), return_inverse=True)
+    return Groups(numbers.astype(np.int64), tuple(to_names(distinct).tolist()))
 
 
 def find_stretches(groups: Array | None, count: int) -> list[tuple[int, int]]:
@@ -121,5 +122,5 @@ def choose_file_groups(files: Sequence[str], labels: Sequence[Collection[str]]) 
     classes = defaultdict[str, set[str]](set)
     for folder, file_classes in zip(folders, labels, strict=True):
         classes[folder].update(file_classes)
-    mixed = sum(len(folder_classes) > 1 for folder_classes in classes.values())
-    return folders if all(folders) and 2 * mixed > len(classes) > 1 else list(files)
+    mixed_folder_count = sum(len(folder_classes) > 1 for folder_classes in classes.values())
+    return folders if all(folders) and 2 * mixed_folder_count > len(classes) > 1 else list(files)

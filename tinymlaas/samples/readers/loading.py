@@ -1,4 +1,10 @@
-"""Reads samples for a model or module from a user's file."""
+"""Reads samples for a model or module from a user's file.
+
+`load` opens the file as named arrays, cuts recordings, assigns the arrays to inputs and labels,
+picks a subsample if asked to, and converts to the inputs' types. It may run in a sandbox on an
+excerpt, which holds only some byte ranges of the file. A label is foreign if it is none of the
+model's classes.
+"""
 
 from __future__ import annotations
 
@@ -220,14 +226,14 @@ def load(
     specs = tensors.inputs
     size = specs[0].size if len(specs) == 1 else None
     lines = _line_limit(file, limit) if spread else limit
-    signal = tensors.table_signal(readings=readings)
-    arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=signal)
+    selection = tensors.table_signal(readings=readings)
+    arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=selection)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
-    # `opened` keeps all samples if `arrays` becomes a subsample. `audio` is an empty result that
-    # says where each file begins, also for logs.
-    opened, audio = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
+    # `opened` keeps all samples if `arrays` becomes a subsample. `file_bounds` is an empty result
+    # that says where each file of audio or each log begins.
+    opened, file_bounds = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
     arrays = opened
-    audio = replace(audio, starts=None) if spread else audio
+    file_bounds = replace(file_bounds, starts=None) if spread else file_bounds
     roles = naming.assign_roles(
         arrays.names, specs, lambda candidate: _fits(arrays, candidate, specs[0]), name
     )
@@ -243,15 +249,16 @@ def load(
         )
         layouts = [replace(layout, count=limit) for layout in layouts]
         counts = {limit}
-        partly = total == _line_limit(file, limit)  # only the first lines of a table were read
+        # Only the first lines of a large table are read.
+        is_truncated = total == _line_limit(file, limit)
         subsample.remarks = (
-            _subsample_note(limit, total, 0 if partly else subsample.reach),
+            _subsample_note(limit, total, 0 if is_truncated else subsample.reach),
             *subsample.remarks,
         )
     # The steps of a recording must stay together; whole files of one can be left out.
-    is_played = tensors.step or (cut and (cut.window or cut.stream))
-    are_files = audio.starts is not None and not audio.by_rows
-    may_drop = tensors.keeps_foreign or are_files or not is_played
+    is_recording = tensors.step or (cut and (cut.window or cut.stream))
+    are_files = file_bounds.starts is not None and not file_bounds.by_rows
+    may_drop = tensors.keeps_foreign or are_files or not is_recording
     labels, unlabelled = read_answers(arrays, roles, tensors, name, limit, may_drop=may_drop)
     if labels is not None and roles.labels is not None:
         counts.add(arrays.head(roles.labels).shape[0])
@@ -268,18 +275,22 @@ def load(
             f"are read at once: take the first {count * max_bytes // needed_bytes:,}"
         )
     remarks = [*arrays.remarks, *_unread_array_remarks(opened, roles, tensors, unlabelled)]
-    if signal.columns and not is_table(arrays):
+    if selection.columns and not is_table(arrays):
         remarks.append(f"{name}: is not a table, so --columns does not apply to it")
-    places = None if subsample is None else subsample.rows
-    inputs, conversion_notes = _convert_inputs(arrays, roles, layouts, tensors, name, count, places)
+    row_numbers = None if subsample is None else subsample.rows
+    inputs, conversion_notes = _convert_inputs(
+        arrays, roles, layouts, tensors, name, count, row_numbers
+    )
     remarks += conversion_notes
     if isinstance(opened, Pictures):
         remarks += opened.conversion_remarks()
     remarks += [labels.remark] if labels and labels.remark else []
-    result = replace(audio, inputs=inputs, remarks=remarks, places=places, unlabelled=unlabelled)
-    result = replace(result, columns=read_headings(opened))
-    result = _with_groups(result, arrays, roles.groups, layouts[0].count if layouts else 0, count)
-    return result if labels is None else _with_answers(result, labels, count, tensors)
+    loaded = replace(
+        file_bounds, inputs=inputs, remarks=remarks, places=row_numbers, unlabelled=unlabelled
+    )
+    loaded = replace(loaded, columns=read_headings(opened))
+    loaded = _with_groups(loaded, arrays, roles.groups, layouts[0].count if layouts else 0, count)
+    return loaded if labels is None else _with_answers(loaded, labels, count, tensors)
 
 
 def _convert_inputs(
@@ -554,12 +565,12 @@ def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> 
     unknown.
     """
     declared = tensors.quantised
-    mark = naming.find_quantised_flag(arrays.names)
-    if declared is None and mark is not None:
-        value = arrays.get(mark)
-        if value is None or value.size != 1 or value.dtype.kind not in "biu":
-            raise UsageError(f"{name}: '{mark}' must be True or False")
-        declared = bool(value.flat[0])
+    flag_name = naming.find_quantised_flag(arrays.names)
+    if declared is None and flag_name is not None:
+        flag = arrays.get(flag_name)
+        if flag is None or flag.size != 1 or flag.dtype.kind not in "biu":
+            raise UsageError(f"{name}: '{flag_name}' must be True or False")
+        declared = bool(flag.flat[0])
     if declared and all(
         spec.quantization is None and spec.dtype.startswith("float") for spec in tensors.inputs
     ):
@@ -579,8 +590,8 @@ def _are_real_values(
     if declared is not None:
         return not declared, ""
     if tensors.front_end is not None and spec is tensors.inputs[0]:
-        steps, remark = are_raw_counts(rows, tensors.front_end)
-        return not steps, remark
+        are_counts, remark = are_raw_counts(rows, tensors.front_end)
+        return not are_counts, remark
     if rows.dtype != np.dtype(spec.dtype.value):
         return True, ""
     real = numbers.are_unquantised_integers(rows, spec, beside_float=tensors.beside_float)

@@ -36,10 +36,12 @@ class ModelTensors:
         camera: If set, the first input takes this camera's frames.
         any_labels: Whether labels may be other than the model's classes. They are then returned as
             indices into the file's own `words`.
-        known_headings: See `ColumnSelection`.
+        known_headings: If no columns are named, those with these headings are read in this order.
+        tells_position: Whether to add a remark if columns are read by position.
         columns: The input columns that hold text categories or are unused.
         keeps_foreign: Whether samples with an unknown label are kept, and labelled `UNJUDGED`.
-        min_take_share: The share of a window that a take needs; its last reading fills the rest.
+        min_take_share: The share of a window that a take (one continuous recording, such as a
+            gesture) must fill. Its last reading is repeated for the rest.
         is_raw_window: Whether `train` made the model for windows of [readings, axes].
         trained_rate: The rate of those readings in hertz, if it is known.
     """
@@ -132,6 +134,7 @@ class ModelTensors:
         if self.front_end is not None or self.rate is None or not self.inputs:
             return self.rate
         if cut.window is not None:
+            # The rate counts time steps, each of which holds this many audio samples.
             return self.rate * (self.inputs[0].size // cut.window.hop)
         # Without a window, the rate of a stream counts its calls.
         step = self.inputs[0].size if cut.stream else self.step

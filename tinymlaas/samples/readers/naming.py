@@ -30,6 +30,7 @@ MASK_PICTURES = "mask_pictures"
 """The array with the masks of pictures: packed, the bytes of their PNG files."""
 MASK_SIZES = "mask_sizes"
 _TRUTH = (BOXES, MASK_PICTURES, "masks", "mask")
+# The array that feeds a model's only input, whatever that input is called.
 ANONYMOUS = "x"
 PICTURES = "picture_files"
 """The array with the bytes of PNG and JPEG files, one after another."""
@@ -38,13 +39,14 @@ LOGS = "log_files"
 NOTES = "folder_notes"
 """The array with remarks on how the files of a packed folder were chosen and labelled."""
 FOLDERS_NAME_CLASSES = "folders name its classes: compile with --labels, in the model's order"
+# The usual names of an array of samples, and of an array of labels.
 _DATA = ("x", "x_test", "x_train", "x_val", "x_valid", "data", "arr_0")
 _CLASSES = (
     *(LABELS, "label", "target", "targets", "class"),
     *("y", "y_test", "y_train", "y_val", "y_valid", "y_true"),
 )
 _QUANTISED = ("quantised", "quantized")
-_LISTED = 8
+_LISTED = 8  # the number of names that a message lists
 
 
 @dataclass(frozen=True)
@@ -100,9 +102,9 @@ def assign_roles(
     groups = GROUPS if GROUPS in names and GROUPS not in input_stems and len(names) > 1 else None
     names = [name for name in names if name != groups]
     inputs = tuple(_find_input_array(names, spec, specs, fits, file) for spec in specs)
-    left = [name for name in names if name not in inputs]
-    labels, reason = _find_label_array(left, names, inputs)
-    rest = tuple(name for name in left if name != labels)
+    non_inputs = [name for name in names if name not in inputs]
+    labels, reason = _find_label_array(non_inputs, names, inputs)
+    rest = tuple(name for name in non_inputs if name != labels)
     unused_names = [name for name in rest if name != FILES]
     if labels is None and unused_names and not reason:
         reason = f"it has no array '{LABELS}' (but {name_list(unused_names)})"

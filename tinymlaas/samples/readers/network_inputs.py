@@ -2,6 +2,9 @@
 
 The module may compute features, slide a window and feed state back. The file is cut into calls
 exactly as `tinymlaas run` cuts it, so the module can later be run on the same calls.
+
+A module is the compiled model with that preprocessing, and its front end computes the features.
+A hop is the new time steps that one call adds to the window.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ Run = Callable[[Sequence[Array]], Sequence[Array]]
 """Runs the network once, from real inputs to real outputs."""
 _MAX_WINDOWS = 20_000
 _MAX_RAW_BYTES = 1 << 27
-_MAX_RAW_ERROR = 0.1  # the median difference of features, by their spread
+_MAX_RAW_ERROR = 0.1  # the median difference of features, in their standard deviations
 
 
 @dataclass(frozen=True)
@@ -125,15 +128,15 @@ def read_calls(
     window = window_of(module.stream, module.front_end)
     cut = CutSettings(window, stream=module.streams)
     recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
-    clips = recording.ends if isinstance(recording, Recording) else None
-    if clips and every_call:
-        of_calls = take_groups(
-            recording.groups, np.searchsorted(clips, range(len(recording.samples)))
+    clip_ends = recording.ends if isinstance(recording, Recording) else None
+    if clip_ends and every_call:
+        call_groups = take_groups(
+            recording.groups, np.searchsorted(clip_ends, range(len(recording.samples)))
         )
-        clips = None
-        recording = replace(recording, labels=None, truth=None, groups=of_calls)
-    calls = np.array(clips or range(len(recording.samples)))
-    return RecordedCalls(recording, calls, 1 if clips or window is None else window.hops)
+        clip_ends = None
+        recording = replace(recording, labels=None, truth=None, groups=call_groups)
+    calls = np.array(clip_ends or range(len(recording.samples)))
+    return RecordedCalls(recording, calls, 1 if clip_ends or window is None else window.hops)
 
 
 def collect_inputs(
@@ -157,8 +160,9 @@ def collect_inputs(
     recorded = read_calls(file, name, module, classes, sensor)
     recording = recorded.given
     calls = recorded.calls
-    size = sum(4 * spec.size for spec in module.unstreamed().inputs)
-    step = -(-len(calls) // max(min(_MAX_WINDOWS, MAX_OUT_BYTES // max(size, 1)), 1))
+    # Keep every `step`-th call, so that the float32 inputs are not too many or too large.
+    sample_bytes = sum(4 * spec.size for spec in module.unstreamed().inputs)
+    step = -(-len(calls) // max(min(_MAX_WINDOWS, MAX_OUT_BYTES // max(sample_bytes, 1)), 1))
     selection = slice(recorded.first, None, step)
     selected_calls = set(calls[selection].tolist())
     inputs = (
@@ -199,6 +203,8 @@ def _cut_raw_signals(
     feeds = front_end.feeds.model_copy(update={"shape": x.shape[1:]})
     length = front_end.samples * frames // front_end.frames
     hops = -(-frames // front_end.frames)
+    # A window's signal is the last `length` samples of `hops` calls. Only every `step`-th one is
+    # kept, to stay within `_MAX_RAW_BYTES`.
     step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
     signals = {
         index: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[
@@ -246,8 +252,8 @@ def play_hops(
         np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)
         for spec in stream.inputs
     ]
-    for new in hops:
-        for index, values in zip(fed_inputs, new, strict=True):
+    for hop_inputs in hops:
+        for index, values in zip(fed_inputs, hop_inputs, strict=True):
             if window is None or index not in window.inputs:
                 inputs[index] = values
             else:
@@ -257,10 +263,10 @@ def play_hops(
                 )
         outputs = run(inputs)
         yield list(inputs), outputs
-        for state, computed in stream.state:
-            inputs[state] = np.reshape(outputs[computed], inputs[state].shape).astype(
-                inputs[state].dtype
-            )
+        for input_index, output_index in stream.state:
+            inputs[input_index] = np.reshape(
+                outputs[output_index], inputs[input_index].shape
+            ).astype(inputs[input_index].dtype)
 
 
 def real_values(values: Array, spec: TensorSpec) -> Array:

@@ -1,4 +1,9 @@
-"""Reads a recording, or clips of one length, and cuts it into the hops that a stream takes."""
+"""Reads a recording, or clips of one length, and cuts it into the hops that a stream takes.
+
+A stream is a module that slides a window over a signal or keeps state. A hop is the new time steps
+that it takes in one call. A clip is a short recording with one label. A piece is one row of the
+file as it was loaded: a single time step, a hop or a clip.
+"""
 
 from __future__ import annotations
 
@@ -76,8 +81,8 @@ def _load_clips(
         for index, spec in enumerate(tensors.inputs)
     ]
     file.seek(0)
-    pieces = limit and limit * (window.hop if length == 1 else 1)
-    return load(file, name, replace(stepped, inputs=specs), pieces, MAX_OUT_BYTES)
+    max_pieces = limit and limit * (window.hop if length == 1 else 1)
+    return load(file, name, replace(stepped, inputs=specs), max_pieces, MAX_OUT_BYTES)
 
 
 def load_windows(
@@ -97,7 +102,7 @@ def load_windows(
     """
     (spec,) = tensors.inputs
     by_axis: dict[int, LoadResult] = {}
-    unfit: dict[int, UnfitLog] = {}
+    errors_by_length: dict[int, UnfitLog] = {}
     for time_axis, length in enumerate(spec.shape):
         if length < 2 or axis not in (None, time_axis):
             continue
@@ -111,26 +116,32 @@ def load_windows(
             file.seek(0)
             piece = _with_axis_length(spec, time_axis, steps)
             limit = max(max_windows * length, READ_WHOLE // max(piece.nbytes, 1))
-            read = load(file, name, replace(stepped, inputs=[piece]), limit)
+            loaded = load(file, name, replace(stepped, inputs=[piece]), limit)
         except UnfitLog as error:
-            unfit[length] = error
+            errors_by_length[length] = error
             continue
         except UsageError:
             continue
-        if steps == 1 or len(read.inputs[0]) == 1:
-            cut = f"{name}: is so long that only its beginning was read"
-            remarks = [*read.remarks, cut] if len(read.inputs[0]) == limit else read.remarks
-            by_axis[time_axis] = replace(read, remarks=remarks)
+        # The file is one recording if its rows are single steps, or if it has only one row.
+        if steps == 1 or len(loaded.inputs[0]) == 1:
+            truncation_note = f"{name}: is so long that only its beginning was read"
+            remarks = (
+                [*loaded.remarks, truncation_note]
+                if len(loaded.inputs[0]) == limit
+                else loaded.remarks
+            )
+            by_axis[time_axis] = replace(loaded, remarks=remarks)
     if len(by_axis) > 1:
         raise UsageError(
             f"{name}: several of the input's axes could be this recording's time: give --time-axis"
         )
-    if not by_axis and unfit:
-        raise unfit[max(unfit)]  # the longest axis is the likeliest to be the time
+    if not by_axis and errors_by_length:
+        # The longest axis is the likeliest to be the time.
+        raise errors_by_length[max(errors_by_length)]
     if not by_axis:
         return None
-    ((time_axis, read),) = by_axis.items()
-    return _cut_recording(read, name, time_axis, spec.shape[time_axis], hop, max_windows)
+    ((time_axis, loaded),) = by_axis.items()
+    return _cut_recording(loaded, name, time_axis, spec.shape[time_axis], hop, max_windows)
 
 
 def _cut_recording(
@@ -139,20 +150,24 @@ def _cut_recording(
     """Cut a recording's pieces, whose time runs along `time_axis`, into windows of `length`."""
     pieces = np.moveaxis(read.inputs[0], 1 + time_axis, 1)
     recording = pieces.reshape(-1, *pieces.shape[2:])
-    if (spare := len(recording) - length) < 0:
+    if (last_start := len(recording) - length) < 0:
         raise UsageError(
             f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}"
         )
-    starts = np.arange(0, spare + 1, max(hop, spare // max_windows + 1))
-    if (
-        read.labels is not None and spare // hop >= max_windows
-    ):  # a short event must not fall between them
-        starts = np.arange(0, spare + 1, hop)
+    starts = np.arange(0, last_start + 1, max(hop, last_start // max_windows + 1))
+    # With too many windows, choose by class, so that a short event does not fall between them.
+    if read.labels is not None and last_start // hop >= max_windows:
+        starts = np.arange(0, last_start + 1, hop)
         classes = read.labels[(starts + length - 1) // pieces.shape[1]]
         starts = starts[stratified_rows(len(starts), max_windows, classes)]
     if read.groups is not None:
-        ends_of = read.groups[np.stack([starts, starts + length - 1]) // pieces.shape[1]]
-        starts = starts[within] if (within := ends_of[0] == ends_of[1]).any() else starts
+        # Drop the windows that begin in one group, such as a person, and end in another.
+        end_groups = read.groups[np.stack([starts, starts + length - 1]) // pieces.shape[1]]
+        starts = (
+            starts[is_in_one_group]
+            if (is_in_one_group := end_groups[0] == end_groups[1]).any()
+            else starts
+        )
     windows = np.moveaxis(recording[starts[:, None] + np.arange(length)], 1, 1 + time_axis)
     last_rows = (starts + length - 1) // pieces.shape[1]
     labels = None if read.labels is None else read.labels[last_rows]
@@ -209,31 +224,31 @@ def _steps_per_row(
     file: ExcerptReader, name: str, tensors: ModelTensors, spec: TensorSpec, window: Window
 ) -> int:
     """Return how many time steps each row of a samples file holds: 1, or a whole clip's."""
-    column = max(spec.size // window.hop, 1)
+    per_step = max(spec.size // window.hop, 1)
     signal = replace(tensors.table_signal(), rate=None)
     # So many rows are enough to see if time is the last axis.
-    arrays = open_arrays(file, name, column + 1, column, signal=signal)
+    arrays = open_arrays(file, name, per_step + 1, per_step, signal=signal)
     rest = naming.assign_roles(arrays.names, (), lambda _: True, name).rest
     if not rest:
         return 1  # `load` says what is missing
     largest = max(rest, key=lambda array_name: prod(arrays.head(array_name).shape))
     shape = arrays.head(spec.name if spec.name in rest else largest).shape
     row = prod(shape[1:])
-    if row == column:
+    if row == per_step:
         return 1
-    is_window_or_hop = row in (column * window.length, column * window.hop)
-    if len(shape) == 2 and shape[0] == column and not is_window_or_hop:  # time is the last axis
+    is_window_or_hop = row in (per_step * window.length, per_step * window.hop)
+    if len(shape) == 2 and shape[0] == per_step and not is_window_or_hop:  # time is the last axis
         return row
-    if not row or row % column:
+    if not row or row % per_step:
         names = (
             f" ({naming.name_list(headings)[:200]})" if (headings := column_names(arrays)) else ""
         )
-        choose = ", or choose with --columns" if row > column and is_table(arrays) else ""
+        advice = ", or choose with --columns" if row > per_step and is_table(arrays) else ""
         raise UsageError(
-            f"{name}: a row has {row:,} values{names}, but a step of time has {column:,}: give a "
-            f"row for each step of a recording, or for each clip{choose}"
+            f"{name}: a row has {row:,} values{names}, but a step of time has {per_step:,}: give a "
+            f"row for each step of a recording, or for each clip{advice}"
         )
-    return row // column
+    return row // per_step
 
 
 def split_into_calls(
@@ -258,11 +273,12 @@ def _join_folder_files(pieces: LoadResult) -> Recording:
     if pieces.by_rows:
         return Recording(**vars(files))
     edges = pairwise((*files.starts, len(files.samples)))
-    finals = [end - 1 for first, end in edges if end > first]  # a file may have been left out
-    classes = None if files.labels is None else files.labels[finals]
-    files = replace(files, groups=take_groups(files.groups, finals))
+    last_hops = [end - 1 for first, end in edges if end > first]  # a file may have been left out
+    classes = None if files.labels is None else files.labels[last_hops]
+    files = replace(files, groups=take_groups(files.groups, last_hops))
     return Recording(
-        **vars(files) | {"labels": classes, "truth": take_truth(files.truth, finals)}, ends=finals
+        **vars(files) | {"labels": classes, "truth": take_truth(files.truth, last_hops)},
+        ends=last_hops,
     )
 
 
@@ -282,23 +298,23 @@ def split_into_hops(
     if pieces.starts is not None:
         return _join_folder_files(pieces)
     length = pieces.inputs[window.inputs[0]].shape[1 + window.axis]
-    clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
-    if clips and 2 * length < window.length:
+    are_clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
+    if are_clips and 2 * length < window.length:
         raise UsageError(
             f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
             f"{window.length:,}: give longer clips, or a row for each step of a recording"
         )
-    padded = max(-(-length // hop), window.hops) * hop if clips else length
-    hops, left = divmod(count * padded, hop)
+    padded_length = max(-(-length // hop), window.hops) * hop if are_clips else length
+    hops, leftover_steps = divmod(count * padded_length, hop)
     if not hops:
-        raise UsageError(f"{name}: has {left:,} steps of time, and a hop takes {hop:,}")
-    if limit is not None and not clips and hops > limit:
+        raise UsageError(f"{name}: has {leftover_steps:,} steps of time, and a hop takes {hop:,}")
+    if limit is not None and not are_clips and hops > limit:
         hops = limit
-        left = 0
+        leftover_steps = 0
     # For each hop, the piece in which its last step lies.
-    owners = (np.arange(1, hops + 1) * hop - 1) // padded
+    owners = (np.arange(1, hops + 1) * hop - 1) // padded_length
     inputs = [
-        _pad_and_join(array, spec, window, padded, hops)
+        _pad_and_join(array, spec, window, padded_length, hops)
         if index in window.inputs
         else array[owners]
         for index, (array, spec) in enumerate(zip(pieces.inputs, tensors.inputs, strict=True))
@@ -306,21 +322,21 @@ def split_into_hops(
     remarks = list(pieces.remarks)
     labels = pieces.labels
     ends = None
-    if clips:
-        ends = range(padded // hop - 1, hops, padded // hop)
+    if are_clips:
+        ends = range(padded_length // hop - 1, hops, padded_length // hop)
         remarks.append(
             f"{name}: its {count:,} clips were played one after another, {ends.step:,} hops each"
         )
     else:
         labels = None if labels is None else labels[owners]
-        if left:
-            remarks.append(f"{name}: its last {left:,} steps of time do not fill a hop")
+        if leftover_steps:
+            remarks.append(f"{name}: its last {leftover_steps:,} steps of time do not fill a hop")
     samples = [[array[n, ...] for array in inputs] for n in range(hops)]
     recording = Recording(
         samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=ends
     )
-    truth = pieces.truth if clips else take_truth(pieces.truth, owners)
-    groups = pieces.groups if clips else take_groups(pieces.groups, owners)
+    truth = pieces.truth if are_clips else take_truth(pieces.truth, owners)
+    groups = pieces.groups if are_clips else take_groups(pieces.groups, owners)
     recording = replace(recording, groups=groups, group_names=pieces.group_names)
     return replace(recording, words=pieces.words, truth=truth)
 
@@ -329,8 +345,8 @@ def _pad_and_join(pieces: Array, spec: TensorSpec, window: Window, padded: int, 
     """Left-pad each clip to `padded` time steps, join the clips, and return the first `hops`."""
     steps = np.moveaxis(pieces, 1 + window.axis, 1)
     zero = spec.quantization.zero_point if spec.quantization else 0
-    longer = np.full((len(steps), padded, *steps.shape[2:]), zero, steps.dtype)
-    longer[:, padded - steps.shape[1] :] = steps
-    joined = longer.reshape(-1, *steps.shape[2:])[: hops * window.hop]
-    cut = joined.reshape(hops, window.hop, *steps.shape[2:])
-    return np.ascontiguousarray(np.moveaxis(cut, 1, 1 + window.axis))
+    padded_clips = np.full((len(steps), padded, *steps.shape[2:]), zero, steps.dtype)
+    padded_clips[:, padded - steps.shape[1] :] = steps
+    joined = padded_clips.reshape(-1, *steps.shape[2:])[: hops * window.hop]
+    hop_arrays = joined.reshape(hops, window.hop, *steps.shape[2:])
+    return np.ascontiguousarray(np.moveaxis(hop_arrays, 1, 1 + window.axis))

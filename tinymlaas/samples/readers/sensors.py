@@ -14,7 +14,7 @@ _MAX_CLIPPED_SHARE = 0.01
 def are_raw_counts(rows: Array, front_end: FrontEnd) -> tuple[bool, str]:
     """Return whether sensor data is in raw counts and not real units, and any clipping warning.
 
-    Real audio lies between −1 and 1, so whole numbers beyond that are steps, as in a table.
+    Real audio lies between −1 and 1, so whole numbers beyond that are counts, as in a table.
     The last axis of motion is that of the sensor's axes.
     """
     keys = front_end.features.definition
@@ -24,6 +24,7 @@ def are_raw_counts(rows: Array, front_end: FrontEnd) -> tuple[bool, str]:
         from tinymlaas.samples.features.motion import clipping_text
 
         return False, clipping_text(keys, rows)
+    # `resolution` is the real value of one count, and 16 bits reach ±32768 counts.
     beyond = (rows > 32768 * keys.resolution) | (rows < -32768 * keys.resolution)
     if rows.dtype.kind == "i" or (beyond.any() and (rows == np.round(rows)).all()):
         return True, ""

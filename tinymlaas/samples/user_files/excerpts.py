@@ -200,14 +200,14 @@ class UserFile:
         """
         try:
             with path.open("rb") as file:
-                facts = os.fstat(file.fileno())
-                plain = stat.S_ISREG(facts.st_mode)
-                if plain and _MAX_WHOLE_BYTES < facts.st_size <= limit:
+                status = os.fstat(file.fileno())
+                is_regular_file = stat.S_ISREG(status.st_mode)
+                if is_regular_file and _MAX_WHOLE_BYTES < status.st_size <= limit:
                     digest = hashlib.file_digest(file, "sha256").hexdigest()
-                    size = facts.st_size
-                    changed = facts.st_mtime_ns
+                    size = status.st_size
+                    changed = status.st_mtime_ns
                     return UserFile(path.name, size, digest, path=path, changed=changed)
-                too_large = plain and facts.st_size > limit
+                too_large = is_regular_file and status.st_size > limit
                 data = b"" if too_large else read_at_most(file, min(limit, _MAX_BYTES) + 1)
         except FileNotFoundError:
             raise UsageError(f"there is no file {path}") from None
@@ -270,6 +270,7 @@ class UserFile:
                 f"{self.name}: more than {_MAX_BYTES >> 20:,} MiB of it would have to be read at "
                 "once"
             )
+        # Join the pieces that touch the range, reading the gaps between them from the file.
         parts = []
         position = start
         for offset, data in joined:
@@ -287,11 +288,11 @@ class UserFile:
         assert self.path is not None  # noqa: S101 - for the type checker
         try:
             with self.path.open("rb") as file:
-                same = os.fstat(file.fileno()).st_mtime_ns == self.changed
+                is_unchanged = os.fstat(file.fileno()).st_mtime_ns == self.changed
                 file.seek(part.start)
                 data = file.read(part.size)
         except OSError as error:
             raise UsageError(f"cannot read {self.path}: {error.strerror or error}") from None
-        if not same or len(data) != part.size:
+        if not is_unchanged or len(data) != part.size:
             raise UsageError(f"{self.path} was changed while it was read: try again")
         return data

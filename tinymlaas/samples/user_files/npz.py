@@ -73,6 +73,7 @@ def read_npy_header(file: Source, size: int) -> ArrayHeader:
     start = file.read(len(MAGIC) + 2)
     if start[: len(MAGIC)] != MAGIC or start[len(MAGIC) :] not in _VERSIONS:
         raise BadNpy("is not in NumPy's format")
+    # From version 2.0 on, the header's length takes four bytes instead of two.
     wide = start[len(MAGIC)] > 1
     prefix = file.read(4 if wide else 2)
     if len(prefix) < (4 if wide else 2):
@@ -119,9 +120,8 @@ def read_rows(file: Source, head: ArrayHeader, rows: int | None = None) -> Array
         shape = (rows, *shape[1:])
     byte_count = prod(shape) * head.dtype.itemsize
     reads_to_end = shape == head.shape
-    content = file.read(
-        byte_count + reads_to_end
-    )  # one byte more, so that zipfile checks the CRC at the end
+    # At the end, ask for one byte more, so that zipfile checks the CRC.
+    content = file.read(byte_count + reads_to_end)
     if len(content) != byte_count:
         raise BadNpy(f"has {len(content)} bytes, not {byte_count} as its .npy header declares")
     try:

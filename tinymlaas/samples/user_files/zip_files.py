@@ -17,10 +17,11 @@ from dataclasses import dataclass
 
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 
-_DIRECTORY_ENTRY = b"PK\x01\x02"
+_DIRECTORY_ENTRY = b"PK\x01\x02"  # the signature of an entry in the central directory
+# Bits of a member's flags.
 _ENCRYPTED = 1
 UTF8_FLAG = 1 << 11
-_UNICODE_PATH = 0x7075
+_UNICODE_PATH = 0x7075  # the id of an extra field
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 
 
@@ -100,6 +101,7 @@ def _find_member_problem(info: zipfile.ZipInfo, limits: ZipLimits) -> str | None
     for name in (path, read_unicode_path(info)):
         if re.match(r"([A-Za-z]:)?[/\\]", name) or ".." in re.split(r"[/\\]", name):
             return "has a path that leads out of the archive"
+    # The upper 16 bits hold the Unix mode. Its file type is 0 if the archiver recorded none.
     kind = stat.S_IFMT(info.external_attr >> 16)
     if "\0" in path or kind not in (0, stat.S_IFREG, stat.S_IFDIR):
         return "is not a regular file"

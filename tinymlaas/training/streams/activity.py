@@ -1,4 +1,8 @@
-"""Finds where the event, such as a spoken word, lies in a recording with only one label."""
+"""Finds where the event, such as a spoken word, lies in a recording with only one label.
+
+The envelope is the signal's mean change in each block of readings. Its 20th percentile is the
+floor, which stands for the quiet parts. A take is one recording.
+"""
 
 from __future__ import annotations
 
@@ -52,12 +56,14 @@ def find_repetitions(readings: Array, rate: float) -> list[tuple[int, int]]:
     floor, peak = np.quantile(envelope, (0.2, 0.97))
     if peak <= _MIN_REPEATED_CONTRAST * floor:
         return []
+    # A burst is a run of blocks clearly above the floor, without a long pause between them.
     active = np.flatnonzero(envelope > 2 * floor + 0.05 * peak)
     is_pause = np.diff(active) > max(_MIN_PAUSE_SECONDS * rate / block, 3)
     bursts = np.split(active, np.flatnonzero(is_pause) + 1)
     min_burst_strength = _MIN_STRENGTH * np.quantile(
         [envelope[burst].sum() for burst in bursts], 0.75
     )
+    # Each span gets one more block at both ends.
     spans = [
         (max(int(burst[0]) - 1, 0) * block, (int(burst[-1]) + 2) * block)
         for burst in bursts

@@ -1,4 +1,8 @@
-"""Chooses a detector's window, features and hop, and builds networks that stream cheaply."""
+"""Chooses a detector's window, features and hop, and builds networks that stream cheaply.
+
+The detector slides a window over a continuous signal and reports events. A step is one time step
+of its network: a frame of features, or else a reading. The hop is the new steps in each call.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ from tinymlaas.training.streams.splicing import LASTING_WINDOWS, SplicedEvent
 FAMILY = "stream"
 LOG_OFFSET = 1e-5
 """Is added to the energy of a mel band before its logarithm is taken."""
+# The numbers of channels to try in the convolutions.
 _WIDTHS = (8, 20, 48)
 _LATER_LAYERS = 3
 _HOPS_PER_WINDOW = 24
@@ -182,10 +187,10 @@ def build_graph(design: Design, channels: int, random: np.random.Generator) -> G
     # With the remainder among the taps, the last result ends at the newest reading.
     x = add_convolution(x, max(2 * stride + steps % stride, 3), stride)
     # Each of the later layers spans about a fifth of the steps.
-    reach = x.shape[1] // 5
-    taps = min(reach + 1, 5)
+    layer_span = x.shape[1] // 5
+    taps = min(layer_span + 1, 5)
     for _ in range(_LATER_LAYERS):
-        x = add_convolution(x, taps, dilation=reach // (taps - 1))
+        x = add_convolution(x, taps, dilation=layer_span // (taps - 1))
     pool = {"filter_height": x.shape[1], "filter_width": 1, "stride_h": 1, "stride_w": 1}
     x = graph.add("MAX_POOL_2D", x, shape=(1, 1, 1, design.size), padding=VALID, **pool)
     weights = random.standard_normal((design.outputs, design.size), FLOAT)

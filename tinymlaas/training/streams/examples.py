@@ -1,6 +1,10 @@
 """Draws training windows from streams, at any shift and with other speed, gain and noise.
 
 Sounds are varied as log-mel frames, so that their features are computed only once.
+
+A stream is a continuous signal with labelled events; all else in it is background. A step is a
+frame of features or a reading. Events are lasting if they are much longer than a window, as walking
+is, and otherwise brief. Rest is the signal of an idle sensor.
 """
 
 from __future__ import annotations
@@ -21,14 +25,14 @@ from tinymlaas.training.streams.designs import LOG_OFFSET, readings_per_step, st
 from tinymlaas.training.streams.recordings import BACKGROUND
 from tinymlaas.training.streams.splicing import LASTING_WINDOWS, LabelledSignal
 
-_UNUSED = -1
+_UNUSED = -1  # the label of a window that is never drawn
 # A window that holds this share of an event must report it.
 _WHOLE_SHARE = 0.95
 # A window that holds no more than this share of an event is background.
 _PART_SHARE = 0.5
 # How often background, whole events and partial events are drawn.
 _DRAWN_SHARES = (0.55, 0.39, 0.06)
-_REST_SHARE = 0.03
+_REST_SHARE = 0.03  # of the windows, which are replaced by rest
 _LABEL_SMOOTHING = 0.02
 _TYPICAL_WINDOWS = 256
 _NOISE_WINDOWS = 32
@@ -55,14 +59,17 @@ def label_windows(stream: LabelledSignal, design: Design) -> Array:
     for event in stream.events:
         start = event.active_start // step
         end = max(event.active_end // step, start + 1)
-        firsts = np.arange(max(start - steps, 0), end)
-        covered_steps = np.minimum(firsts + steps, end) - np.maximum(firsts, start)
+        window_starts = np.arange(max(start - steps, 0), end)
+        covered_steps = np.minimum(window_starts + steps, end) - np.maximum(window_starts, start)
         share = covered_steps / min(end - start, steps)
+        # For a lasting event, `share` is the part of the window that it fills, and less is enough.
         is_lasting = end - start > LASTING_WINDOWS * steps
-        part, whole_share = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
-        partial = event.label + design.outputs - 1
-        labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = partial
-        labels[firsts[share >= whole_share]] = event.label
+        part_share, whole_share = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
+        partial_label = event.label + design.outputs - 1
+        labels[window_starts[(share > part_share) & (labels[window_starts] == BACKGROUND)]] = (
+            partial_label
+        )
+        labels[window_starts[share >= whole_share]] = event.label
     # Do not train on windows that lie mostly in the simulated margins.
     labels[: steps // 2] = _UNUSED
     labels[-(steps * 3 // 2) :] = _UNUSED
@@ -175,16 +182,16 @@ class AugmentedWindows:
         speeds = np.exp(self._uniform(-max_log_speed, max_log_speed, len(starts), 2))
         offsets = np.arange(self._steps) - self._steps // 2
         offsets = np.rint(offsets * speeds[:, (offsets > 0).astype(int)]).astype(int)
-        places = starts[:, None] + self._steps // 2 + offsets
-        return np.asarray(self._values.take(places, axis=0, mode="clip"))
+        steps = starts[:, None] + self._steps // 2 + offsets
+        return np.asarray(self._values.take(steps, axis=0, mode="clip"))
 
     def _uniform(self, low: float, high: float, *shape: int) -> Array:
         return low + (high - low) * self._random.random(shape, FLOAT)
 
     def _draw_noise(self, count: int) -> Array:
         rows = self._noise.reshape(-1, self._noise.shape[2])
-        places = self._random.integers(len(rows), size=(count, self._steps))
-        return np.asarray(rows.take(places, axis=0))
+        row_indices = self._random.integers(len(rows), size=(count, self._steps))
+        return np.asarray(rows.take(row_indices, axis=0))
 
     def _vary_motion(self, x: Array, at_rest: Array) -> Array:
         """Augment the motion windows `x` with random gain, mixing of axes, offset and noise.
@@ -196,6 +203,7 @@ class AugmentedWindows:
         mean = x[:, :: self._steps // 16].mean(axis=1, keepdims=True)  # a sample is enough
         strength = 1.0 if self._are_brief else 0.3
         gains = np.exp(strength * self._uniform(-0.35, 0.35, count, 1, 1))
+        # Each axis leaks into the others, much as if the sensor were mounted at another angle.
         leaks = strength * self._uniform(-0.4, 0.4, count, axes, axes) / axes**0.5
         spread = self._spread
         # Axes may have different units, so a leak is scaled by the ratio of their spreads.
@@ -220,20 +228,22 @@ class AugmentedWindows:
         if self._are_brief:
             shifts = self._uniform(-_MAX_BAND_SHIFT, _MAX_BAND_SHIFT, count, 1, 1)
             shifts = shifts + np.log(self._draw_curves(count, bands, _MAX_BAND_SHIFT / 2))
-            places = np.arange(bands, dtype=FLOAT)
-            sources = (places + shifts).clip(0, bands - 1)
+            band_numbers = np.arange(bands, dtype=FLOAT)
+            sources = (band_numbers + shifts).clip(0, bands - 1)
             # Shift the pitch: each band interpolates between the two bands around its source.
-            x = x @ np.maximum(1 - np.abs(places[:, None] - sources), 0)
-            distances = np.abs(places - self._uniform(0, bands, count, 1, 1))
+            x = x @ np.maximum(1 - np.abs(band_numbers[:, None] - sources), 0)
+            # Mask a random run of neighbouring bands. A negative width masks none.
+            distances = np.abs(band_numbers - self._uniform(0, bands, count, 1, 1))
             is_masked = distances < self._uniform(-0.25, 0.5, count, 1, 1) * _MAX_MASKED_BANDS
             x *= np.where(is_masked, 0.02, 1).astype(FLOAT)
+        # Add coloured noise, mix in some background sound, and apply a random frequency response.
         colours = self._draw_curves(count, bands, 3.0)
         colours *= level / colours.mean(axis=2, keepdims=True)
         x += self._draw_noise(count) * (colours * self._draw_gains(_NOISE_DB, count, chance=0.7))
         if len(self._background):
-            other = self._cut_windows(self._random.choice(self._background, count))
-            factors = level / (other.mean(axis=(1, 2), keepdims=True) + LOG_OFFSET)
-            x += other * (factors * self._draw_gains(_OTHER_SOUND_DB, count, chance=0.3))
+            other_sounds = self._cut_windows(self._random.choice(self._background, count))
+            factors = level / (other_sounds.mean(axis=(1, 2), keepdims=True) + LOG_OFFSET)
+            x += other_sounds * (factors * self._draw_gains(_OTHER_SOUND_DB, count, chance=0.3))
         x *= self._draw_curves(count, bands, 1.2) * self._draw_gains(_SOUND_GAIN_DB, count)
         return np.asarray(np.log(x + LOG_OFFSET))
 
@@ -247,6 +257,7 @@ class AugmentedWindows:
 
     def _draw_curves(self, count: int, bands: int, depth: float) -> Array:
         """Return smooth random frequency responses, as [count, 1, bands]."""
+        # The logarithm of a response is a random sum of four cosines, the faster ones weaker.
         orders = np.arange(1, 5, dtype=FLOAT)[:, None]
         waves = np.cos(orders * np.linspace(0, np.pi, bands, dtype=FLOAT)) / orders
         return np.asarray(np.exp(self._uniform(-depth, depth, count, len(orders)) @ waves)[:, None])

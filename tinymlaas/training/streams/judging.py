@@ -1,6 +1,9 @@
 """Plays streams to a model, chooses its detector's settings, and counts events and false alarms.
 
-Hits are found and matched by the code of `tinymlaas detect`.
+A stream is a continuous signal with labelled events, and the model scores it once in each hop. The
+detector averages the scores over `smooth` hops, and reports a hit at a score of `threshold`. Then
+it waits for `pause` hops. Hits are found and matched by the code of `tinymlaas detect`.
+A take is one of the user's recordings, from which the streams are spliced.
 """
 
 from __future__ import annotations
@@ -98,6 +101,7 @@ class DetectorPlayback:
             clips.append(LabelledClip("", stream.length / rate, marks))
             lasting.append(np.zeros(stream.values.shape, bool))
             for event in events:
+                # Mark the hops whose window holds a long event. Extra hits there are repeats.
                 if event.active_length > LASTING_WINDOWS * design.window:
                     last = (event.end + design.window) // hop_readings
                     lasting[-1][event.start // hop_readings : last, event.label] = True

@@ -1,4 +1,8 @@
-"""Finds the takes in which a detector missed an event or raised a false alarm."""
+"""Finds the recordings in which a detector missed an event or raised a false alarm.
+
+A stream is a signal that is spliced from recordings, with a margin of rest at each end. The model
+scores it once in each hop. A mistake's `lead` is how far the wrong class's score was ahead.
+"""
 
 from __future__ import annotations
 
@@ -63,16 +67,17 @@ def find_mistakes(
                 )
         for true_event in stream.events:
             if not next(are_found) and true_event not in confused:
-                during = scores[
+                event_scores = scores[
                     (true_event.start - stream.margin) // hop : true_event.end // hop,
                     true_event.label,
                 ]
+                # For the event's best score p, the background is assumed to have 1 - p.
                 middle = (true_event.active_start + true_event.active_end) // 2
                 add(
                     stream,
                     middle,
                     true_event.label,
                     BACKGROUND,
-                    1 - 2 * float(np.max(during, initial=0)),
+                    1 - 2 * float(np.max(event_scores, initial=0)),
                 )
     return tuple(worst.values())

@@ -1,4 +1,8 @@
-"""Sorts a data set's classes into events and background, and splits its recordings."""
+"""Sorts a data set's classes into events and background, and splits its recordings.
+
+A take is a recording with one label, and a log is one whose label changes. A run is a stretch of
+one class. A group is the person, machine or file that a recording is from.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +38,8 @@ from tinymlaas.training.streams.activity import find_repetitions
 BACKGROUND = 0
 """The index of the output for everything that is not an event."""
 BACKGROUND_NAME = "background"
-_LOG_PARTS = 8
-_EXCERPTS = 32
+_LOG_PARTS = 8  # about how many parts a log is cut into, so that some can be held out
+_EXCERPTS = 32  # about how many parts `draw_excerpts` takes of long recordings
 _MIN_EXCERPT_WINDOWS = 4
 # With fewer events or groups, a quarter is too small a test, and too much to lose for training.
 _MANY_EVENTS = 60
@@ -51,7 +55,7 @@ class StreamSplit:
         folds: Pairs of a training set and its test. A large data set has one pair.
         notes: Remarks for the user.
         has_background: Whether the user has recorded anything but events.
-        by_time: See `TrainTestSplit`.
+        by_time: Whether successive recordings are held out together, as no groups are named.
     """
 
     training: DataSet

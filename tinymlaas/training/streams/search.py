@@ -1,4 +1,11 @@
-"""Chooses a detector's network and settings on validation streams, then trains and tests it."""
+"""Chooses a detector's network and settings on validation streams, then trains and tests it.
+
+The user's recordings (takes) are spliced in random order into continuous signals, the streams. The
+model scores a stream once in each hop, and a tally counts its misses and false alarms. Each width
+of network gets a short trial. The winner is trained in rounds, each of which first mines the
+background for windows that it nearly takes for events. Events are brief unless some class lasts
+much longer than a window.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +63,7 @@ from tinymlaas.training.streams.recordings import (
 )
 from tinymlaas.training.streams.splicing import LabelledSignal, find_events, make_streams
 
+# Numbers of training steps: for a trial, and for each round of the winner.
 _TRIAL_STEPS = 300
 _ROUND_STEPS = (800, 800, 800)
 _LAST_STEPS = (800, 800)  # on all recordings, after the test
@@ -87,8 +95,8 @@ class _Trial:
 class _Search:
     """Trains and compares networks on the training recordings; it chooses without the test.
 
-    A search within a fold keeps the window and the hop of the `final` search, so that the header's
-    smoothing and pause mean the same for its model.
+    A search within a fold keeps the window and the hop of the `final` search, so that the delivered
+    detector's smoothing and pause, which count hops, mean the same for its model.
     """
 
     def __init__(
@@ -106,22 +114,28 @@ class _Search:
         self._designs: list[Design] = (
             final._designs if final else designs.list_designs(request, data, events)
         )
-        first = self._designs[0]  # the others differ only in their width
-        self.lasting = designs.list_lasting_classes(events, first.window)
+        first_design = self._designs[0]  # the others differ only in their width
+        self.lasting = designs.list_lasting_classes(events, first_design.window)
         self.are_brief: bool = final.are_brief if final else not self.lasting
         self.candidates: list[TrainingCandidate] = []
         try:
-            sides = hold_out(request, data).folds[0]
+            training_and_validation = hold_out(request, data).folds[0]
         except UsageError:  # too few to divide again; the test still judges the result
-            sides = (data, data)
+            training_and_validation = (data, data)
         progress("splicing streams", 0.0)
         orders = self._orders = self._count_orders(data)
-        fitted, self._validation = (self._splice(side, orders) for side in sides)
-        self.streams = [*fitted, *self._validation]
-        played = _limit_hops(sides[1], first, _MAX_PLAYED_HOPS // orders, request.seed)
-        if played is not sides[1]:
-            self._validation = self._splice(played, orders)
-        self._examples = AugmentedWindows(fitted, first, self._random, are_brief=self.are_brief)
+        training_streams, self._validation = (
+            self._splice(side, orders) for side in training_and_validation
+        )
+        self.streams = [*training_streams, *self._validation]
+        played_data = _limit_hops(
+            training_and_validation[1], first_design, _MAX_PLAYED_HOPS // orders, request.seed
+        )
+        if played_data is not training_and_validation[1]:
+            self._validation = self._splice(played_data, orders)
+        self._examples = AugmentedWindows(
+            training_streams, first_design, self._random, are_brief=self.are_brief
+        )
 
     def _count_orders(self, data: DataSet) -> int:
         """Return in how many random orders the takes are spliced; a small data set gets more."""
@@ -179,6 +193,7 @@ class _Search:
             if excesses or not trials[-1].tally.cost:  # no wider network can win
                 break
         lowest = min(trial.tally.cost for trial in trials)
+        # The standard error of a count is its square root.
         return next(trial for trial in trials if trial.tally.cost <= lowest + sqrt(lowest))
 
     def train_fully(self, trial: _Trial) -> _Trial:
@@ -223,8 +238,10 @@ class _Search:
             return []
         if request.max_cycles_per_second:
             hop_seconds = designs.readings_per_hop(design) / self._rate
-            in_time = int(request.max_cycles_per_second * hop_seconds)
-            request = replace(request, max_cycles=min(request.max_cycles or in_time, in_time))
+            cycles_per_hop = int(request.max_cycles_per_second * hop_seconds)
+            request = replace(
+                request, max_cycles=min(request.max_cycles or cycles_per_hop, cycles_per_hop)
+            )
         return [text for _, text in list_excesses(needs, request)]
 
     def _initialise(self, design: Design) -> network.Network:
@@ -249,9 +266,9 @@ class _Search:
         examples = self._examples
         graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
         scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
-        played = DetectorPlayback(scored, design, self._rate)
-        detector = played.choose_detector(plays=self._orders)
-        return _Trial(design, model, detector, played.count_with_best_settings())
+        playback = DetectorPlayback(scored, design, self._rate)
+        detector = playback.choose_detector(plays=self._orders)
+        return _Trial(design, model, detector, playback.count_with_best_settings())
 
     def quantise(self, model: network.Network) -> TrainedModelFile:
         """Return the quantised file of `model`."""
@@ -356,26 +373,30 @@ def train_detector(
         for number, (training, held_out) in enumerate(folds, 1):
             test = _limit_hops(held_out, design, hops_per_fold, request.seed)
             test_groups |= {recording.group for recording in test.recordings}
-            tested = file
+            tested_file = file
             if has_folds:
                 progress(f"testing on fold {number} of {len(folds)}", share * number)
-                fold = _Search(request, training, lambda activity, done: None, search)
-                tested = fold.quantise(fold.train_fully(fold.choose()).model)
+                fold_search = _Search(request, training, lambda activity, done: None, search)
+                tested_file = fold_search.quantise(
+                    fold_search.train_fully(fold_search.choose()).model
+                )
             else:
                 progress("testing", 0.9 * share)
-            spliced, scores = play(tested, test)
+            spliced, scores = play(tested_file, test)
             streams += spliced
             scored += scores
             if number == 1 and latest is not None:
-                scores = play(tested, _limit_hops(latest, design, hops_per_fold, request.seed))[1]
+                scores = play(
+                    tested_file, _limit_hops(latest, design, hops_per_fold, request.seed)
+                )[1]
                 known_group_recall = (
                     DetectorPlayback(scores, design, rate).report(detector, classes).found
                 )
         if is_retrained:
             progress("training on all recordings", share)
             file = search.quantise(search.continue_training(winner, split.training).model)
-    played = DetectorPlayback(scored, design, rate)
-    figures = played.report(detector, classes)
+    playback = DetectorPlayback(scored, design, rate)
+    figures = playback.report(detector, classes)
     report = TrainingReport(
         candidates=tuple(
             candidate.model_copy(update={"chosen": candidate.name == design.name})
@@ -405,7 +426,7 @@ def train_detector(
         report=report,
         test=LabelledWindows(hops, labels=unlabelled, groups=unlabelled),
         notes=_list_notes(split, search),
-        wrong_answers=find_mistakes(streams, scored, played.count(detector), design, classes),
+        wrong_answers=find_mistakes(streams, scored, playback.count(detector), design, classes),
     )
 
 

@@ -1,4 +1,8 @@
-"""Joins short recordings into continuous signals such as a device sees, and lists their events."""
+"""Joins short recordings into continuous signals such as a device sees, and lists their events.
+
+A take, or clip, is a recording with one label. Rest is the simulated signal of an idle sensor:
+silence for audio, and otherwise a straight line between the levels of the neighbouring takes.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ from tinymlaas.training.streams.recordings import (
 
 LASTING_WINDOWS = 1.5
 """An event that is longer than so many windows is a lasting one, such as walking."""
+# The level at each end of a take is the median of this many readings.
 _EDGE_READINGS = 9
 _TAKES_PER_STREAM = 100
 _MAX_BACKGROUND_WINDOWS = 3  # in one piece, so that a joint is no sign of an event

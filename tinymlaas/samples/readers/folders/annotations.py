@@ -52,6 +52,7 @@ class Annotations:
             sizes = np.array(list(map(len, files)), np.int64)
             return {MASK_SIZES: sizes, MASK_PICTURES: np.frombuffer(b"".join(files), np.uint8)}
         # All parts of a folder get one shape, so that they can be joined again.
+        # A row is a box: class, centre x, centre y, width and height.
         rows = np.zeros((len(pictures), max(1, *map(len, self.boxes.values())), 5))
         rows[..., 0] = NO_BOX
         for padded, picture in zip(rows, pictures, strict=True):
@@ -77,32 +78,35 @@ def find_annotations(
     """
     if len({picture.parent for picture in pictures}) > 1:  # the subfolders are classes
         return None
-    home = pictures[0].parent.absolute()
-    if (exported := _read_edge_impulse(home, pictures, classes)) is not None:
+    picture_folder = pictures[0].parent.absolute()
+    if (exported := _read_edge_impulse(picture_folder, pictures, classes)) is not None:
         return Annotations(exported, in_pixels=True)
-    for place in (_sibling(home, _LABELS), home):
-        texts = [place / f"{picture.stem}.txt" for picture in pictures] if place else []
+    for truth_folder in (_sibling(picture_folder, _LABELS), picture_folder):
+        texts = (
+            [truth_folder / f"{picture.stem}.txt" for picture in pictures] if truth_folder else []
+        )
         if any(map(Path.is_file, texts)):
             return Annotations(dict(zip(pictures, map(_read_yolo, texts), strict=True)))
-    for file in _json_files(folder.absolute(), home):
+    for file in _json_files(folder.absolute(), picture_folder):
         if (boxes := _read_coco(file, pictures, classes)) is not None:
             return Annotations(boxes)
-    if (place := _sibling(home, _MASKS)) is None or not place.is_dir():
+    if (truth_folder := _sibling(picture_folder, _MASKS)) is None or not truth_folder.is_dir():
         return None
-    masks = {picture: place / f"{picture.stem}.png" for picture in pictures}
+    masks = {picture: truth_folder / f"{picture.stem}.png" for picture in pictures}
     if missing := next((mask for mask in masks.values() if not mask.is_file()), None):
         raise UsageError(f"{missing} is missing: each picture needs a PNG mask of the same name")
     return Annotations(masks=masks)
 
 
 def _sibling(home: Path, name: str) -> Path | None:
-    """Return the folder `name` that goes with ``images`` or ``images/PART``."""
+    """Return the folder `name` that goes with `home`, if that is ``images`` or ``images/PART``."""
     if home.name == _IMAGES:
         return home.with_name(name)
     return home.parent.with_name(name) / home.name if home.parent.name == _IMAGES else None
 
 
 def _json_files(folder: Path, home: Path) -> Iterator[Path]:
+    """Yield the files that may be COCO's, likeliest first; `home` is the pictures' own folder."""
     for place in dict.fromkeys((home, folder)):
         yield from sorted(place.glob("*.json"))
     if annotation_files := sorted((home.parent / "annotations").glob("*.json")):
@@ -148,16 +152,16 @@ def _open_coco(path: Path) -> Any:
     """
     data = read_input(path, "annotations", _MAX_JSON_BYTES) if _has_content(path) else b""
     plain = data.replace(b"\0", b"")  # UTF-16 too
-    keys = sum(f'"{key}"'.encode() in plain for key in _COCO_KEYS)
+    key_count = sum(f'"{key}"'.encode() in plain for key in _COCO_KEYS)
     is_named = _COCO_NAME.search(path.name) is not None
-    if not keys and not is_named:
+    if not key_count and not is_named:
         return None
     try:
         document = json.loads(data)
     except (ValueError, RecursionError) as error:
         reason = error if data.strip() else "it is empty"
         raise UsageError(f"{path}: is damaged COCO JSON ({reason}): export it again") from None
-    return document if keys > 1 or is_named else None
+    return document if key_count > 1 or is_named else None
 
 
 def _read_coco(
@@ -252,7 +256,7 @@ def _read_edge_impulse(
 
 
 def _number_objects(classes: Sequence[str]) -> dict[str, int]:
-    """Return the number of each class of objects; a grid's first channel is not one of them."""
+    """Return the number of each class of objects; a leading "background" is not one of them."""
     names = [name.casefold() for name in classes]
     has_background = names[:1] == ["background"]
     return {name: number for number, name in enumerate(names[has_background:])}

@@ -1,4 +1,8 @@
-"""Finds the files of a data set in a folder, and its splits. All commands use these rules."""
+"""Finds the files of a data set in a folder, and its splits. All commands use these rules.
+
+A split is the part for training, validation or testing. A log is a file of a sensor's readings.
+The module also decides which unreadable files can be left out, and sums up remarks on many files.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ _NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORE
 _TRAINING = ("train", "training")
 _TESTING = ("test", "testing", "val", "valid", "validation")
 SPLIT_NAMES = (*_TRAINING, *_TESTING)
+# A split's name at the end of a file's name (group 1), or as its first word (group 2).
 _SPLIT_IN_NAME = re.compile(
     r"[ _.-]*(train(?:ing)?|test(?:ing)?|(?<![a-z])val(?:id|idation)?)\d*$"
     r"|^(train(?:ing)?|test(?:ing)?|val(?:id|idation)?)[ _-]+(?=[a-z])",
@@ -115,6 +120,7 @@ def list_logs(folder: Path) -> list[Path]:
     stems = {file.with_suffix("") for file in logs} if len(logs) < len(files) else set()
     usual_logs = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
     other_texts = [] if logs else list_sample_files(folder, file_types.OTHER_TEXT.suffixes)
+    # Without any tables, files such as .dat are the logs if they outnumber the .txt files.
     return max(usual_logs, other_texts, key=len)
 
 
@@ -165,22 +171,23 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
     folders = find_splits(folder) or find_splits(folder / "images")
     if filled := [subfolder for subfolder in folders if any(_iter_content(subfolder))]:
         siblings = sorted(child for child in filled[0].parent.glob("[!.]*") if child not in folders)
-        if stray_folders := [
+        if stray_names := [
             sibling.name for sibling in siblings if sibling.is_dir() and any(walk(sibling))
         ]:
-            notes.append(describe_left_out(stray_folders, "a folder beside the splits"))
+            notes.append(describe_left_out(stray_names, "a folder beside the splits"))
         return [Split(subfolder.name, subfolder) for subfolder in filled]
     tables = [
         x for x in folder.glob("[!.]*") if is_log(x) or is_text(x) or file_types.NPY.has_suffix(x)
     ]
     names = {file: find_split_in_name(file.stem) for file in sorted(tables)}
-    stray_folders = [file.name for file, name in names.items() if not name]
-    if not has_both_splits([*names.values()]) or 2 * len(stray_folders) >= len(names):
+    stray_names = [file.name for file, name in names.items() if not name]
+    # Names give the splits only if both kinds occur, and more than half of the files have one.
+    if not has_both_splits([*names.values()]) or 2 * len(stray_names) >= len(names):
         return [Split("", folder)]
     suffixes = _LOGS + file_types.list_suffixes(file_types.WAV, file_types.PICTURE)
     if any(file.parent != folder for file in list_sample_files(folder, suffixes)):
         return [Split("", folder)]  # the tables list the files of the folders
-    notes += [describe_left_out(stray_folders, "in none of the splits")] if stray_folders else []
+    notes += [describe_left_out(stray_names, "in none of the splits")] if stray_names else []
     return [
         Split(split, folder, frozenset(file for file, name in names.items() if name == split))
         for split in sorted(set(names.values()) - {""})
@@ -247,6 +254,7 @@ class BadFiles:
 
     def __init__(self, labels: Iterable[object]) -> None:
         """Begin with the class of each file, or None where that is not known."""
+        # The number of files that each class still has.
         self._left = Counter(map(str, labels))
         self._count = self._left.total()
         self._errors = list[UsageError]()

@@ -26,6 +26,7 @@ from tinymlaas.samples.readers.tables.parsing import find_notation, is_total, re
 from tinymlaas.samples.readers.tables.table_text import NotATable, UnclearNumber
 
 MAX_FILE_BYTES = 16 << 20
+# The headings that give a column each role, in the order of preference.
 _ROLES = {  # Praat's tmin comes before t, or it would be a time in minutes
     "start": "start|begin|onset|from|time|timestamp|tmin|t|position|in",
     "end": "end|stop|offset|to|out|tmax",
@@ -34,6 +35,7 @@ _ROLES = {  # Praat's tmin comes before t, or it would be a time in minutes
     "labels|activity|action|gesture|behaviour|behavior|category|eventtype",
     "file": "file|filename|beginfile|path|beginpath|recording|audio|wav",
 }
+# The seconds in each unit that a heading may name.
 _UNITS = {
     **dict.fromkeys(("", "s", "sec", "secs", "second", "seconds"), 1.0),
     **dict.fromkeys(("ms", "msec", "millis", "milliseconds"), 1e-3),
@@ -123,7 +125,8 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
         _parse_event(cells, line_layout, to_plain_number, name, line)
         for line, cells, line_layout in laid_out
     )
-    # Raven lists each selection once for each view, and one hit could not find both.
+    # Raven lists each selection once for each view. One detection matches only one event, so the
+    # repeated ones would count as missed.
     distinct: dict[MarkedEvent, MarkedEvent] = {}
     for mark in filter(None, marks):
         distinct.setdefault(mark._replace(line=0), mark)
@@ -171,16 +174,16 @@ def _find_notation(
         )
         for line, cells, row_layout in rows
     ]
-    commas = any("," in cell for _, cells in times for cell in cells)
+    has_commas = any("," in cell for _, cells in times for cell in cells)
     try:
         return find_notation(times)
     except UnclearNumber as error:
         # Programs write seconds with three decimals, and a point beside commas is always decimal.
-        seconds = all(
+        are_seconds = all(
             not row_layout.in_samples and row_layout.units.get("start", 1) >= 1
             for *_, row_layout in rows
         )
-        mark_is_decimal = not commas if separator == "," else seconds
+        mark_is_decimal = not has_commas if separator == "," else are_seconds
         if mark_is_decimal:
             return lambda cell: cell.replace(",", ".")
         raise UsageError(f"{name}, {error}") from None
@@ -208,6 +211,7 @@ def _split_times_and_label(line: str) -> list[str]:
     """
     words = line.split()
     timed = [_is_time(word) for word in words[:3]]
+    # The start and the end are the first two words, or they follow one word, such as a file's name.
     for count in (2, 3):
         if timed[count - 2 : count] == [True, True]:
             return [*words[:count], " ".join(words[count:])]
@@ -232,18 +236,20 @@ def _parse_time(cell: str, plain: Callable[[str], str], unit: float) -> float:
 
 def _named_layout(cells: Sequence[str], name: str) -> _Layout | None:
     """Return the layout that the headings describe, or None if none names the start of an event."""
-    plain = [re.sub("[^a-z]", "", cell.lower()) for cell in cells]
-    unit = "|".join([*_UNITS, *_SAMPLES])
+    headings = [re.sub("[^a-z]", "", cell.lower()) for cell in cells]
+    unit_pattern = "|".join([*_UNITS, *_SAMPLES])
     columns = dict[str, int]()
     units = dict[str, str]()
     for role, words in _ROLES.items():
-        timed = role not in ("label", "file")
+        is_time = role not in ("label", "file")
         for word in words.split("|"):  # an earlier word is the clearer one
-            pattern = f"(?:event)?{word}(?:time)?(?:in)?({unit})" if timed else f"{word}()"
-            for column, heading in enumerate(plain):
+            pattern = (
+                f"(?:event)?{word}(?:time)?(?:in)?({unit_pattern})" if is_time else f"{word}()"
+            )
+            for column, heading in enumerate(headings):
                 if role not in columns and (match := re.fullmatch(pattern, heading)):
                     columns[role] = column
-                    units |= {role: match[1]} if timed else {}
+                    units |= {role: match[1]} if is_time else {}
     if "start" not in columns:
         return None
     # A unit that only the start names is that of the end too.
@@ -260,10 +266,10 @@ def _names_start(heading: str) -> bool:
 
 def _with_row_of_units(layout: _Layout, cells: Sequence[str]) -> _Layout | None:
     """Return `layout` with the units in a row below the headings; None if it is no such row."""
-    places = {role: layout.columns[role] for role in layout.units}
+    time_columns = {role: layout.columns[role] for role in layout.units}
     units = {
         role: "".join(cells[column : column + 1]).strip("()[]").lower()
-        for role, column in places.items()
+        for role, column in time_columns.items()
     }
     if not all(unit and unit in _UNITS for unit in units.values()):
         return None
@@ -274,15 +280,15 @@ def _infer_layout(cells: Sequence[str]) -> _Layout:
     """Return the layout of a line without headings: one or two times, and texts around them."""
     start = next((column for column, cell in enumerate(cells) if _is_time(cell)), 0)
     columns = {"start": start}
-    after = start + 1
-    if after < len(cells) and _is_time(cells[after]):
-        columns["end"] = after
-        after = after + 1
-    if start and (after < len(cells) or cells[0].lower().endswith(_RECORDINGS)):
+    next_column = start + 1
+    if next_column < len(cells) and _is_time(cells[next_column]):
+        columns["end"] = next_column
+        next_column = next_column + 1
+    if start and (next_column < len(cells) or cells[0].lower().endswith(_RECORDINGS)):
         columns["file"] = 0
     return _Layout(
         # The label stands before the times if a cell besides the file's is there, and else after.
-        columns | {"label": start - 1 if start > len(columns.keys() & {"file"}) else after}
+        columns | {"label": start - 1 if start > len(columns.keys() & {"file"}) else next_column}
     )
 
 

@@ -1,7 +1,8 @@
 """Writes and parses the index: a CSV file with a row for each take of a data set.
 
-People correct it in a spreadsheet, so it is read however that has saved it. Lists of labels, such
-as a ``labels.csv``, are the same table with fewer columns.
+A take is one continuous recording, such as one repetition of a gesture; a file may hold several.
+People correct the index in a spreadsheet, so it is read however that has saved it. Lists of labels,
+such as a ``labels.csv``, are the same table with fewer columns.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NotText, dec
 
 MAX_INDEX_BYTES = 64 << 20
 _MAX_NAME_CHARS = 200
+# What may follow "start" or "end" in a heading. The group captures a unit other than seconds.
 _SECONDS = "(?:time)?(?:in)?(?:s|secs?|seconds?|(ms|samples?))?"
 # The headings of each field of `IndexRow`, as lower-case letters. An earlier one is the clearer.
 _HEADINGS = {
@@ -45,6 +47,7 @@ _HEADINGS = {
 # Lists of labels also have these, which in other tables mean something else.
 _VAGUE_FILE_HEADINGS = ("recording|audio|wav|clip|sample", "name|id")
 _MISSING = ("NA", "NaN", "nan", "#N/A")  # as R, pandas and spreadsheets write an empty cell
+# Values of the column "used".
 _COPY = "copy"
 _YES = ("yes", "y", "true", "1", "x", "ja", "wahr", "oui", "vrai")
 _NO = ("no", "n", "false", "0", "nein", "falsch", "non", "faux")
@@ -60,6 +63,7 @@ _NEEDS_APOSTROPHE = re.compile(
 _INNER_FORMULA = re.compile(r"""([;|\t\r\n])(?=[ "]*[-=+@'])""")
 _INNER_APOSTROPHE = re.compile(r"""([;|\t\r\n])'(?=[ "]*[-=+@'])""")
 _PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,10}")
+# A whole number as a spreadsheet may save it, such as 1,234 or 1234.0.
 _ROW_NUMBER = re.compile(r"([0-9]{1,3}(?:[,. '\u00a0\u202f][0-9]{3}){1,3}|[0-9]{1,12})(?:[.,]0+)?")
 _Value = TypeVar("_Value")
 
@@ -153,12 +157,14 @@ def format_index(rows: Sequence[IndexRow], *, in_seconds: bool) -> bytes:
 
 
 def _protect(text: str) -> str:
+    """Add the apostrophes that keep a spreadsheet from running or converting `text`."""
     is_safe = _PLAIN_INTEGER.fullmatch(text) or not _NEEDS_APOSTROPHE.fullmatch(text)
     text = _INNER_FORMULA.sub(r"\1'", text)
     return text if is_safe else f"'{text}"
 
 
 def _unprotect(cell: str) -> str:
+    """Undo `_protect`; a mark for a missing value becomes ""."""
     cell = _INNER_APOSTROPHE.sub(r"\1", cell)
     if cell.startswith("'"):
         return cell[1:]
@@ -181,10 +187,10 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
     )
     rows = []
     for line, cells in records:
-        place = f"{file.name}, line {line:,}"
+        location = f"{file.name}, line {line:,}"
         if any(map(str.strip, cells[len(headings) :])):
             raise UsageError(
-                f"{place}: has {len(cells)} cells, but there are {len(headings)} headings: put "
+                f"{location}: has {len(cells)} cells, but there are {len(headings)} headings: put "
                 "text that has a comma in quotes"
             )
         texts = {
@@ -192,9 +198,9 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
             for name, column in columns.items()
         }
         try:
-            rows.append(_parse_row(texts, units, place, is_list=is_list, says_yes=says_yes))
+            rows.append(_parse_row(texts, units, location, is_list=is_list, says_yes=says_yes))
         except ValueError as error:
-            raise UsageError(f"{place}: {error}") from None
+            raise UsageError(f"{location}: {error}") from None
     not_read = [x for column, x in enumerate(headings) if x and column not in columns.values()]
     return ParsedIndex(rows, not_read)
 
@@ -209,6 +215,7 @@ def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Ro
     if "\0" in text or file.data.startswith(b"PK\x03\x04"):
         raise NotAnIndex(f"{file.name}: is not text: save the sheet as CSV")
     # A title may happen to be a heading, so the line that has the most headings counts.
+    # The line's number is negated, so that `max` takes the earliest of equally good lines.
     candidates = [
         (len(columns), -number, separator)
         for number, line in enumerate(head, 1)

@@ -1,7 +1,8 @@
 """Finds the files that label a data set's recordings, and reads them as rows of the index.
 
 These are lists with a row for each file or event, such as a ``labels.csv``, and label tracks that
-lie beside each recording, as Audacity exports them.
+lie beside each recording, as Audacity exports them. The index is the table of `index_files`, with a
+row for each labelled recording or part of one.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
     file_types.WAV, file_types.OTHER_TEXT, file_types.NPY, file_types.JSON, file_types.CBOR
 )
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
+# "file", "path" or a recording's suffix. The optional zero bytes let the words match in UTF-16.
 _FILE_HEADING = re.compile(rb"f\0?i\0?l\0?e|p\0?a\0?t\0?h|\.(csv|wav|txt)", re.IGNORECASE)
 _PEEKED_BYTES = 200
 _MAX_PADDED_DIGITS = 8
@@ -68,6 +70,8 @@ class FileFinder:
         if self._by_ending is None:
             self._by_ending = self._list_endings()
         key = _fold(written).removeprefix("./")
+        # In order: a path from the list's folder, a path from the root, the end of any path, and
+        # a path that begins with the root's own path or name.
         keys = [f"/{_fold(folder)}/{key}", f"/{key}", key]
         keys += [f"/{key.removeprefix(x)}" for x in self._prefixes if key.startswith(x)]
         # An absolute path must not match the key of a whole path inside the data set.
@@ -94,6 +98,7 @@ class FileFinder:
 
 
 def _fold(path: str) -> str:
+    """Return a path in one letter case, Unicode form and kind of slash, for comparing."""
     return unicodedata.normalize("NFC", path_text(path)).casefold().replace("\\", "/")
 
 
@@ -173,6 +178,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     """Return the rows of a list for the files that are there; none if it is no such list."""
     data = read_input(path, "list of labels", MAX_INDEX_BYTES)
     folder = name.rpartition("/")[0]
+    # Before parsing it, check that a cell in its first 64 KiB names a recording.
     words = set(re.split(r'[\r\n,;|\t"]+', data.replace(b"\0", b"")[: 1 << 16].decode("latin-1")))
     has_file = any(
         finder.find(x.strip(), folder) or finder.find(x.partition(" ")[0]) for x in words
@@ -185,7 +191,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     except UsageError as error:
         if has_file and not isinstance(error, NotAnIndex) and "label" in name.casefold():
             raise
-        return []  # it is named as a file that is not used
+        return []  # the user is told of it among the unused files
     whole_files = Counter(row.file for row in rows if not (row.has_rows or row.has_times))
     has_readings = whole_files.total() > _MAX_ROWS_PER_FILE * len(whole_files)
     if has_readings or not any(row.label for row in rows):
@@ -231,9 +237,10 @@ def _read_tracks(
         try:
             data = read_input(paths[name], "label track", event_files.MAX_FILE_BYTES)
             events = event_files.read_events(data, name)
-        except UsageError:  # such as a transcript; it is named as a file that is not used
+        except UsageError:  # such as a transcript; it is listed among the unused files
             continue
-        # A point in time is no take. Readings in a second form have no words.
+        # A label without a duration marks no readings. A plain NAME.txt beside a log may hold the
+        # same readings in another format, so it counts as a track only if its labels have letters.
         periods = [event for event in events if event.end > event.start]
         is_worded = any(re.search(r"[^\W\d]", event.label) for event in events)
         if not periods or not (is_worded or is_audio or name.casefold() != f"{stem}.txt"):

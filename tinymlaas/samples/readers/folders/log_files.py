@@ -1,6 +1,12 @@
 """Cuts the logs of a packed folder (see `folders`) into a model's samples: windows, hops or rows.
 
-Each log is read as it would be alone, and no window reaches from one into the next.
+A log is a file with a row for each reading of a sensor. A packed folder holds the bytes of all its
+files in one array. Each log is read as it would be alone, and no window reaches from one into the
+next.
+
+A take is one continuous recording within a log, such as one repetition of a gesture. A hop is the
+new readings that a streaming model takes in one call. A label is foreign if it is none of the
+model's classes.
 """
 
 from __future__ import annotations
@@ -75,7 +81,8 @@ class LogFiles(InMemoryArrays):
 def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
     """Parse a folder's sensor logs, and cut them into samples for a model with one input.
 
-    `packed` holds the files' names and bytes, and `tensors` describes the model.
+    `packed` holds the files' names and bytes, and `tensors` describes the model. `cut` says
+    whether the model is a stream, and which window it slides over its hops.
 
     Raises:
         UsageError: a log cannot be read or does not suit the model, or all are too short.
@@ -87,18 +94,21 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
         )
     spec = tensors.inputs[0]
     notes = FileNotes()
-    stream = cut.stream or cut.window is not None
+    is_stream = cut.stream or cut.window is not None
     logs = list[Log]()
-    counts = list[int]()
+    sample_counts = list[int]()
     value_count = 0
-    steps = 0
-    pads_takes = tensors.min_take_share < 1 and not stream
+    window_readings = 0
+    # `min_take_share` is the share of a window that a take must fill. Below 1, takes are padded.
+    pads_takes = tensors.min_take_share < 1 and not is_stream
     # This parses every log again, so it waits until one has several takes.
     has_buffers = cache(
         lambda: _has_buffers(_iter_logs(packed, tensors, cut, name, FileNotes()), spec)
     )
-    for log in islice(_iter_logs(packed, tensors, cut, name, notes), cut.limit if stream else None):
-        counts.append(0)
+    for log in islice(
+        _iter_logs(packed, tensors, cut, name, notes), cut.limit if is_stream else None
+    ):
+        sample_counts.append(0)
         if log is None:
             continue
         if pads_takes and log.rows.shape[1] < spec.size:
@@ -106,26 +116,30 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
         else:
             samples, last_rows = _cut_log(log, spec, cut.window, notes)
         logs.append(log.select(samples, last_rows))
-        counts[-1] = len(samples)
+        sample_counts[-1] = len(samples)
         value_count = value_count + samples.size
-        steps = spec.size // log.rows.shape[1]
+        window_readings = spec.size // log.rows.shape[1]
         if value_count > _MAX_VALUES:
             raise UsageError(f"{name}: its logs have more than {_MAX_VALUES:,} values: give fewer")
     if not value_count:
-        lacks = f"the {steps:,} readings of a window" if logs else "a row of numbers"
-        raise UnfitLog(f"{name}: none of its logs has {lacks}")
-    arrays, unlabelled = _join_labels([log.labels for log in logs])
+        missing_text = (
+            f"the {window_readings:,} readings of a window" if logs else "a row of numbers"
+        )
+        raise UnfitLog(f"{name}: none of its logs has {missing_text}")
+    arrays, unlabelled_reason = _join_labels([log.labels for log in logs])
     by_rows = any(log.has_row_labels for log in logs)
     remarks = [*packed.remarks, *notes.summarise()]
-    remarks += [about_file(name, Code.JUDGED_AT_END())] if stream and not by_rows else []
+    # If a stream's log has one label, only the output for its last hop is scored; tell the user.
+    remarks += [about_file(name, Code.JUDGED_AT_END())] if is_stream and not by_rows else []
     groups = _join_groups(logs, name)
+    # `ANONYMOUS` names the array that feeds a model's only input.
     arrays |= {ANONYMOUS: np.concatenate([log.rows for log in logs])}
     arrays |= {naming.GROUPS: groups.numbers} if len(groups.names) > 1 else {}
-    result = LogFiles(arrays, tuple(remarks), unlabelled)
-    result.starts = np.cumsum([0, *counts[:-1]])
-    result.by_rows = by_rows
-    result.group_names = groups.names if len(groups.names) > 1 else ()
-    return result
+    log_files = LogFiles(arrays, tuple(remarks), unlabelled_reason)
+    log_files.starts = np.cumsum([0, *sample_counts[:-1]])
+    log_files.by_rows = by_rows
+    log_files.group_names = groups.names if len(groups.names) > 1 else ()
+    return log_files
 
 
 def _iter_logs(
@@ -140,7 +154,7 @@ def _iter_logs(
     spec = tensors.inputs[0]
     labels, groups = (packed.get(array_name) for array_name in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
-    signal = replace(
+    selection = replace(
         tensors.log_signal(cut),
         guesses_labels=labels is None,
         has_class_folders=labels is not None
@@ -159,18 +173,21 @@ def _iter_logs(
         )
         file = LogFile(path, content.tobytes(), label, group, periods[index])
         is_foreign = foreign is not None and foreign.mask[index]
-        file_signal = _infer_reading_width(file, tensors, signal) if is_first else signal
+        file_selection = _infer_reading_width(file, tensors, selection) if is_first else selection
         try:
-            log = read_log_file(file, file_signal, spec.size, notes, gaps=tensors.gaps)
+            # `gaps` says whether the model accepts missing values.
+            log = read_log_file(file, file_selection, spec.size, notes, gaps=tensors.gaps)
         except UsageError as error:
             if not is_foreign:
                 notes.add(path, bad_files.leave_out(error, label))
             log = None
+        # A foreign label of the file does not matter if its rows have labels of their own, or if
+        # the caller wants such samples kept.
         if is_foreign and (log is None or not (log.has_row_labels or tensors.keeps_foreign)):
             notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")
             log = None
         if log is not None:
-            signal = file_signal
+            selection = file_selection
             is_first = False
         yield log
 
@@ -212,23 +229,23 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Ar
 
 def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
     """Yield the name and the bytes of each packed log; raise UsageError for malformed arrays."""
-    wrong = UsageError(
+    format_error = UsageError(
         f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each"
     )
     if not {SIZES, NAMES} <= set(packed.names):
-        raise wrong
+        raise format_error
     arrays = (LOGS, SIZES, NAMES, LABELS, naming.GROUPS)
     heads = [packed.head(array_name) for array_name in arrays if array_name in packed.names]
     kinds = [(head.dtype.kind, len(head.shape)) for head in heads[:3]]
     if kinds != [("u", 1), ("i", 1), ("U", 1)] or len({head.shape for head in heads[1:]}) > 1:
-        raise wrong
+        raise format_error
     if heads[1].shape[0] > MAX_FILES or max(head.bytes for head in heads) > _MAX_NAME_BYTES:
-        raise wrong
+        raise format_error
     content, sizes, names = (
         np.asarray(packed.get(array_name)) for array_name in (LOGS, SIZES, NAMES)
     )
     if not sizes.size or sizes.min() < 0 or sizes.sum() != content.nbytes:
-        raise wrong
+        raise format_error
     for file, (start, end) in zip(names, pairwise([0, *sizes.cumsum()]), strict=True):
         yield f"{name}/{file}", content[start:end]
 
@@ -238,28 +255,39 @@ def _infer_reading_width(
 ) -> ColumnSelection:
     """Infer how many values a log has for each time step, and return `signal` with that `width`.
 
-    `signal` is unchanged if it has a width already, or if each row is a whole input of the model
-    whose headings do not name the axes.
+    `signal` says which columns to read. It is unchanged if it has a width already, or if each row
+    is a whole input of the model whose headings do not name the axes.
     """
     spec = tensors.inputs[0]
     if signal.width or (table := peek_table(file.data, signal, gaps=tensors.gaps)) is None:
         return signal
     with suppress(UnfitLog):  # reading it says why
+        # First see whether each row is a whole input, apart from its label, group and time.
         rows = take_role_columns(table, spec.size, signal, file.name)
-        data = assign_column_roles(rows, spec.size, signal, file.name).data
-        if len(data) == spec.size:
-            axes = len(find_window_axes([rows.columns[column] for column in data if rows.columns]))
+        input_columns = assign_column_roles(rows, spec.size, signal, file.name).data
+        if len(input_columns) == spec.size:
+            axes = len(
+                find_window_axes([rows.columns[column] for column in input_columns if rows.columns])
+            )
             names_axes = tensors.is_raw_window and 1 < axes == spec.shape[-1]
             return replace(signal, width=axes) if names_axes else signal
-    bare = take_role_columns(replace(table, lacking=()), None, signal, file.name)
-    counts = [count_reading_columns(variant, signal) for variant in (table, bare)]
-    lengths = sorted((length for length in spec.shape if length > 1), reverse=True)
-    if len(lengths) < 2:  # a flat window
+    # Otherwise a row is one time step. Count the sensor's columns in two ways: as the table is, and
+    # without numeric columns that may be labels or groups. Clearing `lacking`, the complaints about
+    # named columns that are absent, keeps the table from being refused for them.
+    without_roles = take_role_columns(replace(table, lacking=()), None, signal, file.name)
+    column_counts = [count_reading_columns(variant, signal) for variant in (table, without_roles)]
+    axis_lengths = sorted((length for length in spec.shape if length > 1), reverse=True)
+    if len(axis_lengths) < 2:
+        # The input is a flat window, so any count that divides it fits. Prefer the second count.
         return replace(
-            signal, width=next((x for x in counts[::-1] if x and not spec.size % x), None)
+            signal, width=next((x for x in column_counts[::-1] if x and not spec.size % x), None)
         )
-    widths = [spec.size // length for length in lengths]
-    return replace(signal, width=next((count for count in counts if count in widths), widths[0]))
+    # Any axis of the input may be time, and each choice implies a width. Take the first count that
+    # is such a width, or else assume that the longest axis is time.
+    widths = [spec.size // length for length in axis_lengths]
+    return replace(
+        signal, width=next((count for count in column_counts if count in widths), widths[0])
+    )
 
 
 def _has_buffers(logs: Iterator[Log | None], spec: TensorSpec) -> bool:
@@ -309,7 +337,8 @@ def _cut_log(
         elif count > length:
             notes.add(log.name, f"was cut into windows of {length:,} readings")
         return log.rows[starts[:, None] + np.arange(length)], starts + length - 1
-    # The log ends with a hop and fills the window. Before it the sensor is taken to be at rest.
+    # Pad the start to a whole number of hops, and to at least one window. The padding repeats the
+    # first reading, as if the sensor had been at rest.
     steps = max(-(-count // window.hop), window.hops) * window.hop
     if count < window.length:
         notes.add(log.name, "is shorter than the window, so its first reading was repeated")
@@ -338,10 +367,12 @@ def _join_groups(logs: Sequence[Log], name: str) -> Groups:
     A log that does not state this gets its file or folder as its group.
     """
     files = [log.name.removeprefix(f"{name}/") for log in logs]
-    kinds = [() if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs]
+    file_classes = [
+        () if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs
+    ]
     group_numbers = dict[str, int]()
     parts = []
-    for log, group in zip(logs, choose_file_groups(files, kinds), strict=True):
+    for log, group in zip(logs, choose_file_groups(files, file_classes), strict=True):
         by_file = Groups(np.zeros(len(log.rows), np.int64), (f"{name}/{group}",))
         log_groups = by_file if log.groups is None else number_groups(log.groups)
         numbers = [

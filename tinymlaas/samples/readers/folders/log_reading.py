@@ -1,4 +1,8 @@
-"""Reads one log of a folder, with the label and the group of each row. All commands use this."""
+"""Reads one log of a folder, with the label and the group of each row. All commands use this.
+
+A log is a table or an array of a sensor's readings. A group is the person or machine that was
+recorded. The argument `signal` says which columns to read, and `gaps` allows missing values.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,7 @@ class Log:
         labels: Each row's class.
         groups: Each row's person or machine.
         has_row_labels: Whether the labels come from a column, and not from its path.
-        takes: Each row's repetition.
+        takes: The number of each row's continuous recording, such as one repetition of a gesture.
         span: The earliest and the latest time stamp, in the log's own unit.
         original: Its readings as they were, if it was resampled.
         has_row_groups: Whether the groups come from a column, and not from its path.
@@ -142,6 +146,7 @@ def read_log_file(
     if labels is not None and labels.dtype.kind == "U" and (labels == "").all():
         labels = None
     if labels is None and file.periods is not None:
+        # Each row gets the label of the period in which its middle lies.
         middles = (np.arange(len(rows)) + 0.5) / len(rows)
         labels = file.periods[1][np.searchsorted(file.periods[0][:-1], middles)]
     return Log(
@@ -173,6 +178,7 @@ def _fill(of_rows: Array | None, of_file: np.generic | None, count: int) -> Arra
 
 
 def _read_rows(arrays: Arrays, file: LogFile, signal: ColumnSelection, size: int | None) -> Array:
+    """Return a log's rows, after checking that each is one reading, one sample or one window."""
     readable = is_table(arrays) or file.data.startswith(MAGIC)
     array = arrays.get(naming.ANONYMOUS) if readable else None
     rows = array if array is None or is_table(arrays) else _to_rows(array, signal.width or size)
@@ -201,5 +207,6 @@ def _to_rows(array: Array, width: int | None) -> Array | None:
     if array.size == width:
         return array.reshape(1, -1)
     rows = array.reshape(len(array), -1)
+    # Time is last if the first axis has the expected width, or else is short beside a long second.
     is_wide = len(rows) < MIN_ROW_WINDOW <= rows.shape[1] if width is None else len(rows) == width
     return rows.T if array.ndim == 2 and is_wide and rows.shape[1] != width else rows

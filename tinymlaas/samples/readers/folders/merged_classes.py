@@ -2,6 +2,9 @@
 
 What follows a class in a name is usually a counter, a person or a date. It is part of the class if
 other classes have only a counter there, or if it is always a round number, such as a speed.
+
+The middle of a name is what stands between its class and its counter: ``_fast`` in the example.
+It is "" if nothing does, and None if it is plainly no part of a class, such as a date.
 """
 
 from __future__ import annotations
@@ -37,13 +40,13 @@ def restore_merged_classes(
         if label and label != file.parent.name and file.stem.startswith(label):
             middles[label][file] = _find_middle(file, file.stem[len(label) :], labelling)
     if classes:
-        longer = {
+        longer_labels = {
             file: label + middle
             for label, file_middles in middles.items()
             for file, middle in file_middles.items()
             if middle and label not in classes and label + middle in classes
         }
-        return replace(labelling, labels={**labelling.labels, **longer})
+        return replace(labelling, labels={**labelling.labels, **longer_labels})
     merged = {
         label: file_middles
         for label, file_middles in middles.items()
@@ -55,17 +58,19 @@ def restore_merged_classes(
     example, other, *_ = sorted({label + str(middle) for middle in first_middles.values()})
     has_bare_class = any(set(file_middles.values()) == {""} for file_middles in middles.values())
     # People and places would recur from class to class.
-    uses = Counter(
+    class_counts = Counter(
         middle for file_middles in merged.values() for middle in set(file_middles.values())
     )
-    are_settings = all(_ROUND_NUMBER.fullmatch(middle or "") for middle in uses)
-    if are_settings or (has_bare_class and (max(uses.values()) == 1 or "" in uses)):
-        longer = {
+    are_settings = all(_ROUND_NUMBER.fullmatch(middle or "") for middle in class_counts)
+    # Keep them apart if all middles are round numbers. Also do so if some class has no middles, and
+    # either no middle recurs in another class or some of the merged files have none.
+    if are_settings or (has_bare_class and (max(class_counts.values()) == 1 or "" in class_counts)):
+        longer_labels = {
             x: name + str(file_middles[x])
             for name, file_middles in merged.items()
             for x in file_middles
         }
-        labelling = replace(labelling, labels={**labelling.labels, **longer})
+        labelling = replace(labelling, labels={**labelling.labels, **longer_labels})
         note = f"{example} and {other} were kept apart as classes; to merge them"
         # An earlier note has the shorter name as its example.
         notes[:] = [x for x in notes if x not in labelling.name_notes]

@@ -1,4 +1,8 @@
-"""Presents WAV files as a model's samples: at its rate, and cut into its clips or hops."""
+"""Presents WAV files as a model's samples: at its rate, and cut into its clips or hops.
+
+A clip is one whole input of a model. A stream instead takes a hop in each call: the new audio
+samples, by which it slides its window. A front end is a module's own feature extraction.
+"""
 
 from __future__ import annotations
 
@@ -100,9 +104,11 @@ class Clips(ABC):
             check_one_rate(self._name, rates)
             notes = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
         else:
-            near = [rate for rate in rates if needs_no_resampling(rate, target_rate, front_end)]
+            close_rates = [
+                rate for rate in rates if needs_no_resampling(rate, target_rate, front_end)
+            ]
             other_rates = [
-                rate for rate in rates if rate not in ([target_rate] if cut.rate else near)
+                rate for rate in rates if rate not in ([target_rate] if cut.rate else close_rates)
             ]
             self._resamplers |= {
                 rate: Resampler(rate, target_rate, self._name) for rate in other_rates
@@ -141,6 +147,7 @@ class CutRecording(Clips):
         length = length or wav.frames
         super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
         self._wav = wav
+        # The number of the first clip to read, and the samples of silence before the recording.
         self._first = 0
         self._silence = 0
 
@@ -148,39 +155,46 @@ class CutRecording(Clips):
         wav = self._wav
         length = self._length
         samples = self._resamplers[wav.rate].out_length(wav.frames)
-        count, left = divmod(samples, length)
+        count, leftover = divmod(samples, length)
         if wav.channels > 1:
             yield f"its {wav.channels} channels were averaged"
         if cut.aligned:
-            count = count + bool(left)
+            count = count + bool(leftover)
             self._silence = -samples % length
         elif cut.window is None or cut.padded:
-            count += bool(left)
+            count += bool(leftover)
             if count > 1 and length > 1:
                 yield f"was cut into {count:,} clips of {length:,} samples"
-            if left:
-                yield f"{length - left:,} samples of silence were added at its end"
+            if leftover:
+                yield f"{length - leftover:,} samples of silence were added at its end"
         elif not count:
-            raise UsageError(f"{wav.name}: has {left:,} steps of time, and a hop takes {length:,}")
-        elif left and count <= (cut.limit or count):
-            yield f"its last {left:,} steps of time do not fill a hop"
+            raise UsageError(
+                f"{wav.name}: has {leftover:,} steps of time, and a hop takes {length:,}"
+            )
+        elif leftover and count <= (cut.limit or count):
+            yield f"its last {leftover:,} steps of time do not fill a hop"
         self.total = min(count, cut.limit or count)
         self._first = cut.first
         self._count = self.total - cut.first
         if cut.at_once is not None:
-            part = cut.at_once * count // max(wav.frames * wav.channels, samples)
-            self._count = min(self._count, max(part, 1))
+            # The clips in `at_once` samples of the file or of the resampled audio, if it has more.
+            clips_at_once = cut.at_once * count // max(wav.frames * wav.channels, samples)
+            self._count = min(self._count, max(clips_at_once, 1))
 
     def _read_clips(self, count: int) -> Array:
         wav = self._wav
         resampler = self._resamplers[self._wav.rate]
         first = self._first * self._length
         sample_count = count * self._length
-        before = max(self._silence - first, 0)
+        leading_silence = max(self._silence - first, 0)
         first = max(first - self._silence, 0)
-        available_count = min(sample_count - before, resampler.out_length(wav.frames) - first)
+        available_count = min(
+            sample_count - leading_silence, resampler.out_length(wav.frames) - first
+        )
         samples = resampler.resample_range(wav.read_mono, wav.frames, first, available_count)
-        return np.pad(samples, (before, sample_count - before - available_count)).reshape(count, -1)
+        return np.pad(
+            samples, (leading_silence, sample_count - leading_silence - available_count)
+        ).reshape(count, -1)
 
 
 class Recordings(Clips):
@@ -244,18 +258,19 @@ class Recordings(Clips):
             )
 
     def _read_clips(self, count: int) -> Array:
-        steps = np.asarray(self._file.get(ANONYMOUS)).ravel()
-        result = np.zeros((self._count if self._hops is not None else count, self._length), "f4")
+        all_audio = np.asarray(self._file.get(ANONYMOUS)).ravel()
+        clips = np.zeros((self._count if self._hops is not None else count, self._length), "f4")
         if self._hops is None:
-            for number, row in enumerate(result):
-                samples = self._read_recording(steps, number, self._length)
+            for number, row in enumerate(clips):
+                samples = self._read_recording(all_audio, number, self._length)
                 row[: len(samples)] = samples
         else:
             for number, end in enumerate(self._hops.cumsum() * self._length):
-                samples = self._read_recording(steps, number, end)
-                result.reshape(-1)[end - len(samples) : end] = samples
-        result /= 32768
-        return result[:count]
+                samples = self._read_recording(all_audio, number, end)
+                # A recording ends with its last hop, so the silence comes before it.
+                clips.reshape(-1)[end - len(samples) : end] = samples
+        clips /= 32768
+        return clips[:count]
 
     def _read_recording(self, steps: Array, number: int, max_samples: int) -> Array:
         """Return up to `max_samples` of one audio recording, resampled to the model's rate."""
@@ -269,7 +284,7 @@ class Recordings(Clips):
 
 def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
     """Return the rate, the length and the first sample of each recording in a packed folder."""
-    wrong = UsageError(
+    format_error = UsageError(
         f"{name}: '{RATE}' must be one integer, beside int16 clips in '{ANONYMOUS}'; or it and "
         f"'{LENGTHS}' have a positive integer for each clip"
     )
@@ -277,29 +292,29 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
     def integers(array: str) -> Array:
         head = file.head(array)
         if head.dtype.kind != "i" or len(head.shape) > 1 or head.bytes > 8 * _MAX_FILES:
-            raise wrong
+            raise format_error
         values = np.asarray(file.get(array), np.int64).reshape(-1)
         if not values.size or values.min() < 1 or values.max() >= 1 << 32:
-            raise wrong
+            raise format_error
         return values
 
     head = file.head(ANONYMOUS) if ANONYMOUS in file.names else None
     if head is None or head.dtype != np.int16 or not head.bytes:
-        raise wrong
+        raise format_error
     rates = integers(RATE)
     lengths = integers(LENGTHS) if LENGTHS in file.names else None
     if len(head.shape) == 2 and head.shape[0] <= _MAX_FILES:
         count, width = head.shape
         lengths = np.full(count, width) if lengths is None else lengths
         if len(lengths) != count or lengths.max() > width:
-            raise wrong
+            raise format_error
         offsets = np.arange(count) * width
     elif lengths is not None and head.shape == (lengths.sum(),):
         offsets = lengths.cumsum() - lengths
     else:
-        raise wrong
+        raise format_error
     if len(rates) not in (1, len(lengths)):
-        raise wrong
+        raise format_error
     return np.broadcast_to(rates, lengths.shape), lengths, offsets
 
 

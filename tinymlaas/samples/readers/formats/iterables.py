@@ -32,7 +32,10 @@ InputShapes = Sequence[Sequence[int | None] | None]
 
 @dataclass(frozen=True)
 class _Item:
-    """One item of an iterable, as `arrays` named as in a samples file. The first is an input."""
+    """One item of an iterable, as `arrays` named as in a samples file. The first is an input.
+
+    `is_batch` is a hint: the item was a list of inputs only, as TFLite's generators yield batches.
+    """
 
     arrays: dict[str, Array]
     is_batch: bool
@@ -75,10 +78,10 @@ def collect_samples(
     is_loader = batched is not None
     at_random = _is_indexed(source) and not in_order
     parts: dict[str, list[Array]] = {}
-    count = size = 0
+    count = byte_count = 0
     is_cut = False
     for raw_item in _iterate_source(source, at_random=at_random):
-        if count >= MAX_SAMPLES or size >= MAX_BYTES:
+        if count >= MAX_SAMPLES or byte_count >= MAX_BYTES:
             is_cut = True
             break
         item = _read_item(raw_item, name, len(inputs), from_loader=is_loader)
@@ -89,7 +92,7 @@ def collect_samples(
             raise UsageError(f"{name}: its items differ in their parts: give items of one kind")
         for key, array in item.arrays.items():  # a copy, since a generator may refill one buffer
             parts.setdefault(key, []).append(np.array(array if batched else array[None], ndmin=1))
-            size += array.nbytes
+            byte_count += array.nbytes
         # Count the samples that the first input has just gained.
         count += max(len(parts[next(iter(parts))][-1]), 1)
     if not parts:
@@ -130,10 +133,12 @@ def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
     if not _is_indexed(source):
         return iter(source)
     count = len(source)
-    places: Iterable[int] = range(count)
+    indices: Iterable[int] = range(count)
     if at_random and count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
-        places = np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
-    return (source[index] for index in places)
+        indices = (
+            np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
+        )
+    return (source[index] for index in indices)
 
 
 def _has_length(source: Any) -> bool:
@@ -184,6 +189,7 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
     if isinstance(contents, tuple) and len(contents) == 2 and isinstance(contents[0], str):
         contents = contents[1]  # TFLite's (signature, inputs)
     if isinstance(contents, tuple | list) and not all(map(np.isscalar, contents)):
+        # The item is (inputs, truth) with nested inputs, or a flat list of inputs and then truth.
         if isinstance(contents[0], tuple | list | Mapping) and _has_arrays(contents[0]):
             contents, truth = contents[0], contents[1] if len(contents) > 1 else None
         else:
@@ -202,6 +208,7 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
             if contents[1:]
             else {naming.ANONYMOUS: contents[0]}
         )
+    # Labels go last, so that the first array is an input.
     named_parts = dict(sorted(contents.items(), key=lambda pair: naming.is_label(str(pair[0]))))
     if isinstance(truth, Mapping) and len(truth) > 1:
         named_parts |= {
@@ -239,6 +246,7 @@ def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | N
         return x.ndim >= len(shape)
     if usually is not None:
         return usually
+    # Otherwise guess: a batch has that hint, several arrays of one length, or a length of 1.
     return x.ndim > 1 and bool(item.is_batch or other_arrays or len(x) == 1)
 
 

@@ -30,6 +30,7 @@ class FrameConverter:
     def __init__(self, keys: ImageFeatures) -> None:
         """Store the camera's pixel format, frame size and resizing settings, given as `keys`."""
         self._keys = keys
+        # A dictionary serves as a set that keeps its order.
         self.remarks: dict[str, None] = {}
 
     def convert_file(self, data: bytes, name: str) -> Array:
@@ -82,10 +83,12 @@ class FrameConverter:
         keys = self._keys
         if picture.size == (keys.width, keys.height):
             return encode_camera_frame(keys, np.asarray(picture))
+        # Along each axis, the module reads `read` pixels of the frame, from pixel `first` on.
         vertical, horizontal = keys.spans
         size = (horizontal.read, vertical.read)
         scaling_remark = f"pictures were scaled to {horizontal.read}×{vertical.read}"
         scale = max(picture.width / horizontal.read, picture.height / vertical.read)
+        # The proportions count as the same if they differ by less than about one scaled pixel.
         has_same_proportions = ceil(scale) > max(
             abs(scale * horizontal.read - picture.width),
             abs(scale * vertical.read - picture.height),
@@ -99,18 +102,18 @@ class FrameConverter:
         if picture.size != size:
             self.remarks[scaling_remark] = None
         if not has_same_proportions:
-            done = {"fit": "stretched", "crop": "cropped", "letterbox": "given borders"}
-            self.remarks[f"pictures of other proportions were {done[keys.resize]}"] = None
-        scene = Image.new("RGB", (keys.width, keys.height))
-        scene.paste(scaled, (horizontal.first, vertical.first))
-        return encode_camera_frame(keys, np.asarray(scene))
+            verbs = {"fit": "stretched", "crop": "cropped", "letterbox": "given borders"}
+            self.remarks[f"pictures of other proportions were {verbs[keys.resize]}"] = None
+        frame = Image.new("RGB", (keys.width, keys.height))
+        frame.paste(scaled, (horizontal.first, vertical.first))
+        return encode_camera_frame(keys, np.asarray(frame))
 
 
 def _letterbox(picture: Image.Image, size: tuple[int, int], border: int) -> Image.Image:
     """Scale a picture into `size` with borders. `ImageOps.pad` fails on very thin pictures."""
     scale = min(size[0] / picture.width, size[1] / picture.height)
     width, height = (max(round(side * scale), 1) for side in picture.size)
-    result = Image.new("RGB", size, (border,) * 3)
+    bordered = Image.new("RGB", size, (border,) * 3)
     inner = picture.resize((width, height), Image.Resampling.BILINEAR)
-    result.paste(inner, ((size[0] - width) // 2, (size[1] - height) // 2))
-    return result
+    bordered.paste(inner, ((size[0] - width) // 2, (size[1] - height) // 2))
+    return bordered

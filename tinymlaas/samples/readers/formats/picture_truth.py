@@ -1,4 +1,8 @@
-"""Moves the boxes and masks of pictures to where the network sees them, after crop or borders."""
+"""Moves the boxes and masks of pictures to where the network sees them, after crop or borders.
+
+A box is a row of class, centre x, centre y, width and height. A share is a fraction of a width or
+height. `keys` are the settings of the camera's preprocessing.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +36,7 @@ def place_boxes(
         size = opened.size[::-1] if turned else opened.size
     scale = _scale_in_input(size, keys)
     boxes = boxes / (1, *size, *size) if in_pixels else boxes
+    # The picture and the input have the same centre, so positions are scaled about 0.5.
     centres = (boxes[:, 1:3] - 0.5) * scale + 0.5
     halves = boxes[:, 3:] * scale / 2
     low, high = np.clip(centres - halves, 0, 1), np.clip(centres + halves, 0, 1)
@@ -54,6 +59,7 @@ def place_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
         np.floor((((np.arange(count) + 0.5) / count - 0.5) / factor + 0.5) * size).astype(int)
         for count, factor, size in zip(input_size(keys), scale, plane.shape[::-1], strict=True)
     )
+    # Positions beyond the mask are clipped onto a rim of one pixel that holds `_OUTSIDE`.
     padded = np.pad(plane, 1, constant_values=_OUTSIDE)
     height, width = plane.shape
     return np.asarray(
@@ -68,6 +74,7 @@ def input_size(keys: ImageFeatures) -> tuple[int, int]:
 
 def _scale_in_input(size: tuple[int, ...], keys: ImageFeatures) -> Array:
     """Return a picture's width and height as shares of the network's input, whose centre it has."""
+    # Along each axis, `read` pixels of the frame are scaled to `filled` pixels of the input.
     vertical, horizontal = keys.spans
     shares = np.divide(size, (horizontal.read, vertical.read))
     if keys.resize != "fit":

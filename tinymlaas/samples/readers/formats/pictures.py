@@ -32,7 +32,9 @@ LEFT_OUT = "pictures_left_out"
 """The array that counts a folder's pictures that had no room, and those of other formats."""
 MAX_FILES = 1 << 20
 _NAME_BYTES = 4096
+# The ground truth that must move with a picture when that is cropped or scaled.
 _SPATIAL_TRUTH = (naming.BOXES, naming.MASK_PICTURES)
+# The ranges to which models usually scale their pixels.
 _USUAL_RANGES = ((0, 1), (-1, 1), (0, 255))
 # An input's range matches a usual one if its ends are off by at most this share of that.
 _RANGE_TOLERANCE = 0.02
@@ -88,9 +90,9 @@ class Pictures:
 
     def _convert_rows(self, rows: Array) -> Array:
         head = self.head(self._array)
-        result = np.empty((len(rows), *head.shape[1:]), head.dtype)
-        self._convert_into(result, rows)
-        return result
+        samples = np.empty((len(rows), *head.shape[1:]), head.dtype)
+        self._convert_into(samples, rows)
+        return samples
 
     def _convert_into(self, result: Array, rows: Array) -> None:
         pixels = np.asarray(self._arrays.get(self._array, len(rows)))
@@ -161,12 +163,13 @@ class PictureFiles(Pictures):
         are_boxes = name == naming.BOXES
         in_pixels = naming.IN_PIXELS in self._arrays.names
         array, sizes = (PICTURES, SIZES) if are_boxes else (name, naming.MASK_SIZES)
-        ends = _file_offsets(self._arrays, self._name, array, sizes)
+        offsets = _file_offsets(self._arrays, self._name, array, sizes)
+        # Boxes have the shape [pictures, boxes, 5].
         fits = not are_boxes or self._arrays.head(name).shape[::2] == (self._count, 5)
         if (
             truth is None
             or truth.dtype.kind not in "fu"
-            or len(ends) != self._count + 1
+            or len(offsets) != self._count + 1
             or not fits
         ):
             raise UsageError(f"{self._name}: '{name}' does not match its pictures")
@@ -174,7 +177,7 @@ class PictureFiles(Pictures):
         placed = []
         for row in rows.tolist():
             file = self._name if names is None else f"{self._name}/{names[row]}"
-            data = content[ends[row] : ends[row + 1]].tobytes()
+            data = content[offsets[row] : offsets[row + 1]].tobytes()
             placed.append(
                 place_boxes(truth[row], data, file, keys, in_pixels=in_pixels)
                 if are_boxes
@@ -226,11 +229,12 @@ def find_pictures(
         except UsageError:
             return False
         shape = head.shape
-        frame = inputs[0].size
+        frame_size = inputs[0].size
         coloured = len(shape) == 4 and shape[3] in (1, 3)
+        # A last axis of up to 4 would be the channels of one picture, not the width of many.
         grey = len(shape) == 3 and shape[2] > 4
-        frames = frame in (prod(shape), prod(shape[1:]))
-        return head.dtype == np.uint8 and (coloured or grey) and all(shape) and not frames
+        has_frame_size = frame_size in (prod(shape), prod(shape[1:]))
+        return head.dtype == np.uint8 and (coloured or grey) and all(shape) and not has_frame_size
 
     try:
         (array,) = naming.assign_roles(arrays.names, inputs, are_pictures, name).inputs
@@ -273,17 +277,19 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     """
     from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES, ImageFeatures
 
-    images = set(sizes_by_layout(spec.shape).values())
-    if len(images) != 1 or 3 * prod(min(images)[:2]) > MAX_FRAME_BYTES:
+    image_sizes = set(sizes_by_layout(spec.shape).values())
+    if len(image_sizes) != 1 or 3 * prod(min(image_sizes)[:2]) > MAX_FRAME_BYTES:
         raise UsageError(
             f"{name}: has pictures, but the model's input '{spec.name[:80]}' does not have a "
             f"picture's shape; if it takes pictures, {_ADVICE}"
         )
+    # Assume that the pixels 0 to 255 span the input's 8 bits. A pixel's real value is then
+    # (pixel - mean) / deviation, and the ends of that range must be usual ones.
     mean = 0.0
     deviation = 1.0
-    if (steps := spec.quantization) is not None:
-        mean = steps.zero_point + (128 if spec.dtype is DType.INT8 else 0)
-        deviation = 1 / steps.scale
+    if (quantization := spec.quantization) is not None:
+        mean = quantization.zero_point + (128 if spec.dtype is DType.INT8 else 0)
+        deviation = 1 / quantization.scale
     ends = np.array([-mean, 255 - mean]) / deviation
     matching_ranges = [
         pixel_range
@@ -291,13 +297,13 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
         if abs(ends - pixel_range).max() <= _RANGE_TOLERANCE * np.ptp(pixel_range)
     ]
     if not matching_ranges or not (
-        spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)
+        spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and quantization)
     ):
         raise UsageError(
             f"{name}: has pictures, but the model does not show how their pixels must be scaled: "
             f"{_ADVICE}"
         )
-    ((height, width, depth),) = images
+    ((height, width, depth),) = image_sizes
     (low, high) = matching_ranges[0]
     keys = {"kind": "image", "format": "rgb888", "width": width, "height": height, "resize": "fit"}
     features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})

@@ -2,6 +2,8 @@
 
 A DataFrame becomes a CSV table, so that its headings mean what they mean in a file. No library of
 data frames or tensors is imported: their objects are recognised by their methods.
+
+The truth is the correct answer for each sample: its class, or a regression's targets.
 """
 
 from __future__ import annotations
@@ -213,8 +215,8 @@ def has_headings(source: Any) -> bool:
     if not (names := _list_text_headings(source)):
         return False
     # These types mark quantised values and a sensor's raw counts, and text would lose them.
-    raw = {str(kind).lower() for kind in source.dtypes} in ({"int8"}, {"int16"})
-    return not (raw and all(is_reading(name) for name in names))
+    has_raw_type = {str(kind).lower() for kind in source.dtypes} in ({"int8"}, {"int16"})
+    return not (has_raw_type and all(is_reading(name) for name in names))
 
 
 def list_headings(source: Any) -> tuple[str, ...]:
@@ -247,6 +249,7 @@ def to_text_rows(samples: Any) -> Array | None:
 
 
 def _is_table(samples: Any, truth: Array | None) -> bool:
+    """Return whether a DataFrame is packed as CSV: it has text, or at most one column of truth."""
     if not has_headings(samples):
         return False
     return truth is None or truth.size == len(truth) or to_text_rows(samples) is not None
@@ -306,8 +309,12 @@ def _encode_columns(columns: list[Column], truth: Array | None, names: list[str]
         columns += [(f"target_{number}", values) for number, values in enumerate(targets, 1)]
     elif truth is not None:
         # Beside x or z a column y is an axis, and words in it are never a regression's targets.
-        plain = truth.dtype.kind in "biuf" and not {"x", "z"} & set(map(str.casefold, names))
-        columns.append((_name_truth(names) if plain else naming.LABELS, truth.reshape(-1)))
+        may_be_called_y = truth.dtype.kind in "biuf" and not {"x", "z"} & set(
+            map(str.casefold, names)
+        )
+        columns.append(
+            (_name_truth(names) if may_be_called_y else naming.LABELS, truth.reshape(-1))
+        )
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(name for name, _ in columns)

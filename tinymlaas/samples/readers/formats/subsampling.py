@@ -28,6 +28,7 @@ def stratified_rows(count: int, max_rows: int, labels: Array | None = None) -> A
         return np.arange(count)
     classes = _class_of_each_row(labels, count, max_rows)
     sizes = np.bincount(classes)
+    # The guarantees take up to half of the rows, but each class gets at least one.
     guaranteed = np.minimum(sizes, np.clip(max_rows // (2 * len(sizes)), 1, _ENOUGH_OF_A_CLASS))
     remaining = sizes - guaranteed
     # Rounding the running sum, and not each share, makes the shares add up exactly.

@@ -80,13 +80,13 @@ def read_class_labels(
     if roles.labels is None:
         return None, arrays.unlabelled or roles.unlabelled
     outputs = tensors.outputs
-    first = 0
+    first_output = 0
     all_arrays = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
     names_output = roles.labels.startswith(naming.OF_OUTPUT)
     if names_output and outputs:
-        first = _output_named_by_labels(roles.labels, outputs, name)
-        outputs = outputs[first : first + 1]
-    sure = names_output or roles.labels == naming.LABELS
+        first_output = _output_named_by_labels(roles.labels, outputs, name)
+        outputs = outputs[first_output : first_output + 1]
+    is_surely_labels = names_output or roles.labels == naming.LABELS
     try:
         array = arrays.get(roles.labels, rows)
         assert array is not None  # noqa: S101 - it was chosen from the names
@@ -97,7 +97,7 @@ def read_class_labels(
             labels = _match_classes(
                 array, file_classes, outputs, tensors.classes, may_drop=may_drop
             )
-        return replace(labels, output=first + labels.output), ""
+        return replace(labels, output=first_output + labels.output), ""
     except NotClassLabels as error:
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
             return None, arrays.unlabelled
@@ -105,8 +105,10 @@ def read_class_labels(
     except UnknownClasses as error:
         line = line_of_label(all_arrays, error.label)
         problem = f"line {line}: {error}" if line else f"'{roles.labels}': {error}"
-        sure = sure or outputs[0].size > 1  # else perhaps a regression's targets
-    if sure and not arrays.unlabelled:  # a table's words cost the accuracy alone
+        # For an output of one element, the array may hold a regression's targets.
+        is_surely_labels = is_surely_labels or outputs[0].size > 1
+    # If a table's text labels do not match, its samples are still used, without an accuracy.
+    if is_surely_labels and not arrays.unlabelled:
         raise UsageError(f"{name}: {problem}")
     return None, problem
 
@@ -151,8 +153,10 @@ def read_class_names(arrays: Arrays, roles: naming.ArrayRoles) -> Array | None:
         head = arrays.head(naming.CLASS_NAMES)
     except UsageError:  # pickled
         return None
-    names = head.dtype.kind in "US" and len(head.shape) == 1 and 0 < head.bytes <= _NAMES_BYTES
-    class_names = arrays.get(naming.CLASS_NAMES) if names else None
+    is_name_list = (
+        head.dtype.kind in "US" and len(head.shape) == 1 and 0 < head.bytes <= _NAMES_BYTES
+    )
+    class_names = arrays.get(naming.CLASS_NAMES) if is_name_list else None
     # An array with repeated names holds each sample's label, and not the list of classes.
     return (
         class_names

@@ -1,7 +1,8 @@
 """Reads the class of each sample from any usual form, and computes the accuracy of outputs.
 
 An output tells the class in one of three ways: as a row of scores, as the class's own number, or
-as the one probability of class 1.
+as the one probability of class 1. An output whose name ends in `PLACE` holds the position of the
+class among the model's names. If the user renamed the classes, `names.own` has the model's names.
 """
 
 from __future__ import annotations
@@ -118,24 +119,24 @@ def read_indexed_labels(
     if not outputs or not used or used[0] < 0 or used[-1] >= len(file_names):
         return read_labels(array, outputs, names)
     model_names = names.own if isinstance(names, UserClassNames) else ()
-    place_of_name = {
-        _clean(name).casefold(): place
+    index_of_name = {
+        _clean(name).casefold(): index
         for class_list in (model_names, names)
-        for place, name in enumerate(class_list)
+        for index, name in enumerate(class_list)
     }
-    place_of_name |= {name: place for place, name in enumerate(names)}
-    places = np.array(
+    index_of_name |= {name: index for index, name in enumerate(names)}
+    model_indices = np.array(
         [
-            place_of_name.get(name, place_of_name.get(_clean(name).casefold(), -1))
+            index_of_name.get(name, index_of_name.get(_clean(name).casefold(), -1))
             for name in file_names
         ]
     )
-    if (places[used] >= 0).all():
+    if (model_indices[used] >= 0).all():
         with contextlib.suppress(NotClassLabels):  # an output of one element takes no names
-            return read_labels(np.array(names)[places[numbers]], outputs, names)
-        return read_labels(places[numbers], outputs, names)
-    if any(places[number] not in (-1, number) for number in used):
-        _class_name_indices(np.array(file_names)[used][places[used] < 0], names)  # raises
+            return read_labels(np.array(names)[model_indices[numbers]], outputs, names)
+        return read_labels(model_indices[numbers], outputs, names)
+    if any(model_indices[number] not in (-1, number) for number in used):
+        _class_name_indices(np.array(file_names)[used][model_indices[used] < 0], names)  # raises
     labels = read_labels(array, outputs, names)
     order = (
         f"the file numbers its classes in the order {name_list([name[:40] for name in file_names])}"
@@ -156,10 +157,10 @@ def read_unmatched_labels(array: Array, file_classes: Array | None) -> Labels:
         NotClassLabels: the labels are neither words nor whole numbers.
     """
     column = _flatten_labels(array) if is_text(array) else _to_class_numbers(array)[0]
-    kinds, places = np.unique(column, return_inverse=True)
-    if file_classes is not None and np.isin(kinds, range(len(file_classes))).all():
-        kinds = _flatten_labels(file_classes)[kinds]
-    return Labels(places, words=tuple(map(str, kinds.tolist())))
+    distinct, indices = np.unique(column, return_inverse=True)
+    if file_classes is not None and np.isin(distinct, range(len(file_classes))).all():
+        distinct = _flatten_labels(file_classes)[distinct]
+    return Labels(indices, words=tuple(map(str, distinct.tolist())))
 
 
 def _rank_output(labels: Labels, output: TensorSpec) -> int:
@@ -194,7 +195,10 @@ def _holds_class_number(output: TensorSpec, labels: Array) -> bool:
 def _labels_for_output(
     array: Array, output: TensorSpec, names: Sequence[str], is_binary: bool
 ) -> Array:
-    """Convert labels to what the model `output` uses: score indices, or its class numbers."""
+    """Convert labels to what the model `output` uses: score indices, or its class numbers.
+
+    `is_binary` says that the two `names` may be the classes of a single score.
+    """
     if output.name.endswith(PLACE) and len(names) > 1:  # as with a score for each name
         output = output.model_copy(update={"shape": (len(names),)})
     is_numbered = _is_integer_scalar(output) and all(map(_INTEGER.fullmatch, names))
@@ -203,6 +207,7 @@ def _labels_for_output(
     )
     if is_text(array):
         texts = _flatten_labels(array)
+        # Text is matched by name. Failing that, text that spells integers is read as numbers.
         if has_score_per_name and (output.size > 1 or not np.isin(texts, ("0", "1")).all()):
             return _class_name_indices(texts, names)
         if all(map(_INTEGER.fullmatch, np.unique(texts))):
@@ -210,11 +215,13 @@ def _labels_for_output(
     labels, width = _to_class_numbers(array)
     numeric_names = [int(name) for name in names if _INTEGER.fullmatch(name)]
     numeric_names = numeric_names if len(numeric_names) == len(names) else []
+    # If all names are numbers, such as 3, 5 and 8, an output with a class holds these numbers, and
+    # an output with scores is indexed by their positions.
     if _holds_class_number(output, labels):
         if width > 1 and numeric_names:
             _check_one_hot_width(width, len(numeric_names))
             return np.array(numeric_names)[labels]
-        if numeric_names:
+        if numeric_names:  # the call only checks that each label is one of them
             _class_name_indices(labels.astype(str), [*map(str, numeric_names)])
         return labels
     if width > 1 and output.size > 1:
@@ -237,30 +244,33 @@ def _flatten_labels(array: Array) -> Array:
 
 def _class_name_indices(texts: Array, names: Sequence[str]) -> Array:
     """Return the index of each text label among the model's class `names`."""
-    kinds, inverse = np.unique(texts, return_inverse=True)
+    distinct_texts, inverse = np.unique(texts, return_inverse=True)
     # A table's cells are read without surrounding space, and with plain forms of characters.
-    place_of_name = {_clean(name): place for place, name in enumerate(names)}
-    folded = {name.casefold(): place for name, place in place_of_name.items()}
-    if len(folded) == len(place_of_name):  # else case tells classes apart, as with letters
-        place_of_name |= {
+    index_of_name = {_clean(name): index for index, name in enumerate(names)}
+    folded = {name.casefold(): index for name, index in index_of_name.items()}
+    if len(folded) == len(index_of_name):  # else case tells classes apart, as with letters
+        index_of_name |= {
             text: folded[key]
-            for text in map(str, kinds)
+            for text in map(str, distinct_texts)
             if (key := _clean(text).casefold()) in folded
         }
-    place_of_name |= {name: place for place, name in enumerate(names)}
-    places = [place_of_name.get(text, place_of_name.get(_clean(text))) for text in map(str, kinds)]
-    if None in places:
+    index_of_name |= {name: index for index, name in enumerate(names)}
+    indices = [
+        index_of_name.get(text, index_of_name.get(_clean(text)))
+        for text in map(str, distinct_texts)
+    ]
+    if None in indices:
         class_list = name_list([repr(name[:40]) for name in names])
-        unknown = str(kinds[places.index(None)])
+        unknown = str(distinct_texts[indices.index(None)])
         problem = f"label {unknown[:40]!r} is not one of the model's classes: {class_list}"
         raise UnknownClasses(problem, unknown)
     uses = Counter(names)
-    if shared := [names[n] for n in places if n is not None and uses[names[n]] > 1]:
+    if shared := [names[n] for n in indices if n is not None and uses[names[n]] > 1]:
         raise UnknownClasses(
             f"label {shared[0][:40]!r} is the name of {uses[shared[0]]} classes: give each class "
             "its own name, or label the samples with numbers"
         )
-    return np.array(places, np.int64)[inverse]
+    return np.array(indices, np.int64)[inverse]
 
 
 def _clean(text: str) -> str:

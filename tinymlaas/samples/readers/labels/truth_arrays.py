@@ -1,4 +1,8 @@
-"""Reads truth that is more than one class for each sample: values, marks, masks and boxes."""
+"""Reads ground truth that is more than one class for each sample.
+
+Values are a regression's targets. Marks are a yes or no for each element of an output. Masks have
+a class for each pixel. Boxes locate the objects in a picture.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ _NOT_JUDGED = (255, -1, -100)  # as Pascal VOC, Keras and PyTorch mark such pixe
 # An array that is named like labels is taken for classes if it has up to this many distinct
 # numbers.
 _MAX_CLASSES_BY_MISTAKE = 20
+# Names of arrays, and words in the names of outputs, that suggest classes.
 _OF_CLASSES = (LABELS, "label", "class")
 _CLASS_OUTPUTS = ("label", "argmax", "arg_max", "class")
 
@@ -59,10 +64,12 @@ def read_truth(
         return None
     if array == BOXES:
         # Prefer an output that is a list of four coordinates each; among those, take the largest.
-        bare = [
+        coordinate_outputs = [
             index for index, output in enumerate(outputs) if _BOX - 1 in _squeeze(output.shape)[-2:]
         ]
-        box_lists = [index for index in bare if len(_squeeze(outputs[index].shape)) == 2]
+        box_lists = [
+            index for index in coordinate_outputs if len(_squeeze(outputs[index].shape)) == 2
+        ]
         largest = max(box_lists or range(len(outputs)), key=lambda index: outputs[index].size)
         return _read_boxes(values, inputs[0], file), largest
     if array == MASK_PICTURES:
@@ -89,18 +96,21 @@ def _is_real(output: TensorSpec) -> bool:
 def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bool:
     """Return whether `values` are meant as one class for each sample, even if wrongly."""
     if values.ndim > 1:  # one-hot rows, or probabilities
-        shares = values.ndim == 2 and values.min() >= 0 and values.max() <= 1
-        return bool(shares and np.allclose(values.sum(axis=1), 1, atol=0.01))
+        are_shares = values.ndim == 2 and values.min() >= 0 and values.max() <= 1
+        return bool(are_shares and np.allclose(values.sum(axis=1), 1, atol=0.01))
     if not is_whole(values):
         return False
-    # Whole numbers are true values too, if a model that has one real number cannot have them.
+    # Whole numbers can be a regression's targets only if every output is one real number. Even
+    # then they are classes if an output is named like a class, or if few distinct ones occur.
     if any(output.size > 1 or not _is_real(output) for output in outputs):
         return True
-    kinds = np.unique(values)
+    distinct = np.unique(values)
     called_classes = array.casefold() in _OF_CLASSES or array.startswith(OF_OUTPUT)
-    numbered = any(word in output.name.lower() for output in outputs for word in _CLASS_OUTPUTS)
-    few = len(kinds) <= (_MAX_CLASSES_BY_MISTAKE if called_classes else 2)
-    return numbered or few
+    has_class_output = any(
+        word in output.name.lower() for output in outputs for word in _CLASS_OUTPUTS
+    )
+    are_few = len(distinct) <= (_MAX_CLASSES_BY_MISTAKE if called_classes else 2)
+    return has_class_output or are_few
 
 
 def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
@@ -112,6 +122,7 @@ def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
         if _is_real(output):
             return _truth_for_each_element(values)
         return _as_masks(values, None) if shape else None
+    # For masks, the output has an extra axis of class scores, either last or first.
     layouts = ((shape[:-1], shape[-1]), (shape[1:], shape[0])) if len(shape) > 1 else ()
     mask_truths = (
         _as_masks(values, classes) for positions, classes in layouts if positions == sample_shape
@@ -134,16 +145,22 @@ def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -
     largest = max(range(len(outputs)), key=lambda index: outputs[index].size)
     shape = _squeeze(outputs[largest].shape)
     (height, width) = masks.shape[1:]
+    # The output's height and width are its first or its last two axes. The pair whose proportions
+    # are closest to the mask's is tried first.
     grids = dict.fromkeys((shape[:2], shape[-2:])) if len(shape) in (2, 3) else {}
     if np.isin(masks, (-1, 0, 255)).all() or (len(shape) == 2 and _is_real(outputs[largest])):
         masks = np.minimum(masks, 1)  # white, and not a pixel to leave out
     for down, across in sorted(grids, key=lambda grid: abs(grid[0] / grid[1] - height / width)):
         rows, columns = (
-            (2 * np.arange(a) + 1) * b // (2 * a) for a, b in ((down, height), (across, width))
+            # Nearest neighbour: of `b` mask pixels, the one under the centre of each of `a` cells.
+            (2 * np.arange(a) + 1) * b // (2 * a)
+            for a, b in ((down, height), (across, width))
         )
         scaled = masks[:, rows[:, None], columns]
-        single = len(shape) == 2 and _is_real(outputs[largest])
-        if truth := _truth_for(np.maximum(scaled, 0) if single else scaled, outputs[largest]):
+        has_one_score = len(shape) == 2 and _is_real(outputs[largest])
+        if truth := _truth_for(
+            np.maximum(scaled, 0) if has_one_score else scaled, outputs[largest]
+        ):
             return truth, largest
     raise UsageError(
         f"{file}: its masks do not suit output '{outputs[largest].name[:80]}' of shape "

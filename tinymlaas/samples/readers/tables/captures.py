@@ -1,6 +1,9 @@
 """Finds what a serial line has done to a log: cut and merged lines, and messages between readings.
 
 A damaged line is left out whole and never mended, so no value gets into another column.
+
+`body` is the lines below the headings. `form` is the table's dialect: it splits a line into its
+`width` cells, of which those at the indices `used` are read as numbers.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from tinymlaas.samples.readers.tables.table_text import NOISE, NotATable
 
 # Damaged lines are left out only if the log has at least this many rows for each.
 ROWS_PER_DAMAGED_LINE = 20
+# What marks a line as text: two letters, a rule such as "---", or noise on the line.
 _WORD = re.compile(rf"[^\W\d]{{2}}|[-=*]{{3}}|{NOISE}")
 _MAX_EQUAL_CUTS = 2  # a label that occurs more often is a class
 
@@ -91,6 +95,7 @@ def find_broken_lines(body: Sequence[str], form: Dialect) -> DamagedLines:
         elif not has_numbers and _WORD.search(line) and not _is_failed_reading(cells, form):
             damage.messages.append(number)
         elif not form.used[-1] < len(cells) <= form.width:
+            # Too few cells mean a cut line, and too many mean that several lines were merged.
             damage.lost[number] = math.ceil(len(cells) / form.width)
     return damage
 

@@ -25,7 +25,7 @@ _STAMP = re.compile(
     re.IGNORECASE | re.ASCII,
 )
 _SERIAL_MONITOR = re.compile(r"(\d\d:\d\d:\d\d[.:]\d{3}) -> ?")
-_LOOKED_AT = 60  # lines
+_LOOKED_AT = 60  # the number of lines that are searched for the Serial Monitor's stamps
 
 
 @dataclass(frozen=True)
@@ -48,21 +48,25 @@ def read_clock(heading: str, cells: Sequence[str]) -> TimeColumn:
     Whether 03/04 is in March or in April matters only between days, where the order is taken in
     which the stamps lie closer together.
     """
+    # One row reads the dates with the day first, and one with the month first. The row with fewer
+    # unreadable stamps wins, and then the one with the smaller steps.
     by_date_order = np.array([_parse_stamp(cell) for cell in cells]).reshape(-1, 2).T
     seconds = min(
         by_date_order, key=lambda times: (np.isnan(times).sum(), np.nansum(abs(np.diff(times))))
     )
     is_readable = np.isfinite(seconds)
-    wrong = [cells[row] for row in np.flatnonzero(~is_readable) if cells[row]]
-    unreadable = wrong[0] if len(wrong) > is_readable.sum() else ""
-    first = cells[int(is_readable.argmax())] if is_readable.any() else ""
-    two_fields = re.fullmatch(r"\d+:\d+([.,]\d+)?", first)
+    unreadable_cells = [cells[row] for row in np.flatnonzero(~is_readable) if cells[row]]
+    unreadable = unreadable_cells[0] if len(unreadable_cells) > is_readable.sum() else ""
+    first_stamp = cells[int(is_readable.argmax())] if is_readable.any() else ""
+    two_fields = re.fullmatch(r"\d+:\d+([.,]\d+)?", first_stamp)
     steps = np.diff(seconds[is_readable])
     wrap_seconds = np.zeros(is_readable.sum())
+    # Undo the clock's wrapping. Stamps a:b were read as minutes and seconds, so they wrap after
+    # 3,600 if they are that, and after 24 × 60 if they are really hours and minutes.
     for period in (3600.0, DAY_SECONDS / 60) if two_fields else (DAY_SECONDS,):
         if is_readable.any() and seconds[is_readable].max() < period:
-            passed = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
-            wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * passed)
+            has_wrapped = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
+            wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * has_wrapped)
     seconds[is_readable] += wrap_seconds
     return TimeColumn(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
 
@@ -117,10 +121,10 @@ def _parse_stamp(cell: str) -> tuple[float, float]:
 @lru_cache(maxsize=64)
 def _parse_date(text: str) -> tuple[float, float]:
     """Return the seconds at which a date begins; see `_parse_stamp` for the two results."""
-    first, two, three = re.split(r"[-/., ]+", text.casefold())
+    first, second, third = re.split(r"[-/., ]+", text.casefold())
     if len(first) == 4 and first.isdecimal():
-        return (_start_of_day(first, two, three),) * 2
-    return _start_of_day(three, two, first), _start_of_day(three, first, two)
+        return (_start_of_day(first, second, third),) * 2
+    return _start_of_day(third, second, first), _start_of_day(third, first, second)
 
 
 def _start_of_day(year: str, month: str, day: str) -> float:

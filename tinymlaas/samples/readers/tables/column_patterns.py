@@ -28,8 +28,10 @@ def is_rising(values: Array) -> bool:
     steps = np.diff(values)
     ups = np.count_nonzero(steps > 0)
     downs = np.count_nonzero(steps < 0)
-    counts = ups > 2 and 2 * np.count_nonzero(steps == 1) > ups  # some may be discarded
-    return bool(ups >= _RISING * (ups + downs) and (counts or ups > len(steps) / 4))
+    # A counter mostly rises by 1; some of its numbers may have been discarded. Any other column
+    # must rise in more than a quarter of its rows.
+    is_counter = ups > 2 and 2 * np.count_nonzero(steps == 1) > ups
+    return bool(ups >= _RISING * (ups + downs) and (is_counter or ups > len(steps) / 4))
 
 
 def never_falls(values: Array) -> bool:
@@ -70,9 +72,9 @@ def follows_steps(values: Array, stamps: Array) -> bool:
         return True  # the steps were rounded
     # Only uneven steps are evidence. There, a duration divided by the step is constant, as is a
     # rate multiplied by it.
-    is_odd = ~np.isclose(steps, np.median(steps), rtol=0.01, atol=0)
-    return bool(is_odd.any()) and any(
+    is_uneven = ~np.isclose(steps, np.median(steps), rtol=0.01, atol=0)
+    return bool(is_uneven.any()) and any(
         np.median(ratios) > 0
-        and np.isclose(ratios[is_odd], np.median(ratios), rtol=0.002, atol=0).mean() >= _STEADY
+        and np.isclose(ratios[is_uneven], np.median(ratios), rtol=0.002, atol=0).mean() >= _STEADY
         for ratios in (readings / steps, readings * steps)
     )

@@ -43,9 +43,8 @@ def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
                 examples.setdefault(mark, (line, cell))
             elif ambiguous is None:
                 ambiguous = (line, cell)
-        if (
-            examples and count > CERTAIN_LINES
-        ):  # later contradictions are found when the numbers are read
+        # Later contradictions are found when the numbers are read.
+        if examples and count > CERTAIN_LINES:
             break
     if len(examples) > 1:
         (first, first_cell), (second, other) = sorted(examples.values())
@@ -66,16 +65,17 @@ def _decimal_mark_of(cell: str) -> str:
     digits = re.sub(r"[eE].*", "", cell.lstrip("+-"))
     last = max(digits.rfind("."), digits.rfind(","))
     mark = digits[last]
-    other = "," if digits[last] == "." else "."
-    if other in digits:
-        return mark if digits.count(mark) == 1 else other
+    other_mark = "," if digits[last] == "." else "."
+    if other_mark in digits:
+        return mark if digits.count(mark) == 1 else other_mark
     if digits.count(mark) > 1:
-        return other  # 1.234.567: a repeated mark separates thousands
+        return other_mark  # 1.234.567: a repeated mark separates thousands
     integer_part, fraction = digits.split(mark)
-    grouped = (
+    # 1,234 may be either. 0,123, 1234,567 and 1,234e5 cannot have a thousands separator.
+    may_be_grouped = (
         len(fraction) == 3 and 1 <= len(integer_part) <= 3 and not integer_part.startswith("0")
     )
-    return "" if grouped and digits == cell.lstrip("+-") else mark
+    return "" if may_be_grouped and digits == cell.lstrip("+-") else mark
 
 
 def _locate(line: int, cell: str) -> str:

@@ -116,10 +116,11 @@ class ColumnSelection:
         takes_row_windows: Whether a row may be a whole window of any length.
         layout: The headings and the column count of the table that `columns` were chosen for.
         label_is_value: Whether the `label` column holds regression targets, which may be missing.
-        min_take_share: See `ModelTensors`.
-        finds_takes: Whether a log's clock and spare columns may divide it into takes.
+        min_take_share: The share of a window that a take must fill; see `ModelTensors`.
+        finds_takes: Whether a log's clock and spare columns may divide it into takes, which are
+            continuous recordings such as the repetitions of a gesture.
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
-        as_in_0_5: See `ReadOptions`.
+        as_in_0_5: Whether to read as version 0.5 did; see `ReadOptions`.
         has_class_folders: Whether the logs lie in the folders of several classes.
     """
 

@@ -2,6 +2,11 @@
 
 Lines that have the same words and the same count of values are rows, whatever stands between the
 values. A reading may also be printed as several such lines, which then repeat in one order.
+
+A sketch is an Arduino program. A line is "printed" if its numbers stand among other text, and not
+in cells of their own. A line's parts are what a pattern of `_VALUES` splits it into: text at even
+indices, and values at odd ones. Its shape is its count of values and its text. The cycle is the
+sequence of shapes that makes up one reading. A line is "filled" if it is not empty.
 """
 
 from __future__ import annotations
@@ -52,20 +57,27 @@ _VALUES = tuple(
     )
 )
 _DECIMAL_COMMA = re.compile(r"(?<=\d),(?=\d)")
+# Signs that commas separate cells: 0.5, 1,-2 or 1,2,3.
 _NO_DECIMAL_COMMA = re.compile(r"\d\.\d|\d,-\d|\d,\d+,\d")
+# Such as x: 1 or rpm=900.
 _NAMED_NUMBER = re.compile(r"""[^\W\d][^:=,;|\t]{0,40}[:=][ \t"'\[({<]{0,12}[-+]?\.?\d""")
 # A first cell such as "Accel: 12" or "Accel 0.5", but not "user 1".
 _PREFIXED = re.compile(
     r"""[^,;|\t]{0,80}?[^\W\d][^:=,;|\t]{0,40}?(?:[:=][\s"'\[({<]*[-+]?[\d.]+| [-+]?\d+\.\d+)"""
     r"(?:[eE][-+]?\d+)?(?:[\s,;|]|$)"
 )
+# Such as "idle 1.5". The group is the decimals.
 _NUMBERED_LABEL = re.compile(r"[^\W\d][^:=]* [-+]?\d+\.(\d+)")
+# Such as 9.81 m/s2. The group is the unit.
 _DECIMAL_WITH_UNIT = re.compile(r"[-+]?\d+\.\d+ ?([^\d\s._,][^\d\s]{0,7}[23]?)")
+# A digit that does not belong to a word, or a decimal number.
 _LONE_DIGIT = re.compile(r"(?<![\w.])\d|\d\.\d")
 _FILE_NAME = re.compile(r"\d_|_\d|\d\.[^\W\d]")
+# Such as [1, 2, 3].
 _BRACKETED = re.compile(r"[\[({<] *[-+]?\.?\d.*\d *[\])}>]")
 # A number with words or signs around it, but not a name such as 0_NoGas, 12.png or 3rd floor.
 _ADORNED = re.compile(r"\D*?[-+]?\d+(\.\d+)?( ?[^\d\s._,][^\d\s]{0,7}[23]?)?")
+# The name at the end of the text before a value: with : or =, or else bare.
 _NAME = re.compile(r"""([^\W\d][^:=,;|\t\n"'{}>]{0,40})["']? *[:=][\s"'\[({<]*$""")
 _BARE_NAME = re.compile(r"([^\W\d]\w{0,40}) *$")
 _WORD = re.compile(r"[^\W\d]\w*")
@@ -91,6 +103,7 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     if not any(map(_may_be_printed, _list_probes(lines))):
         return lines, ()
     filled = [line for line in lines if line.strip(EMPTY)]
+    # Judge by lines from the middle and the end, since a capture may begin with boot messages.
     middle = max(len(filled) // 2 - HEAD_LINES // 2, 0)
     sample = (
         filled[middle : middle + HEAD_LINES] + filled[middle + HEAD_LINES :][-HEAD_LINES:]
@@ -107,12 +120,13 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
         return lines, ()
     parts = [style.values.split(line) for line in printed]
     shapes = [*map(_get_shape, parts)]
-    filled_at = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
-    cycle = _rotate_to_start(style.shapes, shapes, printed, filled_at)
-    rows = _find_rows(cycle, shapes, filled_at)
+    filled_indices = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
+    cycle = _rotate_to_start(style.shapes, shapes, printed, filled_indices)
+    rows = _find_rows(cycle, shapes, filled_indices)
     if not rows or (len(cycle) == 1 and _begin_with_label([printed[row[0]] for row in rows])):
         return lines, ()
     first_row = "\n".join(printed[index] for index in rows[0])
+    # Collect the text before each value of the first reading, and the text after its last value.
     texts = [""]
     for index in rows[0]:
         texts[-1] += "\n" + parts[index][0]
@@ -122,11 +136,11 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     if (
         len(cycle) == 1
         and not are_pairs
-        and (above := _find_headings(lines[: rows[0][0]], first_row))
+        and (headings_above := _find_headings(lines[: rows[0][0]], first_row))
     ):
-        if len(above) != len(texts) - 1 or not _is_mostly_printed(first_row):
+        if len(headings_above) != len(texts) - 1 or not _is_mostly_printed(first_row):
             return lines, ()  # a table with some columns of text
-        names = above
+        names = headings_above
     return _join_values(lines, parts, rows, first_row), names
 
 
@@ -201,7 +215,7 @@ def _is_printed(line: str) -> bool:
 
 
 def _hides_readings(lines: Sequence[str], pattern: re.Pattern[str]) -> bool:
-    """Return whether, a number among the text of alike `lines` goes up and down."""
+    """Return whether a number among the text of `lines` of one shape goes up and down."""
     rows = [_split_cells(line) for line in lines]
     is_sentence = _is_sentence(lines[0], rows[0])
     hidden = [
@@ -217,14 +231,15 @@ def _hides_readings(lines: Sequence[str], pattern: re.Pattern[str]) -> bool:
 
 
 def _is_mostly_printed(line: str) -> bool:
+    """Return whether a line is in brackets, or most of its numbers have text attached."""
     if _BRACKETED.fullmatch(line.strip(EMPTY)):
         return True
     cells = _split_cells(line)
-    numbers = sum(map(is_number, cells))
-    if len(cells) == 1 and not numbers:  # such as X12Y13
+    number_count = sum(map(is_number, cells))
+    if len(cells) == 1 and not number_count:  # such as X12Y13
         return len(re.findall(r"[^\W\d][-+]?\d", line)) > 1 or bool(re.search(r"\d\.\d", line))
-    adorned = sum(not is_number(cell) and bool(_ADORNED.fullmatch(cell)) for cell in cells)
-    return adorned > max(numbers, 1)
+    adorned_count = sum(not is_number(cell) and bool(_ADORNED.fullmatch(cell)) for cell in cells)
+    return adorned_count > max(number_count, 1)
 
 
 def _has_decimal_commas(lines: Sequence[str]) -> bool:
@@ -309,6 +324,8 @@ def _rotate_to_start(
         if rotation in rotations:
             follows_gap = index > 0 and not lines[index - 1].strip(EMPTY)
             is_later_axis = bool(re.match(r"\W*\w*[yz]\W*\0", rotation[0][1], re.IGNORECASE))
+            # Prefer a first line that follows an empty line, then one without values (a title),
+            # then one that is not a y or z axis, and then the earliest.
             rank = (not follows_gap, rotation[0][0] > 0, is_later_axis, position)
             ranks[rotation] = min(rank, ranks.get(rotation, rank))
     return min(ranks, key=ranks.__getitem__, default=cycle)
@@ -345,27 +362,30 @@ def _join_values(
     lines: Sequence[str], parts: Sequence[list[str]], rows: Sequence[Sequence[int]], example: str
 ) -> list[str]:
     """Put the values of each row into its first line, and mark the pieces of rows as damaged."""
-    plain: list[str | None] = [None] * len(lines)
+    row_texts: list[str | None] = [None] * len(lines)
     for row in rows:
         for index in row:
-            plain[index] = CONTINUED
-        plain[row[0]] = ",".join([value for index in row for value in parts[index][1::2]])
-    words = {word for index in rows[0] for x in parts[index][::2] for word in _WORD.findall(x)}
+            row_texts[index] = CONTINUED
+        row_texts[row[0]] = ",".join([value for index in row for value in parts[index][1::2]])
+    row_words = {word for index in rows[0] for x in parts[index][::2] for word in _WORD.findall(x)}
     is_one_line = "\n" not in example
-    result = list[str]()
+    rewritten = list[str]()
     was_damaged = False
-    for line, line_parts, text in zip(lines, parts, plain, strict=True):
+    for line, line_parts, text in zip(lines, parts, row_texts, strict=True):
         own_words = set(_WORD.findall(line)) if text is None else set()
-        is_piece = line_parts[1:] and (own_words & words or all(len(x) < 2 for x in own_words))
-        is_damaged = text is None and bool(is_piece or (own_words and own_words <= words))
+        # A line outside any row is a piece of one if it has values, and either a word of the rows
+        # or no real word. It is damaged too if all its words are the rows'. `CONTINUED` marks a
+        # line that belongs to the one before, and cells of "!" make a line count as damaged.
+        is_piece = line_parts[1:] and (own_words & row_words or all(len(x) < 2 for x in own_words))
+        is_damaged = text is None and bool(is_piece or (own_words and own_words <= row_words))
         if not is_damaged:
-            result.append(line if text is None else text)
+            rewritten.append(line if text is None else text)
         elif was_damaged and not is_one_line:
-            result.append(CONTINUED)
+            rewritten.append(CONTINUED)
         else:  # its values may lack their names, so none must be read
-            result.append(",".join("!" * max(len(line_parts) // 2, 1)))
+            rewritten.append(",".join("!" * max(len(line_parts) // 2, 1)))
         was_damaged = is_damaged
-    return result
+    return rewritten
 
 
 def _name_values(texts: Sequence[str]) -> tuple[str, ...]:

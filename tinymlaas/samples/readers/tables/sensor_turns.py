@@ -18,9 +18,11 @@ _SENSOR_NAME = re.compile(
     r"(?<![a-z])(acc(el\w*)?|gyro?(scope)?|mag(n\w*)?)(?![a-z])", re.IGNORECASE
 )
 _MAX_SENSORS = 8
-_MIN_TURNS = 4
-_STRICT_SHARE = 0.9  # of the rows have the sensor that the order predicts
-_MIXED_SHARE = 0.2  # of the rows have another sensor than the row before
+_MIN_TURNS = 4  # the rows that each sensor must have
+# The sensors keep an order if this share of the rows has the sensor that the order predicts.
+_STRICT_SHARE = 0.9
+# They are interleaved if this share of the rows has another sensor than the row before.
+_MIXED_SHARE = 0.2
 
 
 def is_sensor_heading(heading: str) -> bool:
@@ -41,12 +43,14 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     Raises:
         NotATable: the sensors' readings cannot be paired.
     """
-    kinds, numbers = np.unique(cells, return_inverse=True)
-    if not 1 < len(kinds) <= _MAX_SENSORS or np.bincount(numbers).min() < _MIN_TURNS:
+    sensors, sensor_of_row = np.unique(cells, return_inverse=True)
+    if not 1 < len(sensors) <= _MAX_SENSORS or np.bincount(sensor_of_row).min() < _MIN_TURNS:
         return None
-    names = [f"{kind:g}" if isinstance(kind, float) else kind[:40] for kind in kinds.tolist()]
-    change_share = np.mean(numbers[1:] != numbers[:-1])
-    keeps_order = np.mean(numbers[len(kinds) :] == numbers[: -len(kinds)]) >= _STRICT_SHARE
+    names = [f"{kind:g}" if isinstance(kind, float) else kind[:40] for kind in sensors.tolist()]
+    change_share = np.mean(sensor_of_row[1:] != sensor_of_row[:-1])
+    keeps_order = (
+        np.mean(sensor_of_row[len(sensors) :] == sensor_of_row[: -len(sensors)]) >= _STRICT_SHARE
+    )
     are_named = sum(map(is_sensor_name, names)) > 1
     is_mixed = change_share >= _MIXED_SHARE
     # Numbers under the bare heading may be readings, which have few levels at rest.
@@ -60,15 +64,16 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
         own_columns.remove(table.columns.index(heading))
     if not own_columns:
         return None
-    rows = [np.flatnonzero(numbers == number) for number in range(len(kinds))]
+    rows = [np.flatnonzero(sensor_of_row == number) for number in range(len(sensors))]
     counts = [len(sensor_rows) for sensor_rows in rows]
     frequent = [
         sensor_rows for sensor_rows in rows if len(sensor_rows) >= _STRICT_SHARE * max(counts)
     ]
-    lead = min(frequent, key=lambda sensor_rows: sensor_rows[0])
+    # Of the sensors with about the most rows, the one that comes first sets the joined rows.
+    lead_rows = min(frequent, key=lambda sensor_rows: sensor_rows[0])
     if is_mixed:
         rows = [
-            sensor_rows[sensor_rows.searchsorted(lead).clip(max=len(sensor_rows) - 1)]
+            sensor_rows[sensor_rows.searchsorted(lead_rows).clip(max=len(sensor_rows) - 1)]
             for sensor_rows in rows
         ]
     elif len(set(counts)) > 1:
@@ -76,7 +81,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
             f"it has readings of the sensors {name_list(names)}, which cannot be paired: sort "
             "its rows by time, or keep those of one sensor"
         )
-    joined = table.keep_rows(lead)
+    joined = table.keep_rows(lead_rows)
     blocks = [
         joined.values[:, shared],
         *(table.values[sensor_rows][:, own_columns] for sensor_rows in rows),
@@ -100,7 +105,12 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
 
 def _is_shared(heading: str) -> bool:
     """Return whether a column says something about the whole reading, as the time does."""
-    signs = (headings.mentions_time, headings.may_be_time, headings.is_take, headings.may_be_label)
+    heading_tests = (
+        headings.mentions_time,
+        headings.may_be_time,
+        headings.is_take,
+        headings.may_be_label,
+    )
     is_group = headings.find_group_heading([heading]) is not None
     is_truth = is_label(heading) and heading.casefold() != "y"
-    return is_group or is_truth or any(sign(heading) for sign in signs)
+    return is_group or is_truth or any(test(heading) for test in heading_tests)

@@ -1,4 +1,8 @@
-"""Replaces a table's text categories by the codes that a model takes."""
+"""Replaces a table's text categories by the codes that a model takes.
+
+A category's code is its index in its column's list. A column's `place` is its position among the
+model's input columns.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +45,8 @@ class TextColumns:
         Raises:
             UnknownCategory: the model would stop with an error at one.
         """
-        begin, width, places = self._find_columns(lines, split)
-        coders = {place: _Coder(column, gaps=gaps) for place, column in places.items()}
+        begin, width, columns_by_cell = self._find_columns(lines, split)
+        coders = {place: _Coder(column, gaps=gaps) for place, column in columns_by_cell.items()}
         encoded = lines[:begin]
         for number, line in enumerate(lines[begin:], begin + 1):
             cells = split(line)
@@ -69,6 +73,7 @@ class TextColumns:
         )
         rows = [(index, [cell.strip() for cell in split(line)]) for index, line in head]
         heading_keys = {*map(to_key, (*self.headings, *map(self.get_heading, self.columns)))} - {""}
+        # The line of headings is the one that has the most of the model's headings.
         counts = [
             len(heading_keys.intersection(to_key(cell) for cell in row if not _is_number(cell)))
             for _, row in rows
@@ -80,10 +85,11 @@ class TextColumns:
             }
             places = {cell: column for cell, column in columns_by_cell.items() if cell is not None}
             return line_index + 1, len(row) - (not row[-1]), places
+        # Without the model's headings, columns are taken in their order.
         for (
             line_index,
             row,
-        ) in rows:  # without the model's headings, columns are taken in their order
+        ) in rows:
             places = {self._find_place(column): column for column in self.columns}
             places = {cell: column for cell, column in places.items() if cell < len(row)}
             has_category = any(row[cell] in column.categories for cell, column in places.items())
@@ -121,6 +127,7 @@ class _Coder:
         self._column = column
         self._gaps = gaps
         texts = [_normalise(category) for category in column.categories]
+        # Categories that a cell cannot tell apart, since they are equal once normalised.
         self._alike = {text for text, count in Counter(texts).items() if count > 1}
         self._codes = {text: str(code) for code, text in enumerate(texts)}
         if not any(map(_is_number, texts)):  # a device's log has the codes

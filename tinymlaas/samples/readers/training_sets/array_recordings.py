@@ -1,4 +1,8 @@
-"""Reads recordings with their labels and groups from a NumPy file, without needing a model."""
+"""Reads recordings with their labels and groups from a NumPy file, without needing a model.
+
+A take is one continuous recording or one window. The index is the table, which a user may correct,
+that gives each take its class, group and split. A piece is a row of it with that row's readings.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import (
 )
 from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 
+# The names of the arrays that hold the sample rate, and that mark the takes for testing.
 _RATES = ("rate", "sample_rate", "fs", "sr")
 _TEST = "test"
 _ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
@@ -83,30 +88,31 @@ def read_array_recordings(
     )
     rate = _read_rate(arrays, options.rate, name)
     pieces = make_indexer(log, axes, options, rate, split).list_pieces(rows)
-    rest = [
+    unused_arrays = [
         array_name
         for array_name in roles.rest
         if array_name not in (naming.CLASS_NAMES, naming.FILES)
     ]
-    rest += [naming.GROUPS] if roles.groups and groups is None else []
-    tested = arrays.get(_TEST) if _TEST in arrays.names else None
+    unused_arrays += [naming.GROUPS] if roles.groups and groups is None else []
+    test_flags = arrays.get(_TEST) if _TEST in arrays.names else None
     has_splits = bool(split) or any(row.split is not None for row in rows)
-    if tested is not None and not has_splits:
+    if test_flags is not None and not has_splits:
         # The array has a value for each take of the file as it is, whatever the index leaves out.
-        plain = make_indexer(log, axes, options).list_pieces(()) if rows else pieces
-        take_starts = sorted({x.row.take: x.first for x in reversed(plain)}.values())
-        if tested.dtype == bool and tested.shape == (len(take_starts),):
+        unindexed_pieces = make_indexer(log, axes, options).list_pieces(()) if rows else pieces
+        # Going backwards leaves each take with the start of its first piece.
+        take_starts = sorted({x.row.take: x.first for x in reversed(unindexed_pieces)}.values())
+        if test_flags.dtype == bool and test_flags.shape == (len(take_starts),):
             takes = np.searchsorted(take_starts, [piece.first for piece in pieces], "right") - 1
-            splits = np.where(tested[takes], "test", "train").tolist()
+            splits = np.where(test_flags[takes], "test", "train").tolist()
             pieces = [
                 piece._replace(row=piece.row._replace(split=piece_split))
                 for piece, piece_split in zip(pieces, splits, strict=True)
             ]
         else:
-            rest.append(_TEST)
+            unused_arrays.append(_TEST)
     recordings = list(cut_recordings(log, pieces, axes, options))
     notes = [*arrays.remarks, *([f"no labels were read: {reason}"] if reason else [])]
-    notes += [f"left out the arrays {naming.name_list(rest)}"] if rest else []
+    notes += [f"left out the arrays {naming.name_list(unused_arrays)}"] if unused_arrays else []
     return ArrayRecordings(recordings, rate, notes, resolution, [piece.row for piece in pieces])
 
 
@@ -152,6 +158,7 @@ def _read_rows(
     if not np.isfinite(x).all():
         raise UsageError(f"{name}: holds NaN or infinity: fill in its missing values")
     if x.ndim == 3:
+        # The sensor's axes are the dimension of length `axes`, or else the shorter of the two.
         is_time_last = x.shape[2] != axes and (x.shape[1] == axes or x.shape[1] < x.shape[2])
         x = x.swapaxes(1, 2) if is_time_last else x
         return x.reshape(len(x), -1), x.shape[2]

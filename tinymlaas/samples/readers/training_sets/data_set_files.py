@@ -1,6 +1,8 @@
 """Decides which files of a data set are read, and what the index says about each.
 
 The rows come from the user's index, or else from lists of labels, or else from the files' paths.
+The index is a table that gives each recording, or part of one, its class, group and split. A label
+track is a file beside a recording that marks periods in it.
 """
 
 from __future__ import annotations
@@ -88,7 +90,8 @@ class FileList:
         name_notes: Those of the notes that labels in the logs' rows make void.
         doubts: Questions that the paths leave open, and that only an index can answer.
         unused: A row of the index for each recording that is not read.
-        is_exact: Whether the rows are the user's index, in which nothing is put right silently.
+        is_exact: Whether the rows are the user's index. Rows that overlap or reach beyond their
+            file are then refused, and not shortened.
     """
 
     root: Path

@@ -1,4 +1,8 @@
-"""Turns what a user gives `train` into a data set: a path, arrays, a DataFrame or a list."""
+"""Turns what a user gives `train` into a data set: a path, arrays, a DataFrame or a list.
+
+A take is one continuous recording within a log, such as one repetition of a gesture. A data set's
+resolution is the real value of one count of its sensor.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import (
 )
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
+# More classes than this, all named by numbers, suggest a regression.
 _MANY_NUMBERED_CLASSES = 20
 _ROWS_LOOKED_AT = 2000
 _MIN_CORRELATION = 0.3  # of a signal's successive readings
@@ -51,18 +56,20 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
     if not isinstance(source, str | PathLike):
         if options.index is not None:
             raise UsageError("an index is for files: give the path of the recordings")
-        data = _read_objects(source, groups, options)
-        if objects.split_pair(source)[1] is not None and not (data.classes or data.has_values):
+        data_set = _read_objects(source, groups, options)
+        if objects.split_pair(source)[1] is not None and not (
+            data_set.classes or data_set.has_values
+        ):
             raise UsageError(
                 "y must have a class for each row: a whole number or a name; to predict "
                 "values, give `regression=True`"
             )
     elif groups is None:
-        data = whole.read_data_set(Path(source), options)
-        data = replace(data, recordings=sort_by_time(data.recordings))
+        data_set = whole.read_data_set(Path(source), options)
+        data_set = replace(data_set, recordings=sort_by_time(data_set.recordings))
     else:
         raise UsageError("`groups` is for arrays: files take --group-column or --file-pattern")
-    for recording in data.recordings:
+    for recording in data_set.recordings:
         if (
             not len(recording.readings)
             or not float(np.abs(recording.readings).max()) < MAX_MAGNITUDE
@@ -71,10 +78,12 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
                 f"{recording.file}: has no readings, NaN, or values beyond ±{MAX_MAGNITUDE:g}: "
                 "fill in missing values, or leave the recording out"
             )
-    data = replace(data, is_table=options.table, notes=(*data.notes, *_list_hints(data)))
+    data_set = replace(
+        data_set, is_table=options.table, notes=(*data_set.notes, *_list_hints(data_set))
+    )
     if options.table:
-        return replace(data, rate=None)
-    return data if data.resolution else _find_resolution(data)
+        return replace(data_set, rate=None)
+    return data_set if data_set.resolution else _find_resolution(data_set)
 
 
 def read_for_training(
@@ -90,26 +99,26 @@ def read_for_training(
     options = replace(
         options, table=training.table, regression=training.regression, are_roles_shown=True
     )
-    data = read_recordings(source, groups, options)
+    data_set = read_recordings(source, groups, options)
     axes = (training.design or {}).get("axes")
-    lacks_headings = data.columns and not data.axes and not options.columns
-    if lacks_headings and isinstance(axes, int) and data.recordings[0].readings.shape[1] < axes:
+    lacks_headings = data_set.columns and not data_set.axes and not options.columns
+    if lacks_headings and isinstance(axes, int) and data_set.recordings[0].readings.shape[1] < axes:
         options = replace(options, axes=axes)  # an earlier version has left out fewer columns
-        data = read_recordings(source, groups, options)
+        data_set = read_recordings(source, groups, options)
     window = training.window or (training.design or {}).get("window")
     if training.stream or not isinstance(window, int):  # a stream's window may span several takes
-        return remove_copies(data)
-    if window > _measure_longest(data):  # some loggers print an empty line after each buffer
+        return remove_copies(data_set)
+    if window > _measure_longest(data_set):  # some loggers print an empty line after each buffer
         joined = read_recordings(source, groups, replace(options, finds_takes=False))
         note = f"takes were not kept apart, since none fills the window of {window:,} readings"
-        data = (
+        data_set = (
             replace(joined, notes=(note, *joined.notes))
-            if len(joined.recordings) < len(data.recordings)
-            else data
+            if len(joined.recordings) < len(data_set.recordings)
+            else data_set
         )
-    if training.window and window > (longest := _measure_longest(data)):
+    if training.window and window > (longest := _measure_longest(data_set)):
         raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
-    return remove_copies(data)
+    return remove_copies(data_set)
 
 
 def _measure_longest(data: DataSet) -> int:
@@ -134,6 +143,8 @@ def _has_unrelated_rows(data: DataSet) -> bool:
         return False
     if len({recording.file for recording in data.recordings}) > MAX_TABLE_FILES:
         return False
+    # The test is the autocorrelation at a lag of one row. Each class's mean is removed first, so
+    # that a table which is sorted by class does not look like a signal.
     labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
     for label in np.unique(labels):
         rows[labels == label] -= rows[labels == label].mean(axis=0)
@@ -234,8 +245,8 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
         log = Log(name, readings, labels, group, has_row_labels=True)
         pieces = make_indexer(log, axes, options).list_pieces(())
         recordings += cut_recordings(log, pieces, axes, options)
-    data = whole.number_classes_and_groups(recordings)
-    return replace(data, rate=options.rate, has_stated_groups=groups is not None)
+    data_set = whole.number_classes_and_groups(recordings)
+    return replace(data_set, rate=options.rate, has_stated_groups=groups is not None)
 
 
 def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:

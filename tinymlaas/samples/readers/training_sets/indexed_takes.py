@@ -1,5 +1,8 @@
 """Finds the readings that each row of the index stands for, and fills in what the row leaves open.
 
+The index is the table that gives the parts of each file their class, group and split. A take is
+one continuous recording, such as one repetition of a gesture; it may span several rows.
+
 A file without rows counts as one row that leaves everything open. So every layout ends in the same
 table, and recordings are cut only by that.
 """
@@ -22,7 +25,9 @@ from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
 from tinymlaas.samples.readers.tables.headings import SECONDS_IN
 from tinymlaas.samples.readers.tables.time_stamps import measure_rate
 
+# A row may end this long after its log, or one reading after it if that is longer.
 _END_TOLERANCE_SECONDS = 0.05
+# In a list of labels, a file's only row stands for all of it if it lasts this share of its length.
 _WHOLE_FILE_SHARE = 0.98
 
 
@@ -83,6 +88,7 @@ class LogIndexer:
                 continue
             for part, begins_take in self._divide(piece):
                 row = part.row
+                # Adjoining parts are one take while their take, group and split stay the same.
                 key = (row.take or piece.first, row.group, row.split)
                 take += begins_take or key != previous
                 previous = key
@@ -95,24 +101,24 @@ class LogIndexer:
         used.sort(key=lambda piece: (piece.first, piece.end))
         unused = next((row for row in rows if not row.is_used), None)
         gap = IndexRow("", is_used=False, note=unused.note if unused else "in no row of the table")
-        covered = 0
+        covered_end = 0
         previous = None
         for piece in used:
-            if previous is not None and piece.first < covered:
+            if previous is not None and piece.first < covered_end:
                 if self._is_exact:
                     raise UsageError(
                         f"{piece.row.place}: overlaps {previous.place.rpartition(', ')[2]} in "
                         f"{self._log.name}: give each reading to one row"
                     )
                 self.remarks.append("has labels that overlap, of which the earlier one counts")
-            if piece.first > covered:
-                yield Piece(covered, piece.first, gap)
-            if piece.end > covered:
-                yield piece._replace(first=max(piece.first, covered))
-                covered = piece.end
+            if piece.first > covered_end:
+                yield Piece(covered_end, piece.first, gap)
+            if piece.end > covered_end:
+                yield piece._replace(first=max(piece.first, covered_end))
+                covered_end = piece.end
                 previous = piece.row
-        if covered < self._count:
-            yield Piece(covered, self._count, gap)
+        if covered_end < self._count:
+            yield Piece(covered_end, self._count, gap)
 
     def _locate(self, row: IndexRow, rows: Sequence[IndexRow]) -> list[Piece]:
         """Return the runs of readings within the limits of a `row`, which is one of `rows`."""
@@ -193,8 +199,10 @@ class LogIndexer:
         # Readings that share a stamp are spread evenly up to the next one.
         ticks = np.flatnonzero(np.diff(seconds, prepend=-np.inf))
         after_last = seconds[-1] + (self._count - ticks[-1]) / (self._rate or measured[0])
-        even = np.interp(range(self._count), [*ticks, self._count], [*seconds[ticks], after_last])
-        return even - seconds[0], float(seconds[0])
+        even_seconds = np.interp(
+            range(self._count), [*ticks, self._count], [*seconds[ticks], after_last]
+        )
+        return even_seconds - seconds[0], float(seconds[0])
 
     def _divide(self, piece: Piece) -> Iterator[tuple[Piece, bool]]:
         """Divide a piece where the log's own columns change in what its row leaves open.

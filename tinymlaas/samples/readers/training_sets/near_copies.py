@@ -1,10 +1,14 @@
 """Finds takes that were made from another by a gain, an offset, a shift and a little noise.
 
-Correlation cannot tell these from real repeats: heartbeats and practised gestures reach 0.99. But
+A take is one continuous recording. A family is a set of takes that near copies link.
+
+Correlation cannot tell copies from real repeats: heartbeats and practised gestures reach 0.99. But
 each real take has noise of its own, which no other take predicts. So a take is a copy if another
 one predicts each of its readings at least as well as the readings around it do.
 
 Only likely pairs are compared: those with a similar window around one of their largest readings.
+Such a window is a landmark. Landmarks are projected to unit vectors, and each one's nearest
+neighbour votes for a pair of takes and the shift between them.
 """
 
 from __future__ import annotations
@@ -17,7 +21,8 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 
 _MIN_READINGS = 16
-_MIN_AUGMENTED_SHARE = 0.25  # of the takes, in proven families
+# If this share of the takes is in proven families, the data set counts as augmented.
+_MIN_AUGMENTED_SHARE = 0.25
 # Landmarks
 _WINDOW_POINTS = 32
 _WINDOWS_PER_TAKE = 3  # that fit side by side; the points of longer takes lie further apart
@@ -25,23 +30,24 @@ _SECTIONS = 4  # of a take; each has landmarks, since a copy may lack the others
 _LANDMARK_BUDGET = 1 << 16  # for a data set, within the next two limits for a section
 _MIN_SECTION_LANDMARKS = 2
 _MAX_SECTION_LANDMARKS = 16
-_DIMENSIONS = 32
+_DIMENSIONS = 32  # of the random projection of a window
 # The search for neighbours
 _TREES = 6
 _MAX_LEAF_SIZE = 64
 _LEAVES_PER_BATCH = 512
-_MIN_WINDOW_SIMILARITY = 0.8
+_MIN_WINDOW_SIMILARITY = 0.8  # the cosine between two landmarks
 _PARTNERS_PER_TAKE = 3
 # The comparison of two takes
 _MIN_OVERLAP = 0.6  # of the shorter take
 _MAX_COMPARED_READINGS = 2048
-# One minus the correlation. Fewer values must be closer in proportion: strides of a second match.
+# The limit on one minus the correlation. It shrinks in proportion below `_MANY_VALUES` values,
+# because short real takes, such as strides of a second, match closely too.
 _MAX_DISTANCE = 0.03
 _MANY_VALUES = 400
 _MIN_AXIS_CORRELATION = 0.7
 _MAX_REACH = 12  # the readings on each side that predict one
-_READINGS_PER_REACH = 16
-_TRIMMED_SHARE = 0.25
+_READINGS_PER_REACH = 16  # the overlap that is needed for each of those readings
+_TRIMMED_SHARE = 0.25  # the largest errors, which are ignored
 _MIN_COMPARED_VALUES = 20
 _MIN_NOISE = 1e-6  # of the spread; a ramp or a pure tone has only rounding errors
 # Two takes of one curve with noise of their own differ by √2 times that noise. A short predictor
@@ -155,6 +161,7 @@ def _list_likely_pairs(landmarks: _Landmarks) -> list[list[int]]:
     weights = 1 / np.maximum(1 - similarities[matched], 1e-6)
     scores = np.bincount(pair_of_vote.ravel(), weights)
     pairs = pairs[np.lexsort((-scores, pairs[:, 0]))]
+    # The pairs are sorted by take and then by falling score, so this is the rank within a take.
     ranks = np.arange(len(pairs)) - np.searchsorted(pairs[:, 0], pairs[:, 0])
     return list(pairs[ranks < _PARTNERS_PER_TAKE].tolist())
 
@@ -205,8 +212,10 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     end = min(len(first), len(second) - shift)
     if end - start < max(_MIN_OVERLAP * min(len(first), len(second)), _MIN_READINGS):
         return False
-    reach = min(max((end - start) // _READINGS_PER_REACH, 2), _MAX_REACH)
-    rows = np.arange(start + reach, end - reach, (end - start) // _MAX_COMPARED_READINGS + 1)
+    context_radius = min(max((end - start) // _READINGS_PER_REACH, 2), _MAX_REACH)
+    rows = np.arange(
+        start + context_radius, end - context_radius, (end - start) // _MAX_COMPARED_READINGS + 1
+    )
     pair = np.array([first[rows].T, second[rows + shift].T], np.float64)  # [2, axes, rows]
     if np.array_equal(pair[0], pair[1]):
         return False
@@ -219,8 +228,10 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     if 1 - correlation >= _MAX_DISTANCE * length_share:
         return False
 
-    around = rows[:, None] + np.r_[-1 : -reach - 1 : -1, 1 : reach + 1]
-    contexts = np.array([first[around], second[around + shift]], np.float64).transpose(0, 3, 1, 2)
+    context_rows = rows[:, None] + np.r_[-1 : -context_radius - 1 : -1, 1 : context_radius + 1]
+    contexts = np.array([first[context_rows], second[context_rows + shift]], np.float64).transpose(
+        0, 3, 1, 2
+    )
     contexts = (contexts - means[..., None]) / spreads[..., None]
     is_shared = correlations >= _MIN_AXIS_CORRELATION  # added noise may drown a quiet axis
     return _differ_within_noise(pair[:, is_shared], contexts[:, is_shared], needs_proof=needs_proof)
@@ -238,6 +249,7 @@ def _differ_within_noise(pair: Array, contexts: Array, *, needs_proof: bool) -> 
     low_noise, high_noise = sorted(_measure_size(noise[is_moving]) for noise in noises)
     if high_noise < _MIN_NOISE:
         return False
+    # The margin shrinks with the root of the count, as the error of an estimate of noise does.
     max_ratio = _MAX_NOISE_RATIO * np.exp(-_CHANCE_MARGIN / np.sqrt(count))
     is_one_clean = low_noise < _CLEAN_NOISE_SHARE * high_noise and count >= _MIN_VALUES_FOR_CLEAN
     if is_one_clean or not needs_proof:

@@ -1,5 +1,8 @@
 """Gives each column of numbers its role, by one ordered table of rules, when there is no model.
 
+The rules give the roles input, label, time, take and unused. A take is one continuous recording,
+such as one repetition of a gesture; a column with that role numbers the takes.
+
 Nothing that tells only when or where a take was recorded may become an input: classes are usually
 recorded one after another, so it would give them away in the test, and fail on a device.
 """
@@ -193,7 +196,7 @@ def judge_columns(
     classes: Sequence[Sequence[Table]], roles: ColumnRoles, *, has_samples: bool
 ) -> list[RoleRule]:
     """Return the rule for each column of tables with one layout, which are given by class."""
-    first = classes[0][0]
+    first_table = classes[0][0]
     lengths = [len(table.values) for tables in classes for table in tables]
     min_rows = _MIN_ROWS
     if sum(lengths) >= 2 * _MIN_ROWS:
@@ -202,18 +205,24 @@ def judge_columns(
         [table for table in tables if len(table.values) >= min_rows] for tables in classes
     ]
     judged_classes = [tables for tables in judged_classes if tables]
-    axes = {position for triple in headings.find_xyz_columns(first.columns) for position in triple}
+    axes = {
+        position for triple in headings.find_xyz_columns(first_table.columns) for position in triple
+    }
     rules = [x for x in RULES if (x.for_samples if has_samples else x.for_logs)]
     column_rules = []
-    for index in range(first.values.shape[1]):
+    for index in range(first_table.values.shape[1]):
         column = Column(
-            index, first.name_column(index), judged_classes, roles, is_axis=index in axes
+            index, first_table.name_column(index), judged_classes, roles, is_axis=index in axes
         )
         with np.errstate(all="ignore"):
             column_rules.append(next(rule for rule in rules if rule.test(column)))
     if any(rule.role == "input" for rule in column_rules):
         return column_rules
-    spared = [
+    # No column became an input. Use those that may be a sensor's, or else go by the headings.
+    fallback_inputs = [
         position for position, rule in enumerate(column_rules) if rule.may_be_sensor
     ] or roles.data
-    return [READING if position in spared else rule for position, rule in enumerate(column_rules)]
+    return [
+        READING if position in fallback_inputs else rule
+        for position, rule in enumerate(column_rules)
+    ]
