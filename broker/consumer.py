@@ -1,4 +1,8 @@
-"""Consumes queues. One thread delivers the messages; any thread may acknowledge them."""
+"""Consumes queues. One thread delivers the messages; any thread may acknowledge them.
+
+A *link* is a connection with its own thread, and its `epoch` tells one connection from the next;
+see `broker.link`. The *sibling* or *companion* is another link on which this one depends.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ _BACKLOG_BYTES = 16 * 1024 * 1024
 _BACKLOG_SECONDS = 3.0  # shorter than a heartbeat
 _ACK_BATCH = 100
 _ACK_SECONDS = 1.0
+# From this major version on, only RabbitMQ itself writes the header x-death; see `_as_first_sent`.
 _FIRST_VERSION_WITH_OWN_DEATHS = 4
 _log = logging.getLogger(__name__)
 
@@ -258,6 +263,8 @@ class Consumer(Reconnector):
         # Only a quorum queue's delivery shows that the node has its cluster's majority.
         if subscription.exchange is None:
             self._on_work_done()
+        # The three arguments before `expires` are the correlation id, the number of earlier
+        # deliveries, and whether the message was forwarded.
         delivery = Delivery(
             AckToken(source, self.epoch, method.delivery_tag),
             body,

@@ -73,10 +73,10 @@ class DirectReplies(Publisher):
             tenant = next(iter(self._turns))
             waiting = self._turns.pop(tenant)
             message, confirmed = waiting.popleft()
-            left = self._waiting_bytes.pop(tenant) - len(message.body)
+            remaining_bytes = self._waiting_bytes.pop(tenant) - len(message.body)
             if waiting:  # inserting it again moves the tenant to the end of the line
                 self._turns[tenant] = waiting
-                self._waiting_bytes[tenant] = left
+                self._waiting_bytes[tenant] = remaining_bytes
             self._sending = True
             self._tries = 0
         return tenant, message, confirmed

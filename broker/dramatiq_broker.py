@@ -3,6 +3,9 @@
 By itself, dramatiq uses classic queues, publishes without confirms, fetches more tasks than it
 works on, and drops dead messages after a week. Its version is pinned, as this module overrides
 private methods.
+
+dramatiq gives each queue two others: ``.DQ`` for tasks that wait for a retry, and ``.XQ`` for dead
+ones.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ DELIVERIES = "earlier_deliveries"  # option of a message: how often it was deliv
 _RETRIES = 2
 _FIRST_PAUSE_MILLISECONDS = 1_000
 _MAX_PAUSE_MILLISECONDS = 30_000  # far below the broker's time limit for acknowledgements
-_DELAYED_AT_ONCE = 16
+_DELAYED_AT_ONCE = 16  # tasks that a worker holds while they wait for their retry
 _IDLE_MILLISECONDS = 500
 
 
@@ -62,6 +65,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
             max_backoff=_MAX_PAUSE_MILLISECONDS,
         )
         super().__init__(
+            # `_connection_of_thread` connects through `nodes` instead.
             host="unused",
             confirm_delivery=True,
             middleware=[retries, ShutdownNotifications(), *(middleware or [])],

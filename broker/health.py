@@ -16,7 +16,7 @@ from enum import Enum, auto
 # How long successive new connections to one address wait for their first probe. One address may
 # hide several nodes, so the first tries are short. The last one is for a broker that is slow.
 FIRST_PROBE_SECONDS = (3.0, 3.0, 3.0, 10.0)
-_MIN_BYTES_PER_SECOND = 32 << 10
+_MIN_BYTES_PER_SECOND = 32 << 10  # the slowest upload that the timeouts allow for
 _MAX_UPLOAD_SECONDS = 30.0
 
 
@@ -41,6 +41,7 @@ class ConnectionTimeouts:
     majority_every: int = 1
 
 
+# For servers, for clients that know one node, and for clients that can change to another node.
 PATIENT = ConnectionTimeouts(tick=1.0, quiet=6.0, probe=10.0, request=20.0)
 PATIENT_CLIENT = ConnectionTimeouts(tick=1.0, quiet=6.0, probe=10.0, request=20.0, majority_every=3)
 QUICK = ConnectionTimeouts(tick=0.5, quiet=1.0, probe=3.0, request=6.0, majority_every=15)

@@ -64,7 +64,7 @@ class LockAttempt:
         self._returned += 1
         if self._returned == 1:
             self._acquire_legacy_lock()
-        number = self._returned
+        delivery_number = self._returned
         tag = method.delivery_tag
 
         def renew() -> None:
@@ -73,7 +73,7 @@ class LockAttempt:
                 self._connection.ioloop.call_later(_TOKEN_RETURN_SECONDS, check)
 
         def check() -> None:
-            if self._returned == number and channel.is_open:
+            if self._returned == delivery_number and channel.is_open:
                 _log.warning(
                     "lost the lock: RabbitMQ hangs, or another scheduler has become active"
                 )

@@ -2,6 +2,9 @@
 
 Pika is given one address at a time. With a list, it starts over at a name that is unknown, and has
 no time limit for looking a name up, or for a node that hangs after the login.
+
+A *round* is one try of each node. A node *lacks the majority* if it is cut off from most of its
+cluster, which a probe shows; see `broker.health`.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from tinymlaas.broker.watchdog import Watchdog
 # with the short time-out before any is tried with the long one.
 SHORT_SECONDS = 3.0
 LONG_SECONDS = 10.0
-_RARE_MAJORITY_EVERY = 12
+_RARE_MAJORITY_EVERY = 12  # see `ConnectionTimeouts.majority_every`
 
 # When each host or address with its port last failed. All connections of a process share this, so
 # that only one of them has to wait for a silent node.
@@ -161,13 +164,13 @@ class Nodes:
                 if outlast_alarms:
                     parameters.blocked_connection_timeout = None
                 limits = replace(self._limits, probe=probe_seconds)
-                result = _log_in(parameters, limits, node.probe_queue)
-                if not isinstance(result, BaseException):
-                    result.watchdog.health.limits = self._limits
-                    result.add_on_close_callback(partial(_on_close, node, address))
-                    return result
+                connection_or_error = _log_in(parameters, limits, node.probe_queue)
+                if not isinstance(connection_or_error, BaseException):
+                    connection_or_error.watchdog.health.limits = self._limits
+                    connection_or_error.add_on_close_callback(partial(_on_close, node, address))
+                    return connection_or_error
                 _note_failure(address, node)
-                failures[address] = explain_node_failure(result, node)
+                failures[address] = explain_node_failure(connection_or_error, node)
             addresses = [candidate for candidate in addresses if failures[candidate].lacks_majority]
             if cancelled():
                 break

@@ -11,6 +11,7 @@ from typing import Any
 from tinymlaas.broker.properties import decode_properties
 
 DEATH_HEADER = "x-death"  # RabbitMQ adds it to each message that it dead-letters
+# That name as AMQP encodes it in a table: a length byte, then the text.
 _DEATH_FIELD = bytes([len(DEATH_HEADER)]) + DEATH_HEADER.encode()
 _CONTENT_HEADER = struct.Struct(">4xQ")  # class, weight, and the size of the body
 _SMALL_FRAMES = 3  # method, header, and a body of at most 128 KiB
@@ -104,13 +105,14 @@ def connection_class() -> Any:
             try:
                 return super()._read_frame()
             except Exception:  # from struct, Unicode, datetime or pika itself
+                # Every frame begins with its type, its channel and the size of its payload.
                 kind, channel, size = struct.unpack_from(">BHL", self._frame_buffer)
                 if kind != spec.FRAME_HEADER:
                     raise
                 start, end = spec.FRAME_HEADER_SIZE, spec.FRAME_HEADER_SIZE + size
-                (body,) = _CONTENT_HEADER.unpack_from(self._frame_buffer, start)
+                (body_size,) = _CONTENT_HEADER.unpack_from(self._frame_buffer, start)
                 encoded = bytes(self._frame_buffer[start + _CONTENT_HEADER.size : end])
-                header = frame.Header(channel, body, decode_properties(encoded))
+                header = frame.Header(channel, body_size, decode_properties(encoded))
                 return end + spec.FRAME_END_SIZE, header
 
     return Connection

@@ -19,6 +19,7 @@ _VALUE_BYTES = {
     for kinds, size in {b"V": 0, b"tbB": 1, b"sUu": 2, b"Iif": 4, b"D": 5, b"lLdT": 8}.items()
     for kind in kinds
 }
+# A long string, a byte array, an array and a table begin with their length.
 _TYPES_WITH_LENGTH = b"SxAF"
 _log = logging.getLogger(__name__)
 

@@ -73,9 +73,8 @@ class Publisher(Reconnector):
         """Check the URL; see `open` for connecting. Raises BrokerError for a malformed URL."""
         super().__init__(url, name, quick=quick)
         self._state = threading.Lock()
-        self._waiting: dict[
-            str, tuple[OutgoingMessage, Confirmed]
-        ] = {}  # in the order of `publish`
+        # The unconfirmed messages by id, in the order of `publish`.
+        self._waiting: dict[str, tuple[OutgoingMessage, Confirmed]] = {}
         self._bytes = 0  # of the bodies in `_waiting`
         self._sent: dict[int, str] = {}  # delivery tag to message id; for the link's thread
         self._on_the_way: set[str] = set()  # the ids in `_sent`
@@ -97,11 +96,11 @@ class Publisher(Reconnector):
                 self.call_on_io_thread(lambda: self._send(message, mandatory=False))
             return
         with self._state:
-            room = len(self._waiting) < _WAITING and self._bytes < _WAITING_BYTES
-            if room:
+            has_room = len(self._waiting) < _WAITING and self._bytes < _WAITING_BYTES
+            if has_room:
                 self._waiting[message.id] = (message, confirmed)
                 self._bytes += len(message.body)
-        if not room:
+        if not has_room:
             # Not raised: that would end a caller's loop while the broker is away.
             confirmed(BrokerUnavailable("too many messages are already waiting for RabbitMQ"))
             return
@@ -235,6 +234,7 @@ class Publisher(Reconnector):
         correlation = message.correlation_id
         properties = pika.BasicProperties(
             content_type=message.content_type,
+            # In AMQP, 2 is persistent and 1 is transient.
             delivery_mode=2 if message.lasting else 1,
             message_id=message.id,
             reply_to=message.reply_to,

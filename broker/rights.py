@@ -26,7 +26,8 @@ from tinymlaas.broker.topology import (
 from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
 
 NOTHING = "^$"
-# Private only if they are declared exclusive, which permissions cannot demand.
+# The names of reply queues; RabbitMQ itself names a queue ``amq.gen-…``. They are private only if
+# they are declared exclusive, which permissions cannot demand.
 _REPLIES = r"(reply\.|amq\.gen-).*"
 _SALT_BYTES = 4
 
@@ -90,23 +91,23 @@ def tenant_rights(name: str, names: Names) -> BrokerRights:
     publish those of its rollouts, to wake its device server, and to have queues that no other
     tenant can use.
     """
-    private = f"{re.escape(tenant_queue_prefix(name))}.+"
+    private_queues = f"{re.escape(tenant_queue_prefix(name))}.+"
     if names.prefix.startswith(TENANT_QUEUES):  # the farm's own queues are named alike
-        private = f"(?!{_farm_names_pattern(names)}){private}"
-    queues = f"{_REPLIES}|{private}"
+        private_queues = f"(?!{_farm_names_pattern(names)}){private_queues}"
+    queues = f"{_REPLIES}|{private_queues}"
     tenant_keys = rf"^{re.escape(name)}\."
-    only = f"^{re.escape(name)}$"
-    of_fleet = f"{re.escape(names.rollout_events)}|{re.escape(names.wakes)}"
+    tenant_only_key = f"^{re.escape(name)}$"
+    fleet_exchanges = f"{re.escape(names.rollout_events)}|{re.escape(names.wakes)}"
     verbs = "|".join((COMPILE_KEY, CANCEL_KEY, STATUS_KEY))
     return BrokerRights(
         f"^({queues})$",
-        rf"^({queues}|{re.escape(names.requests)}|{of_fleet})$",
-        rf"^({queues}|{re.escape(names.results)}|{of_fleet})$",
+        rf"^({queues}|{re.escape(names.requests)}|{fleet_exchanges})$",
+        rf"^({queues}|{re.escape(names.results)}|{fleet_exchanges})$",
         (
             TopicRights(names.requests, write=rf"^({verbs})\.{re.escape(name)}$"),
             TopicRights(names.results, read=tenant_keys),
             TopicRights(names.rollout_events, write=tenant_keys, read=tenant_keys),
-            TopicRights(names.wakes, write=only, read=only),
+            TopicRights(names.wakes, write=tenant_only_key, read=tenant_only_key),
         ),
     )
 

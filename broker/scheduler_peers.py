@@ -16,9 +16,10 @@ from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.system.silent_processes import SilentProcesses
 
-# On the exchange to workers, which only schedulers may write. No pool's name has a dot.
-# A report that names an object goes to the exchange from workers, which they may not read. Earlier
-# versions do not hear it there, and must not: they would answer without trying that object.
+# The routing key of reports. They go through the exchange to workers, which only schedulers may
+# write. The key has a dot, so it cannot be a pool's name.
+# A report that names an object goes through the exchange from workers, which workers may not read.
+# Earlier versions do not hear it there, and must not: they would answer without trying that object.
 _KEY = "scheduler.peers"
 _PREFETCH = 16
 _SILENT_SECONDS = 15.0

@@ -6,6 +6,8 @@ role has the right to do so. Unlike a message, it does not get a consumer blocke
 
 Such a transaction adds 14 kB to the log of every node. So a connection that may read an empty
 quorum queue tries `broker.queue_probe` first, and removes the binding only if that is slow.
+
+A *node probe* sets the prefetch count, which the node answers without its cluster.
 """
 
 from __future__ import annotations

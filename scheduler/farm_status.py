@@ -68,6 +68,7 @@ def _list_silent_processes(core: Core) -> Iterator[str]:
 
 def _count_paused_workers(core: Core, pool: str) -> dict[str, int]:
     paused = core.faults.count_paused_workers(pool)
+    # An idle worker without the store takes no tasks, and marks its heartbeats as `leaving`.
     if count := sum(x.leaving for x, _ in core.actions.pool(pool).workers.without_store.values()):
         paused["the store cannot be reached"] = count
     return paused
@@ -119,15 +120,18 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
         json.dumps(text, ensure_ascii=False).encode(errors="replace") for text in texts
     ]
     states = job_filter.states or tuple(JobState)
-    likely = (
+    possible_matches = (
         j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
     )
     return (
-        job for job in likely if job_filter.matches(job.state, *_name_board_and_labels(job)[1:])
+        job
+        for job in possible_matches
+        if job_filter.matches(job.state, *_name_board_and_labels(job)[1:])
     )
 
 
 def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
+    # False sorts first: jobs with a begun task, then other compiling jobs, each oldest first.
     return not (job.plan and job.plan.progress), job.state is not JobState.COMPILING, job.received
 
 

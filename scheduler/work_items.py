@@ -1,6 +1,8 @@
 """Makes the tasks that an order needs, and addresses a task to a pool.
 
 The tasks that build modules are listed by `rules.order_builds`.
+
+An *order* is a client's request for a job. To *judge* a module is to run it on the user's samples.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Defines what is stored of a module's run on the user's samples, and reads it from the store."""
+"""Defines what is stored of a module's run on the user's samples, and reads it from the store.
+
+In the arguments, `module` and `data` are digests. `sequence` says that the samples continue each
+other, so that a module with state is not reset between them.
+"""
 
 from __future__ import annotations
 

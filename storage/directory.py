@@ -158,12 +158,12 @@ class DirectoryStore:
 
     def _write_in_folder(self, target: Path, write: Callable[[], T]) -> T:
         """Create the folder and call `write`; retry if `delete` has removed the empty folder."""
-        for left in reversed(range(_FOLDER_TRIES)):
+        for tries_left in reversed(range(_FOLDER_TRIES)):
             try:
                 files.make_private_folder(target.parent)
                 return write()
             except FileNotFoundError:
-                if not left:
+                if not tries_left:
                     raise
         raise AssertionError  # pragma: no cover
 

@@ -28,6 +28,7 @@ _UNFINISHED = timedelta(days=1)  # an upload that no record names may belong to 
 _RACES = "races/"
 _REFERENCES = "references/"
 
+# Digests are kept as the bytes of their hexadecimal digits, as `retention` finds them.
 _Digests = set[bytes]
 _CONTENT = ("blobs/", "modules/")
 
@@ -68,9 +69,11 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
     to_delete = _reachable_digests(
         seeds, lambda digest: index.refs_of(digest) | referrers[digest], used
     )
-    common = index.objects(sorted(used.intersection(_reachable_digests(seeds, index.refs_of))))
-    steps = tuple(info for info in common if keys.is_step_result(info.key))
-    still_shared = tuple(info for info in common if not keys.is_step_result(info.key))
+    used_by_others_too = index.objects(
+        sorted(used.intersection(_reachable_digests(seeds, index.refs_of)))
+    )
+    steps = tuple(info for info in used_by_others_too if keys.is_step_result(info.key))
+    still_shared = tuple(info for info in used_by_others_too if not keys.is_step_result(info.key))
     tenant_objects = {
         path: size for prefix in keys.tenant_prefixes(tenant) for path, size in store.paths(prefix)
     }

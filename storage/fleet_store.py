@@ -2,6 +2,10 @@
 
 Everything that clients write for the server is announced under one prefix, so one list request
 finds it. Only devices' reports lie apart, since released servers would misread them there.
+
+`enrolled` is the document of the devices' keys and labels, and `listed` that of their status. Each
+is a `PagedDocument`: a *head*, and a *row* for each device. A *tag* is a property by which rows are
+counted.
 """
 
 from __future__ import annotations
@@ -291,12 +295,12 @@ class FleetStore:
     def next_rollout_number(self) -> int:
         """Return a number that no rollout has had, not even one that was deleted."""
         # In this order, a rollout that is being deleted is found in at least one place.
-        ordered = self.read_inbox().rollouts
+        with_order = self.read_inbox().rollouts
         with_status = (
             int(i.key.path.split("/")[-2]) for i in self._store.list(f"{self._root}status/")
         )
         deleted = (_key_numbers(info)[0] for info in self._store.list(f"{self._root}deleted/"))
-        return max([0, *ordered, *with_status, *deleted]) + 1
+        return max([0, *with_order, *with_status, *deleted]) + 1
 
     def add_rollout_order(self, order: RolloutOrder) -> bool:
         """Store the order for a new rollout; return False if another rollout has its number."""

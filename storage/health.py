@@ -34,6 +34,7 @@ _MAX_PROBE_SECONDS = 90.0
 _BUSY_PROBE_FACTOR = 3  # a probe may take so much longer while other requests are answered
 _STUCK_SECONDS = 10.0  # how long one request may hang among answered ones before a probe
 _OFFER_SECONDS = 120.0  # for which a process with slow answers offers to take over
+# The `failure_kind` of a request that the store has answered, but not carried out.
 _REFUSED = "refused"
 _SLOW_SECONDS = 600.0  # after which a process with slow answers asks its peers again
 
@@ -178,6 +179,7 @@ class StoreHealth(StoreOutageDetector):
             return False
         gap_seconds = self._probe_seconds + PEER_SECONDS
         asked_seconds = self._last_asked_at - self._first_asked_at
+        # Each cycle begins with the pause, and ends with the offer.
         return asked_seconds % (gap_seconds + _OFFER_SECONDS) > gap_seconds
 
     def _needs_probe(self) -> bool:

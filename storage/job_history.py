@@ -37,10 +37,10 @@ CURSOR = rf"[0-9]{{1,16}}\.({JOB_ID}|~)"
 _ALL = "all"
 _SEGMENT_LINES = 200  # more than a busy scheduler writes at a time
 _SEGMENT_MICROSECONDS = 60_000_000  # so a listing that begins this much later misses no line
-_COPIED_BYTES = 6 << 10
-_REMEMBERED_BYTES = 2 << 20
+_COPIED_BYTES = 6 << 10  # of earlier segments, at the end of one segment
+_REMEMBERED_BYTES = 2 << 20  # of such copies in memory, for all indexes
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_AFTER_ALL_IDS = "~"
+_AFTER_ALL_IDS = "~"  # sorts after every job id
 _AT_ONCE = 8  # segments read at a time, where they have no copies
 # A page ends early after this many lines or segments, where several conditions rarely meet.
 _MAX_LINES = 2000
@@ -185,7 +185,7 @@ def read_history_page(
         for name in _indexes_for(job_filter)
     )
     to_read: list[keys.Key] = []
-    lines = segments = waiting_lines = 0
+    line_count = segment_count = waiting_lines = 0
     copies: dict[bytes, bytes] = {}  # of earlier segments, from the segment that was read last
     unread = None  # where the page stops early, if it does
     with ThreadPoolExecutor(_AT_ONCE, "history") as pool:
@@ -201,12 +201,12 @@ def read_history_page(
         for segment, key in merge(*index_listings, reverse=True):
             if collector.is_full_after(segment.latest):
                 break
-            is_over_budget = lines >= _MAX_LINES or segments >= _MAX_SEGMENTS
+            is_over_budget = line_count >= _MAX_LINES or segment_count >= _MAX_SEGMENTS
             if is_over_budget and (latest is None or segment.latest < latest):
                 unread = Position(segment.latest, _AFTER_ALL_IDS)
                 break
-            lines = lines + segment.lines
-            segments = segments + 1
+            line_count = line_count + segment.lines
+            segment_count = segment_count + 1
             if (copy := copies.get(_segment_file_name(key))) is not None:
                 collector.add(_parse_summaries(copy))
                 continue
@@ -214,7 +214,7 @@ def read_history_page(
             waiting_lines += segment.lines
             # Read at once if the segment is likely to hold copies of the next ones. Otherwise
             # collect several, to read them in parallel.
-            if segments == 1 or copies or len(to_read) == _AT_ONCE or waiting_lines > max_jobs:
+            if segment_count == 1 or copies or len(to_read) == _AT_ONCE or waiting_lines > max_jobs:
                 read_waiting()
                 waiting_lines = 0
         read_waiting()
@@ -262,6 +262,7 @@ def _indexes_for(job_filter: JobFilter) -> list[str]:
     if job_filter.states and not states:
         return []
     if job_filter.labels:
+        # The label with the longest value is taken to be the rarest.
         return [_label_index(*max(job_filter.labels.items(), key=lambda pair: len(pair[1])))]
     if job_filter.board is not None and (not states or "done" in states):
         return [_board_index(job_filter.board)]

@@ -70,6 +70,7 @@ _NUMBER = "[0-9]{10}"
 # Times and versions are counted down from these, so that the latest key is listed first.
 _LAST_MICROSECOND = 10**18 - 1
 _LAST_VERSION = 10**12 - 1
+# The groups are the counted-down time, the span and the number of lines; see `HistorySegment`.
 _SEGMENT = (
     rf"tenants/{TENANT}/history/[a-z0-9-]{{1,40}}/(\d{{18}})-(\d+)-(\d+)-[0-9a-f]{{12}}\.jsonl"
 )

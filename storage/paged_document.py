@@ -3,6 +3,10 @@
 Objects are immutable, so the document is a series of numbered objects, and the highest is current.
 A small document is that object itself, which every release can read. A large one is an index of
 pages instead, each a run of rows in the order of their names; a change rewrites only its own pages.
+
+The *head* is the document without its rows. A page has a line for each row: its name as JSON, a
+tab, and the row as JSON. In an index, a page is given as "<version>.<random id> <name of its first
+row>".
 """
 
 from __future__ import annotations
@@ -26,12 +30,12 @@ from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
 
-TRIES = 50
-INLINE_ROWS = 250
+TRIES = 50  # of a read or a write that other writers keep overtaking
+INLINE_ROWS = 250  # a document with more rows is stored as pages
 _PAGE_BYTES = 64 << 10
 _MAX_OBJECT_BYTES = 128 << 20  # 100,000 devices in one object, as earlier versions wrote them
-_SWEEP_EVERY = 64  # versions
-_AT_ONCE = 8  # requests
+_SWEEP_EVERY = 64  # versions between two searches for unused pages
+_AT_ONCE = 8  # requests in parallel
 _DIGITS = re.compile("[0-9]+")
 
 M = TypeVar("M", bound=Model)
@@ -336,7 +340,7 @@ class PagedDocument(Generic[M, R]):
         counts = Counter[str | None]()
         has_new_name = False
         tags = self._form.tags
-        size = len(lines)
+        old_row_count = len(lines)
         for name, row in rows.items():
             quoted = _encode_row_name(name)
             if tags and quoted in lines:
@@ -347,7 +351,7 @@ class PagedDocument(Generic[M, R]):
             has_new_name |= quoted not in lines
             lines[quoted] = row.model_dump_json(exclude_defaults=True).encode()
             counts.update(tags(row) if tags else ())
-        counts[None] = len(lines) - size
+        counts[None] = len(lines) - old_row_count
         order = (
             sorted(lines, key=lambda quoted_name: sort_key(_decode_name(key, quoted_name)))
             if has_new_name
@@ -367,9 +371,11 @@ class PagedDocument(Generic[M, R]):
         """Delete those of a document's `pages` that no current or future version can refer to."""
         if pages and (version := self.current()) is not None:
             used = {page.partition(" ")[0] for page in version.pages}
-            past = (key for key in pages if _version_of(key) <= version.number)
-            spare = [key for key in past if _file_name(key).removesuffix(".jsonl") not in used]
-            _map(self._store.delete, spare)
+            past_pages = (key for key in pages if _version_of(key) <= version.number)
+            unused_pages = [
+                key for key in past_pages if _file_name(key).removesuffix(".jsonl") not in used
+            ]
+            _map(self._store.delete, unused_pages)
 
     def _write_contention_error(self) -> StoreUnavailable:
         return StoreUnavailable(f"too many concurrent writes to {self._folder}: try again")

@@ -5,6 +5,8 @@ tenant's fleet, which both the tenant and the scheduler may write.
 
 A rollout has only images, which name their model but not their module. So it keeps all modules of
 that model that its tenant has got.
+
+A *pin* is a tenant's request that garbage collection keep a module, or all modules of a model.
 """
 
 from __future__ import annotations

@@ -114,10 +114,12 @@ def _keys_to_keep(
     references = _ReferenceCollector(store, ages)
     references.follow(recent - permanent)
     references.follow_pinned(find_pinned(store, ages, images))
-    running = (
+    uploads_of_running_jobs = (
         key for key in recent if _UPLOAD.match(key.path) and now - ages[key] < _MAX_JOB_DURATION
     )
-    references.follow(_find_derived_objects(store, ages, references.needed, running))
+    references.follow(
+        _find_derived_objects(store, ages, references.needed, uploads_of_running_jobs)
+    )
     references.follow_origins(key for key in ages if key.path.startswith(_QUANTISATIONS))
     return references.needed | recent | {key for key in permanent if not _is_webhook_delivery(key)}
 
@@ -130,7 +132,8 @@ class _ReferenceCollector:
         self.needed: set[Key] = set()
         # By the tenant whose pins keep them. Under None are those that are kept without a pin.
         self._visited: dict[str | None, set[Key]] = defaultdict(set)
-        self.under: dict[bytes, set[Key]] = defaultdict(set)  # by the first digest in the key
+        # The stored keys, by the first digest in each.
+        self.under: dict[bytes, set[Key]] = defaultdict(set)
         self._signed: set[bytes] = set()
         for key in stored_keys:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
@@ -175,6 +178,7 @@ class _ReferenceCollector:
             self.needed.add(key)
             digests = digests_in(self._store, key, signed=first_digest(key) in self._signed)
             if tenant is not None and key.path.startswith(layout.JOBS):
+                # A job's id may look like a digest, but refers to nothing.
                 digests.discard(layout.parse_job_key(key)[1].encode())
             for digest in digests:
                 todo += self.under.get(digest, set()) - visited
@@ -291,11 +295,11 @@ def _remove_all(
     if content := set(filter(_deletion_order, keys)):
         ages = {info.key: written for info, written in store.list_dated()}
         content -= _keys_to_keep(store, ages, limit, now, images)
-        late = _ReferenceCollector(store, ages)
+        late_references = _ReferenceCollector(store, ages)
         for batch in _still_old(store, filter(module_of, content), limit):
-            late.follow_pinned(find_pinned_now(store, batch, images))
-            gone.update(_delete(store, [key for key in batch if key not in late.needed]))
-        files = (key for key in content - late.needed if not module_of(key))
+            late_references.follow_pinned(find_pinned_now(store, batch, images))
+            gone.update(_delete(store, [key for key in batch if key not in late_references.needed]))
+        files = (key for key in content - late_references.needed if not module_of(key))
         for batch in _still_old(store, files, limit):
             gone.update(_delete(store, batch))
     return [key for key in keys if key in gone]

@@ -382,6 +382,7 @@ def is_missing(error: ClientError) -> bool:
     return s3_error_code(error) in {"NoSuchKey", "404", "NotFound"}
 
 
+# Finds the IAM action in the message of AWS's AccessDenied.
 _REFUSED_ACTION = re.compile(r"not authorized to perform: (\S+)")
 
 

@@ -129,7 +129,9 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
 
     with translate_errors("probe", f"the bucket {bucket}"):
         try:
-            won = [number for number, first in enumerate(pool.map(write, range(_WRITERS))) if first]
+            won = [
+                number for number, has_won in enumerate(pool.map(write, range(_WRITERS))) if has_won
+            ]
             stored = client.get_object(Bucket=bucket, Key=key)["Body"].read()
             late = create_object(client, bucket, key, b"late")
         finally:

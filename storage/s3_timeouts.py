@@ -61,6 +61,7 @@ class _TimedConnection(awsrequest.AWSConnection):  # type: ignore[misc]
     def request(
         self, method: str, url: str, *, headers: Mapping[str, object], **options: Any
     ) -> Any:
+        # botocore writes the number of the attempt into this header.
         attempt = re.search(r"attempt=(\d+)", str(headers.get("amz-sdk-request")))
         size = re.search(r"\d+", str(headers.get("Content-Length")))
         self._attempt = int(attempt[1]) if attempt else 1

@@ -47,6 +47,7 @@ def compact(master: str, bucket: str) -> None:
         StoreError: `master` is not the URL of this bucket's master, or it does not compact.
     """
     time.sleep(_REPORT_SECONDS)
+    # `left` are the volumes that may still hold deleted bytes.
     left = before = _read_volumes(master, bucket)
     if not before:
         raise StoreError(f"the SeaweedFS in {MASTER_VARIABLE} has no bucket {bucket}: correct it")

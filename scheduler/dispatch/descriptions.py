@@ -16,9 +16,10 @@ from tinymlaas.scheduler.dispatch.messages import heartbeat_request_message
 from tinymlaas.scheduler.effects import Effect, PollWorkers
 
 _MAX_DESCRIPTIONS = 32  # of one pool; it has two during an update
+# A roll call is repeated before the workers go back to full heartbeats.
 _RENEW_SECONDS = SHORT_HEARTBEAT_SECONDS * 2 / 3
 _MIN_PAUSE_SECONDS = 5.0  # between two roll calls of a pool, since all its workers answer
-_RELAY_SECONDS = 1.5
+_RELAY_SECONDS = 1.5  # the shortest time between two equal reports about the store to one pool
 
 
 class Descriptions:

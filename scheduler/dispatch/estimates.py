@@ -2,6 +2,9 @@
 
 There is no estimate if it would depend on a kind of task that the pool has not finished yet, or on
 a task that has already taken far longer than usual.
+
+An *action* is a piece of work that jobs wait for, and a *task* is one sending of it to a pool. A
+*lane* is a pool's queue of either short or long tasks; see `lanes`.
 """
 
 from __future__ import annotations
@@ -66,30 +69,37 @@ def _end_in_lane(
         turns = (lane.count_jobs_ahead(job) + 1) * lane.queue.tenant_count() - 1
         if tasks_ahead := turns + len(lane.ready):
             average_seconds = _known(lane.average)
-            rounds, rest = divmod(tasks_ahead, len(free_at))
+            rounds, extra_tasks = divmod(tasks_ahead, len(free_at))
             free_at = [
-                free_time + average_seconds * (rounds + (n < rest))
+                free_time + average_seconds * (rounds + (n < extra_tasks))
                 for n, free_time in enumerate(sorted(free_at))
             ]
     for action in waiting:
-        first = free_at.index(min(free_at))
-        free_at[first] += _seconds_left(action, pool, now)
-        ends.append(free_at[first])
+        first_free_worker = free_at.index(min(free_at))
+        free_at[first_free_worker] += _seconds_left(action, pool, now)
+        ends.append(free_at[first_free_worker])
     return max(ends)
 
 
 def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float) -> list[float]:
     """Return for each worker that serves `lane` the seconds until its task has ended."""
     workers = pool.workers.count()
-    out = actions.sent_to(pool)
+    sent_actions = actions.sent_to(pool)
+    # One worker is kept for short tasks. These may also use any worker that has no long task.
     if workers > 1:
-        long = [action for action in out if action.item.is_long]
-        short = [action for action in out if not action.item.is_long]
-        out, workers = (long, workers - 1) if lane is pool.long else (short, workers - len(long))
-    left = [_seconds_left(action, pool, now) for action in out]
-    if not left and workers < 1:  # the pool has lost the worker that was kept for short tasks
+        long_actions = [action for action in sent_actions if action.item.is_long]
+        short_actions = [action for action in sent_actions if not action.item.is_long]
+        sent_actions, workers = (
+            (long_actions, workers - 1)
+            if lane is pool.long
+            else (short_actions, workers - len(long_actions))
+        )
+    seconds_left = [_seconds_left(action, pool, now) for action in sent_actions]
+    if (
+        not seconds_left and workers < 1
+    ):  # the pool has lost the worker that was kept for short tasks
         raise _Unknown
-    return left + [0.0] * (workers - len(left))
+    return seconds_left + [0.0] * (workers - len(seconds_left))
 
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:

@@ -30,7 +30,7 @@ def task_message(
     `sent` holds the trace contexts.
     """
     item = action.item
-    first = next(iter(action.waiters.values()))
+    first_job = next(iter(action.waiters.values()))
     task = PoolTask(
         task_id=action.task_id,
         action=item.digest,
@@ -47,8 +47,8 @@ def task_message(
         id=action.task_id,
         source=SOURCE,
         data=task,
-        traceparent=sent.traceparent if sent else first.traceparent,
-        tracestate=None if sent else first.tracestate,
+        traceparent=sent.traceparent if sent else first_job.traceparent,
+        tracestate=None if sent else first_job.tracestate,
     )
     return event.to_json()
 
@@ -84,5 +84,5 @@ def heartbeat_request_message(
     pool: str, now: float, cached_digests: tuple[str, ...] = (), peer_has_store: bool | None = None
 ) -> bytes:
     """Return the message that asks every worker of `pool` for a heartbeat; see `RollCall`."""
-    called = RollCall(pool=pool, known=cached_digests, peer_has_store=peer_has_store)
-    return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=called).to_json()
+    roll_call = RollCall(pool=pool, known=cached_digests, peer_has_store=peer_has_store)
+    return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=roll_call).to_json()

@@ -1,4 +1,9 @@
-"""Worker pools: their workers, what their compilers can do, and the work that waits for them."""
+"""Worker pools: their workers, what their compilers can do, and the work that waits for them.
+
+An *action* is a piece of work, named by its digest, and a *task* is one sending of it to a pool. A
+*service* version is the version of tinymlaas that a process runs. `RACES` are the values of
+``--compiler`` that let several compilers compete: ``auto`` and ``all``.
+"""
 
 from __future__ import annotations
 
@@ -98,6 +103,7 @@ class LiveWorkers:
         task = heartbeat.task_id or ""
         if live_worker is None:
             self._last_join = now
+        # What is known about a task is carried over while the worker reports the same one.
         before = live_worker if live_worker is not None and live_worker.task == task else None
         about = heartbeat.description
         compiler = None if about is None else (about.version, about.build)
@@ -252,6 +258,7 @@ class KnownPools:
         self._woken_at: dict[str, float] = {}
         self._heard_at: dict[str, datetime | None] = {}
         self._stored_at: dict[str, datetime] = {}
+        # The cached answer of `all_compilers`.
         self._described: tuple[CompilerDescription, ...] | None = None
         # When a job first waited for a missing pool.
         self._since: float | None = None
@@ -350,19 +357,21 @@ class KnownPools:
             self._versions[pool] = PoolVersions(self._own, self._policy.worker_seconds)
         versions = self._versions[pool]
         self._heard_at[pool] = utc
-        news = versions.on_heartbeat(heard, now)
+        description_to_store = versions.on_heartbeat(heard, now)
         is_busy = heartbeat.action not in (None, WAKE_ACTION)
         may_be_draining = is_busy and heartbeat.service != self._own
         if not may_be_draining and pool not in self._confirmed:
             self._confirmed.add(pool)
-            news = versions.chosen
-        if news is None and utc - self._stored_at[pool] >= _RENEWAL_INTERVAL:
-            news = versions.chosen
-        if news is None:
+            description_to_store = versions.chosen
+        if description_to_store is None and utc - self._stored_at[pool] >= _RENEWAL_INTERVAL:
+            description_to_store = versions.chosen
+        if description_to_store is None:
             return None
         self._stored_at[pool] = utc
         confirmed_by = self._own if pool in self._confirmed else None
-        return news.model_copy(update={"heard_at": utc, "confirmed_by": confirmed_by})
+        return description_to_store.model_copy(
+            update={"heard_at": utc, "confirmed_by": confirmed_by}
+        )
 
     def last_heard_at(self, pool: str) -> datetime | None:
         """Return when a worker last described `pool`. Earlier releases did not store that."""

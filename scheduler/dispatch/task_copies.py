@@ -55,8 +55,11 @@ class TaskCopies:
         workers = pool.workers.find_by_action(action.item.digest)
         if len(workers) < 2:
             return
-        able = (name for name in action.begun if name in workers and not workers[name].waits_for)
-        if next(able, None) != heard:
+        # `begun` lists the workers in the order in which they have begun the action.
+        unblocked_workers = (
+            name for name in action.begun if name in workers and not workers[name].waits_for
+        )
+        if next(unblocked_workers, None) != heard:
             return
         first_task_id = workers[heard].task
         if action.state is TaskState.SENT and action.task_id != first_task_id:

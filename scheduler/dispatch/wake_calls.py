@@ -1,4 +1,7 @@
-"""Decides when a pool without workers gets a task that only makes an autoscaler start one."""
+"""Decides when a pool without workers gets a task that only makes an autoscaler start one.
+
+Such a task is a *wake-up call*. It has no work in it; see `messages.wake_message`.
+"""
 
 from __future__ import annotations
 

@@ -36,10 +36,11 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.job.pool_messages import TaskStanding, WorkerStanding
 
-DEATHS = 2
+DEATHS = 2  # of workers at one task, from which that task may be blamed
 _BEFORE_SECONDS = 300.0
 _SUSPICIONS = 8  # then the task is quarantined, whatever else has died
 _MAX_DEATHS_KEPT = 1000
+# The stages of a task that do not show that its work has begun.
 STARTING = "starting"
 UNKNOWN = "at an unknown stage"
 

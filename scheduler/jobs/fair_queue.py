@@ -9,6 +9,10 @@ present virtual time, so it neither saves up a share nor loses the record of wha
 A tenant whose requests waited unread after a takeover was not idle; see `backlog`. The queue owes
 it the virtual time that it has missed. Its weight counts ten times until that is repaid, or until
 it has no such request left.
+
+In `PlanningQueue`, a *planned* job has left the queue and holds a plan in memory. A *parked* job is
+a planned one that cannot make progress, so it is counted separately. A *stuck* job is one whose
+request the store keeps failing.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from tinymlaas.scheduler.jobs.job import FarmJob
 
 K = TypeVar("K", bound=Hashable)
 
-_PURGE_ABOVE = 64
+_PURGE_ABOVE = 64  # with more tags of idle tenants than this, the outdated ones are dropped
 _REPAID_SHARE = 0.9  # of a job's cost; at 1, no other tenant would be served meanwhile
 
 
@@ -40,7 +44,7 @@ class _TenantQueue(Generic[K]):
 
     def __init__(self, tag: float, order: int) -> None:
         self.tag = tag
-        self.order = order
+        self.order = order  # the tenant's number of arrival, which decides between equal tags
         # For each priority, the cost of each key.
         self.levels: dict[int, OrderedDict[K, float]] = {}
 
@@ -59,7 +63,7 @@ class FairQueue(Generic[K]):
         # Only for the tenants of a backlog: the virtual time that they have got, and are owed.
         self._served: dict[str, float] = {}
         self._owed: dict[str, float] = {}
-        self._now = 0.0
+        self._now = 0.0  # the virtual time
         self._count = 0
         self._arrivals = 0
         self._purge_above = _PURGE_ABOVE
@@ -255,6 +259,7 @@ class PlanningQueue:
             return False
         max_planned = self._policy.planned
         total = len(self._planned)
+        # A tenant's first job may exceed the limit, so that other tenants cannot shut it out.
         has_room = total < max_planned if self._by_tenant[tenant] else total < 2 * max_planned
         return has_room and self._by_level[tenant, priority] < self._max_lookahead(
             tenant, min_weight

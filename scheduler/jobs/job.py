@@ -97,9 +97,12 @@ class FarmJob:
         self.sent = max(filter(None, (self.sent, other.sent)), default=None)
         self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_MAX_REPLIES:]
         self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_MAX_REPLIES:]
-        same = (t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch))
+        # A token's `source` is its queue, and its `epoch` tells one connection from the next.
+        same_connection_tokens = (
+            t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch)
+        )
         other_tokens = (t for t in self.tokens if t.source != token.source)
-        self.tokens = (*other_tokens, *same, token)
+        self.tokens = (*other_tokens, *same_connection_tokens, token)
 
 
 @functools.lru_cache(maxsize=_MAX_CACHED_ORDERS)

@@ -1,4 +1,8 @@
-"""Reads requests: turns a message into a job, or into a refusal for its sender."""
+"""Reads requests: turns a message into a job, or into a refusal for its sender.
+
+An order's *mark* is the start of its digest. It tells whether two requests with the same job id ask
+for the same thing.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +77,7 @@ def retries_failure(job: FarmJob, record: JobEnded) -> bool:
         return False
     if not job.redelivered and not job.promised:
         return True
+    # `sendings` are submission ids. It is a retry if it has one that the record does not list.
     return record.sendings is not None and not {*job.sendings} <= {*record.sendings.split()}
 
 
@@ -150,25 +155,27 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
     was sent. A message that has expired is answered as by a busy farm: it may be sent again.
     """
     try:
-        value = loads(delivery.body)
+        body = loads(delivery.body)
     except MalformedMessage:
-        value = None
-    envelope: dict[str, Any] = value if isinstance(value, dict) else {}
+        body = None
+    envelope: dict[str, Any] = body if isinstance(body, dict) else {}
     inner = envelope.get("data")
-    data: dict[str, Any] = inner if isinstance(inner, dict) else {}
+    order_fields: dict[str, Any] = inner if isinstance(inner, dict) else {}
     reply = _allowed_reply_queue(delivery, delivery.reply_to) or _allowed_reply_queue(
-        delivery, data.get("reply")
+        delivery, order_fields.get("reply")
     )
     if reply is None:
         return None
     end = JobEnd(
-        tenant=_if_valid(_TENANT, data.get("tenant")) or _UNKNOWN,
+        tenant=_if_valid(_TENANT, order_fields.get("tenant")) or _UNKNOWN,
         job_id=_if_valid(_JOB, envelope.get("id")) or _UNKNOWN,
         state=JobState.FAILED if delivery.expired else JobState.REJECTED,
         reasons=reasons,
     )
-    sent = envelope.get("id")
-    subject = str(sent).encode(errors="replace").decode() if isinstance(sent, str | int) else ""
+    sent_id = envelope.get("id")
+    subject = (
+        str(sent_id).encode(errors="replace").decode() if isinstance(sent_id, str | int) else ""
+    )
     # Receivers drop events whose id they know, and the next try may expire too.
     suffix = f"-{uuid.uuid4().hex[:12]}" if delivery.expired else ""
     return reply, JobEnded(

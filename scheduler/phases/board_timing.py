@@ -63,7 +63,7 @@ class TimeOnBoard(JobPhase):
     attempt: _Attempt | None = None  # None if nothing was left to time
     pool: str = ""
     seconds_without_board: float = 0.0  # in all attempts
-    given_up: TimingOutcome | None = None
+    given_up: TimingOutcome | None = None  # why the job no longer tries to time its modules
 
     def start(self) -> None:
         """Have the best modules timed on a real board, unless that is done or was given up.
@@ -184,6 +184,7 @@ class TimeOnBoard(JobPhase):
             board_times = BoardTimes(skipped=board_times.skipped | board_times.broken)
         winner = task.modules[0]  # `_shortlist_modules` puts the best first
         comparable = winner in board_times.timed or winner in board_times.broken
+        # The names of the candidates whose times an earlier job has stored.
         stored = []
         for row in plan.table:
             report = row.report

@@ -3,6 +3,10 @@
 A job may end early: with the first good candidate, or when its time budget is spent. The budget
 counts from the beginning of its first build. A scheduler that takes over counts from the start
 again, but uses everything that is already finished.
+
+The *race* is the competition of a job's candidates. A *held-back* candidate is not built until
+another one's result shows that it may win. To *judge* a candidate is to run its module on the
+user's samples.
 """
 
 from __future__ import annotations
@@ -137,8 +141,10 @@ class BuildCandidates(BudgetedPhase):
     ) -> None:
         """Use the cached builds, and request the others, ordered by past rankings (`races`)."""
         plan = self.plan
-        timed = any(outcome.report.machine in NATIVE_MACHINES for outcome in outcomes.values())
-        if timed and not self._has_looked_up(_all_builds(plan)):
+        needs_worker_timing = any(
+            outcome.report.machine in NATIVE_MACHINES for outcome in outcomes.values()
+        )
+        if needs_worker_timing and not self._has_looked_up(_all_builds(plan)):
             self._read_stored_builds(held_back=True)  # times are stored for a whole set of modules
             return
         release_stored_variants(plan, outcomes)
@@ -320,11 +326,11 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    for sampled in plan.rows_by_judge.pop(end.action, []):
-        if (report := sampled.built) is not None:
-            sampled.evaluation = end.evaluation
+    for sampled_row in plan.rows_by_judge.pop(end.action, []):
+        if (report := sampled_row.built) is not None:
+            sampled_row.evaluation = end.evaluation
             report = report if end.check is None else report.with_samples(end.check)
-            sampled.record(
+            sampled_row.record(
                 report.model_copy(update=failed if lacks_result else {"accuracy": end.accuracy})
             )
     if plan.needs_float_module:
@@ -335,8 +341,8 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
 
 def _compare_with_float(plan: Plan) -> None:
     """Rate each quantised module against the float module, by their results on the user's data."""
-    plain = (row.evaluation for row in plan.table if row.quantisation is None)
-    if (original := next(filter(None, plain), None)) is None:
+    float_evaluations = (row.evaluation for row in plan.table if row.quantisation is None)
+    if (original := next(filter(None, float_evaluations), None)) is None:
         return
     for row in plan.table:
         if row.quantisation and row.quality and row.report and row.evaluation:
@@ -353,7 +359,7 @@ def _order_builds(items: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]
         return sorted(items, key=lambda item: item.abilities.quick)
     weights = plan.order.race.of(plan.order.objective)
     races = races if plan.order.compiler in RACES else ()  # see `can_end_race_early`
-    likely = [
+    most_promising_first = [
         items[i] for i in rank_by_history([candidate_of(item) for item in items], races, weights)
     ]
-    return sorted(likely, key=lambda item: fallbacks_last_sort_key(item, plan))
+    return sorted(most_promising_first, key=lambda item: fallbacks_last_sort_key(item, plan))

@@ -6,6 +6,10 @@ The loss is measured only for the first that fits. Trying several on the same sa
 by those samples, and make the loss of the best look smaller than it is. There are two exceptions,
 which the result names: a generated student that loses too much is followed by larger students and
 the pruned variants, and a job that asks for the fastest module goes on to slower variants.
+
+A *form* is one compressed variant of the model. It is either pruned, or a *student*: a smaller
+model that is trained to imitate the original. A *round* is one task of compressing, which returns
+several forms.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ from tinymlaas.scheduler.work_items import (
     make_judge_task,
 )
 
-_MAX_JUDGED_FOR_FASTEST = 3
+_MAX_JUDGED_FOR_FASTEST = 3  # forms whose loss is measured for a job that wants the fastest module
 _OUTCLASSED_FACTOR = 3  # see `_postpone_outclassed_forms`
 _CALIBRATED = (
     "the int8 model was calibrated with the samples that measure its loss, so the loss may be "
@@ -115,8 +119,8 @@ class Compress(BudgetedPhase):
             self.last = self.forms.pop(0)
             self._record_variants(self.last.form)  # it may come from an earlier round
             return self._build_form(self.last)
-        ends = is_out_of_time or (winner_index is not None and self.rounds > 0)
-        return None if ends else self._continue_without_forms()
+        is_phase_over = is_out_of_time or (winner_index is not None and self.rounds > 0)
+        return None if is_phase_over else self._continue_without_forms()
 
     def _continue_without_forms(self) -> list[AwaitedTask] | None:
         """Return the next tasks when no compressed variant is left to build; None to stop.
@@ -142,10 +146,15 @@ class Compress(BudgetedPhase):
             self.forms = self.outclassed
             self.outclassed = []
             return []
-        near = find_nearest_miss(self.plan)
-        if near is None or near.report is None or near.compression is None or near.report.loss:
+        nearest_miss = find_nearest_miss(self.plan)
+        if (
+            nearest_miss is None
+            or nearest_miss.report is None
+            or nearest_miss.compression is None
+            or nearest_miss.report.loss
+        ):
             return None
-        return self._measure_loss(near) if near.report.checked else None
+        return self._measure_loss(nearest_miss) if nearest_miss.report.checked else None
 
     def _measure_loss(self, row: CandidateRow) -> list[AwaitedTask]:
         """Return the task that measures a candidate's loss; reject one that cannot be run."""
@@ -182,13 +191,13 @@ class Compress(BudgetedPhase):
                 plan.table.append(_compression_failure_row(CandidateStatus.REJECTED, error.reasons))
                 return []
             rows += [self._make_candidate_row(form, step) for step in steps]
-        fresh = []
+        new_builds = []
         for row in hold_back_fallbacks(rows):
             if row.item is None or row.item.digest not in plan.rows_by_build:
                 plan.table.append(row)
             if row.item is not None and plan.rows_by_build.setdefault(row.item.digest, row) is row:
-                fresh.append(self._await(row.item, self._on_built))
-        return fresh
+                new_builds.append(self._await(row.item, self._on_built))
+        return new_builds
 
     def _await(self, item: WorkItem, apply_result: OnTaskEnd) -> AwaitedTask:
         return item, partial(self._on_task_end, apply_result)
@@ -297,7 +306,7 @@ class Compress(BudgetedPhase):
         failed = [variant for variant in self.variants if variant.name in measured]
         slowest = max((variant.cycles for variant in failed), default=0)
         # Expected losses are too rough to show that a larger student is no better.
-        larger = [
+        larger_students = [
             e for e in self.forms if _is_generated(e.form.student) and e.form.cycles > slowest
         ]
         if not plan.order.wants_fastest and all(
@@ -305,14 +314,18 @@ class Compress(BudgetedPhase):
         ):
             # Pruning gets the chance that it would have had without students.
             pruned = [compressed for compressed in self.forms if not compressed.form.student]
-            self.forms = larger + pruned + self.outclassed
+            self.forms = larger_students + pruned + self.outclassed
             self.outclassed = []
             return True
         lowest_failed_loss = min((variant.expected_loss for variant in failed), default=0.0)
         has_tries = len(measured) < _MAX_JUDGED_FOR_FASTEST
-        better = [e for e in self.forms if has_tries and e.form.expected_loss < lowest_failed_loss]
+        more_accurate_forms = [
+            e for e in self.forms if has_tries and e.form.expected_loss < lowest_failed_loss
+        ]
         promising_forms = [
-            compressed for compressed in self.forms if compressed in larger or compressed in better
+            compressed
+            for compressed in self.forms
+            if compressed in larger_students or compressed in more_accurate_forms
         ]
         self.forms = sorted(promising_forms, key=lambda compressed: compressed.form.cycles)
         return plan.order.wants_fastest and bool(self.forms)

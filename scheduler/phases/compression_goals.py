@@ -1,4 +1,9 @@
-"""Decides what a ``--max-loss`` job compresses its model for, and which candidates it builds."""
+"""Decides what a ``--max-loss`` job compresses its model for, and which candidates it builds.
+
+The *plain* module is the quantised one without compression. *Own memory* is the memory inside an
+accelerator, which holds its weights in place of the flash. A *load* is the time of an inference
+divided by the time that is available for it.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +26,11 @@ from tinymlaas.scheduler.work_items import (
     candidate_of,
 )
 
-_WEIGHT_SLACK = 1.25  # as for the board's own flash
+# Compiling may shrink weights a little, so they may exceed the limit by this factor.
+# `rules.rejections` allows the same for the board's own flash.
+_WEIGHT_SLACK = 1.25
 _ROUNDS = 2  # of compressing: another one follows if the estimates were too low
-_ROUNDS_FOR_OWN_MEMORY = 3  # it comes in whole blocks, so a correction may fall short
+_ROUNDS_FOR_OWN_MEMORY = 3  # that memory comes in whole blocks, so a correction may fall short
 _NOMINAL_INSTRUCTIONS = 1_000_000  # stand for the plain module's time where only ratios matter
 
 
@@ -47,8 +54,8 @@ def reject_oversized(plan: Plan) -> None:
             continue
         job = candidate_of(row.item)
         size = row.summary.weight_bytes
-        can = row.item.abilities
-        may_fit = can.own_memory or (can.drops_weights and size == min(sizes))
+        abilities = row.item.abilities
+        may_fit = abilities.own_memory or (abilities.drops_weights and size == min(sizes))
         if size > _WEIGHT_SLACK * limit and not may_fit:
             row.spare = row.limited = None
             reason = f"its weights alone take {size:,} B, and {limit:,} B are allowed"
@@ -88,12 +95,12 @@ def next_goal(
     digest = last.inspection.source_digest
     built = [r for r in reports if r.compression and r.compression.model_digest == digest]
     # The built module was `excess` times its limit, so aim that far below its predicted size.
-    lower = {
+    tighter_limits = {
         name: int(getattr(last.form, name) / excess)
         for name, excess in _usage_to_limit_ratios(plan, board.capability_class(), built).items()
         if excess > 1
     }
-    return goal.model_copy(update=lower) if lower else None
+    return goal.model_copy(update=tighter_limits) if tighter_limits else None
 
 
 def _usage_to_limit_ratios(
@@ -156,21 +163,26 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
     if chip_memory is not None or not (
         order.compiler in RACES or _is_named_compiler(order, sizing_compiler)
     ):
+        # Predict the sizes without packed weights.
         options |= dict.fromkeys(PACKED, "none")
     instructions = limits.instructions
-    measured = None
+    plain_instructions = None
     if instructions is not None and sizing_compiler is not None:
         instruction_counts = (
             r.instructions for r in uncompressed if r.compiler == sizing_compiler.name
         )
-        measured = next(filter(None, instruction_counts), None)
+        plain_instructions = next(filter(None, instruction_counts), None)
     if (load := _min_real_time_load(uncompressed, limits.seconds)) is not None and (
-        measured or instructions is None
+        plain_instructions or instructions is None
     ):
         # To keep up, the module may take 1 / load times as long as the plain one.
-        measured = measured or _NOMINAL_INSTRUCTIONS
-        in_time = int(measured / load)
-        instructions = in_time if instructions is None else min(instructions, in_time)
+        plain_instructions = plain_instructions or _NOMINAL_INSTRUCTIONS
+        max_instructions_in_time = int(plain_instructions / load)
+        instructions = (
+            max_instructions_in_time
+            if instructions is None
+            else min(instructions, max_instructions_in_time)
+        )
     return Goal(
         flash_bytes=limits.flash_bytes if chip_memory is None else chip_memory.available_bytes,
         ram_bytes=limits.ram_bytes if chip_memory is None else None,
@@ -178,7 +190,7 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
         max_loss=limits.loss,
         objective=order.objective.value,
         options=options,
-        plain_instructions=measured,
+        plain_instructions=plain_instructions,
         own_memory=chip_memory,
         fastest=order.wants_fastest,
     )

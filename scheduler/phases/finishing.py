@@ -3,6 +3,9 @@
 Jobs share builds, so a build cannot hold facts that belong to one job, such as its limits. On a
 farm this step also makes the device image, which only the winner needs. The step is skipped if the
 build has signed its module and the job has no facts to add.
+
+A stream's *hop* is the step from one window of samples to the next. Its *pace* is the time between
+two hops, kept as a limit on the time of an inference.
 """
 
 from __future__ import annotations
@@ -72,8 +75,10 @@ class FinishWinner(JobPhase):
             self.shared.actions.send_next(self.job, item.digest)
 
     def _record_race(self) -> None:
-        plain = (row for row in self.plan.table if row.compression is None)
-        raced = [(row.summary, row.report) for row in plain if row.summary and row.report]
+        uncompressed_rows = (row for row in self.plan.table if row.compression is None)
+        raced = [
+            (row.summary, row.report) for row in uncompressed_rows if row.summary and row.report
+        ]
         # `core` is empty if no worker was asked for a build, so this race shows nothing new.
         if self.plan.core and (record := make_record(raced)) is not None:
             self.shared.effects.append(StoreRaceRecord(self.job.key, self.plan.core, record))
@@ -198,9 +203,11 @@ def _collect_limits(plan: Plan, row: CandidateRow, winner: CandidateReport) -> M
     if plan.model.trained and order.prepared:
         limits["accuracy"] = order.prepared.min_accuracy
     # A measured time is left out, because it would make the module differ from job to job.
-    took = None if winner.cycle_level is Level.MEASURED else winner.worst_milliseconds
+    worst_milliseconds = None if winner.cycle_level is Level.MEASURED else winner.worst_milliseconds
     pace = _find_pace(row, winner)
-    return ModuleLimits(**limits, sequence=order.sequence, milliseconds=took, pace=pace)
+    return ModuleLimits(
+        **limits, sequence=order.sequence, milliseconds=worst_milliseconds, pace=pace
+    )
 
 
 def _find_short_hop(row: CandidateRow, winner: CandidateReport) -> ModuleLimits | None:
@@ -248,7 +255,7 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
     elif row.quantisation is not None:
         kind = QUANTISED
         form: dict[str, object] = {}
-        if row.quantisation.int8_weights:  # it may have raced unasked
+        if row.quantisation.int8_weights:  # the job may have added this form by itself
             fitted = row.quantisation.fitted_layers  # an older worker leaves it out
             form = {"int8_weights": True, "input_factors": fitted is not None, "data": None}
             if not fitted:  # then the model depends on no samples

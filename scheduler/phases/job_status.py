@@ -1,4 +1,8 @@
-"""Reports the status of unfinished jobs: counts, events for watchers, and answers to queries."""
+"""Reports the status of unfinished jobs: counts, events for watchers, and answers to queries.
+
+The classes whose names end in `Standing` are reports of the present status of a job, a candidate or
+a task. An *action* is a piece of work that jobs wait for.
+"""
 
 from __future__ import annotations
 

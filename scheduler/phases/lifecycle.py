@@ -5,9 +5,11 @@ A job's files are stored, and it is queued. When its turn comes, it gets a plan 
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
-- So it is if a worker contradicts its pool's stored description (`discard_candidates`).
-- So it is if `prepare` does not wake after an upgrade (`_use_earlier_inspections`).
-- So it is if its tenant has too many planned jobs after a pool was away (`_requeue_surplus`).
+- If a worker contradicts its pool's stored description, it is queued again (`discard_candidates`).
+- If the pool `prepare` does not wake after an upgrade, the job is queued again
+  (`_use_earlier_inspections`).
+- If its tenant has too many planned jobs after a pool was away, it is queued again
+  (`_requeue_surplus`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
 - Any phase, a cancellation or a deadline may end it (`job_end`).
@@ -69,6 +71,7 @@ SEQUENCE = {
     Phase.FINISHING: Step(FinishWinner),
 }
 _FOLLOWING = dict(pairwise(SEQUENCE))
+# A job may return to these phases, so their objects are kept.
 _REPEATABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
 _MAX_REPAIRS = 3  # one is enough, unless the job joins a task that has begun before the repair
 

@@ -1,4 +1,8 @@
-"""The phases that turn a prepared model into a table of candidates."""
+"""The phases that turn a prepared model into a table of candidates.
+
+A *form* of the model is the original or one of its quantised versions. Each form has its own
+candidates.
+"""
 
 from __future__ import annotations
 
@@ -122,12 +126,13 @@ class ListCandidates(JobPhase):
         if means_native(order.compiler, compilers):
             plan.notes += (former_name_note(order.compiler, compilers),)
             if is_integer_only_choice(order.compiler):
+                # Keep only the first quantised form, which has a report, if there is one.
                 forms = [form for form in forms if form[1] is not None][:1] or forms
         for inspection, _ in forms[:1]:
             plan.notes += rate_notes(order, inspection.summary)
         table = []
         for inspection, quantisation in forms:
-            pace = hops_per_second(order, inspection.summary)
+            hop_rate = hops_per_second(order, inspection.summary)
             quality = QualityChecks.from_limits(
                 order.race.limits,
                 quantisation or plan.model.quantisation,
@@ -140,7 +145,7 @@ class ListCandidates(JobPhase):
             for candidate in list_form(inspection, board):
                 if isinstance(candidate, WorkItem):
                     table.append(
-                        make_row(candidate, board=board, hops_per_second=pace, quality=quality)
+                        make_row(candidate, board=board, hops_per_second=hop_rate, quality=quality)
                     )
                 else:
                     table.append(make_row())
@@ -160,8 +165,12 @@ class ListCandidates(JobPhase):
             UsageError: the order's features do not go with the model.
         """
         model = self.plan.model
-        both = ((model.given, None), (model.quantised, model.quantisation))
-        forms = [(inspection, report) for inspection, report in both if inspection is not None]
+        original_and_quantised = ((model.given, None), (model.quantised, model.quantisation))
+        forms = [
+            (inspection, report)
+            for inspection, report in original_and_quantised
+            if inspection is not None
+        ]
         if model.int8_weights is not None:
             forms.append(model.int8_weights)
         model.may_be_pruned = bool(model.quantised and model.quantised.packable)

@@ -43,12 +43,12 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
     # Workers too old to describe `added_cores` do not know the task of timing either.
-    able = {compiler.name for compiler in pools.all_compilers() if compiler.added_cores} & {
-        *modules.values()
-    }
-    if not able:
+    capable_pools = {
+        compiler.name for compiler in pools.all_compilers() if compiler.added_cores
+    } & {*modules.values()}
+    if not capable_pools:
         return None
-    return pools.work_item(TimeTask(modules=tuple(modules)), min(able))
+    return pools.work_item(TimeTask(modules=tuple(modules)), min(capable_pools))
 
 
 def apply_measured_times(plan: Plan, end: TaskEnd) -> None:
@@ -79,5 +79,5 @@ def with_stored_times(
 
 
 def _with_timing(report: CandidateReport, times: Times) -> CandidateReport:
-    took = times.milliseconds.get(report.module_digest or "")
-    return report if took is None else with_time(report, None, took, Level.MEASURED)
+    milliseconds = times.milliseconds.get(report.module_digest or "")
+    return report if milliseconds is None else with_time(report, None, milliseconds, Level.MEASURED)

@@ -1,4 +1,8 @@
-"""The phases that make a job's model ready to compile."""
+"""The phases that make a job's model ready to compile.
+
+An *inspection* is a worker's description of a model, from which the candidates are listed. An
+order's `float_races` says whether the model as given competes with its quantised form.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +93,7 @@ class TrainModel(JobPhase):
         outcome = decode_result(TRAIN, end)
         if outcome is not None and outcome.trained is not None:
             self._take_model(outcome.trained)
-        elif outcome is None and end.refused:  # it has taken the recordings for a model
+        elif outcome is None and end.refused:  # an old worker has read the recordings as a model
             reasons = (Code.CANNOT_TRAIN(part="workers are"),)
             _fail_job(self, end.model_copy(update={"refused": False, "reasons": reasons}))
         else:
@@ -98,7 +102,8 @@ class TrainModel(JobPhase):
     def _take_model(self, trained: TrainedModel) -> None:
         """Compile the trained model next, or reject the job if it misses ``--min-accuracy``."""
         plan = self.plan
-        # Our client packs its recordings itself. It wants the module anyway, and judges it.
+        # Our own client packs its recordings itself, so its jobs unpack nothing. It wants the
+        # module in any case, and checks the accuracy itself.
         min_accuracy = (
             plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
         )

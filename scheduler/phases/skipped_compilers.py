@@ -1,4 +1,10 @@
-"""Decides which compilers a job does not try, and writes the note that lists them."""
+"""Decides which compilers a job does not try, and writes the note that lists them.
+
+A compiler *races* if its candidates are built and compete. One in *reserve* is built only if the
+others give no module. An *outpaced* one is in reserve because `native`, our own compiler, is
+several times faster on this core. *Spare kernels* stand in for a compiler's usual ones if those
+refuse a model.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +22,14 @@ from tinymlaas.targets.cores import record_of
 _NOT_INSTALLED = "not installed: see 'tinymlaas doctor'"
 _ONLY_SOURCE = "it makes source code that cannot be measured here"
 _OUTPACED = "its floats are several times slower than native's on this core"
-_MIN_MACS_TO_OUTPACE = 100
+_MIN_MACS_TO_OUTPACE = 100  # for a model with fewer multiply-accumulates, TVM always competes
 
 
 def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
     """Take from the table the kernels that are not installed, and compilers that cannot win.
 
     The rules read only the order, the model's summary and the descriptions, so the same request
-    always has the same racers.
+    always has the same candidates.
     """
     descriptions = pools.all_compilers()
     compilers = {description.name: description for description in descriptions}

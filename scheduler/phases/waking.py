@@ -1,4 +1,8 @@
-"""Wakes the pools that a job will need, or whose compiler may have changed during their sleep."""
+"""Wakes the pools that a job will need, or whose compiler may have changed during their sleep.
+
+A pool *sleeps* while it has no worker. To *wake* it is to send it an empty task, which makes an
+autoscaler start one.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
 
 
 def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) -> None:
-    """Note in the job's result which of the pools `names`, on which it rests, have no worker.
+    """Note in the job's result which of the pools `names` have no worker; it relies on them.
 
     Only a worker can tell whether its compiler has changed. So a pool that has slept for long is
     also woken, for later jobs: this one does not wait. Workers that an outage keeps away are not

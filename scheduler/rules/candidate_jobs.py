@@ -42,14 +42,14 @@ def make_job(
     Its action digest covers everything that the result depends on: the digest of the model, fixed
     shapes, the chosen signature, symbol prefix, compiler name, version and build, kernels, options,
     capability class, the `settings`, and the version of our own software (`service`).
-    So it does the digest of the `calibration` samples, if the compiler asks for them.
+    It also covers the digest of the `calibration` samples, if the compiler asks for them.
     """
     compiler = candidate.compiler
     if target.accelerator and not compiler.accelerators:  # its module needs no driver
         target = target.model_copy(
             update={"accelerator": "", "chip": target.chip if target.custom_core else None}
         )
-    action = settings.action_facts() | {
+    digest_inputs = settings.action_facts() | {
         "model": inspection.source_digest,
         "shapes": {key: list(value) for key, value in shapes.items()},
         "name": name,
@@ -60,16 +60,16 @@ def make_job(
         "service": service,
     }
     if compiler.can.lacks_xtensa_tools and family_of(target.core) is CoreFamily.XTENSA:
-        action["lacks_xtensa_tools"] = True
+        digest_inputs["lacks_xtensa_tools"] = True
     calibration = calibration if compiler.can.calibration_samples else None
     if calibration is not None:
-        action["calibration"] = calibration
+        digest_inputs["calibration"] = calibration
     if inspection.signature is not None:
-        action["signature"] = inspection.signature
+        digest_inputs["signature"] = inspection.signature
     if inspection.summary.stream is not None:
-        action["stream"] = inspection.summary.stream.asked.model_dump(mode="json")
+        digest_inputs["stream"] = inspection.summary.stream.asked.model_dump(mode="json")
     if inspection.summary.front_end is not None:
-        action["features"] = inspection.summary.front_end.features.model_dump(mode="json")
+        digest_inputs["features"] = inspection.summary.front_end.features.model_dump(mode="json")
     task = CompileTask(
         name=name,
         model="model.onnx" if inspection.summary.format is ModelFormat.ONNX else "model.tflite",
@@ -81,7 +81,7 @@ def make_job(
         **settings.build_options(),
     )
     return CandidateJob(
-        action_digest=digest_of(action),
+        action_digest=digest_of(digest_inputs),
         task=task,
         compiler=compiler.name,
         source_digest=inspection.source_digest,

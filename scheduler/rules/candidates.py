@@ -1,4 +1,8 @@
-"""Lists the ways to compile a model: compiler × kernel library × options."""
+"""Lists the ways to compile a model: compiler × kernel library × options.
+
+A *variant* is a set of options that a compiler proposes besides its defaults. In a *race* the
+variants are built too, and the best module wins.
+"""
 
 from __future__ import annotations
 

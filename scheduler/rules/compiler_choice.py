@@ -65,12 +65,12 @@ def keep_capable_compilers(
     used. If no compiler qualifies, all are kept, and each reports what it lacks.
 
     Raises:
-        UsageError: an option is meant for a compiler that is not able.
+        UsageError: an option is meant for a compiler that lacks that support.
     """
-    able = [compiler for compiler in compilers if not compiler.can.lacking(summary)]
-    if not able:
+    capable_compilers = [compiler for compiler in compilers if not compiler.can.lacking(summary)]
+    if not capable_compilers:
         return compilers
-    supported_options = {name for compiler in able for name in compiler.options}
+    supported_options = {name for compiler in capable_compilers for name in compiler.options}
     for other in compilers:
         if foreign_options := sorted(
             (order.options.keys() & other.options.keys()) - supported_options

@@ -1,4 +1,8 @@
-"""Stops a job that takes its first working module from settling for a slow fallback."""
+"""Stops a job that takes its first working module from settling for a slow fallback.
+
+With ``--first``, the competition of a job's candidates (the *race*) ends with the first good
+module. A *fallback* is a variant that optimises for something other than the job's objective.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +13,7 @@ from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
+# The pairs of option and value that make a module slower.
 _SLOW_OPTIONS = {"specialise": "off", **PACKED}.items()
 
 

@@ -24,17 +24,20 @@ def hold_back_fallbacks(table: list[CandidateRow]) -> list[CandidateRow]:
     RAM limit becomes the `limited` of the same candidate without one.
     """
     table = _hold_back_ram_limited(table)
-    firsts = [row for row in table if row.item is not None and row.item.abilities.spare_kernels]
-    left = []
+    primary_rows = [
+        row for row in table if row.item is not None and row.item.abilities.spare_kernels
+    ]
+    remaining_rows = []
     for row in table:
-        first = next(
-            (primary_row for primary_row in firsts if _is_fallback_for(row, primary_row)), None
+        replaced_row = next(
+            (primary_row for primary_row in primary_rows if _is_fallback_for(row, primary_row)),
+            None,
         )
-        if first is None:
-            left.append(row)
+        if replaced_row is None:
+            remaining_rows.append(row)
         else:
-            first.spare = row
-    return left
+            replaced_row.spare = row
+    return remaining_rows
 
 
 def _hold_back_ram_limited(table: list[CandidateRow]) -> list[CandidateRow]:
@@ -141,6 +144,7 @@ def activate_reserve_compilers(plan: Plan) -> bool:
         report.compiler == own_compiler.name and _fits(report) for report in usable
     ):
         return False
+    # The rest of the reserve is added only if no module was made, and no outpaced compiler is left.
     rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
     plan.table += rows
     plan.rows_by_build |= {row.item.digest: row for row in rows if row.item is not None}

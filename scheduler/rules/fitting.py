@@ -19,6 +19,7 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.rules.time_margin import narrow_margin_notes, time_limit_notes
 
+# The verdicts with which the model is expected to fit.
 _ABLE = (Verdict.FITS, Verdict.TIGHT)
 _ORDER = {verdict: place for place, verdict in enumerate(Verdict)}  # the best first
 

@@ -9,7 +9,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.limits import check_default_limits
 
 _SUSPICIONS = (Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.DOUBTFUL_LOSS)
-_WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")
+_WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
 
 
 def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) -> bool:
@@ -20,8 +20,13 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
     damage and all weights are still int8.
     """
     limits = order.race.limits
-    has_chosen = report.int8_weights or report.activations is not Activations.INT8
-    if has_chosen or limits.accept_loss or limits.loss is not None or report.evaluation is None:
+    has_other_precision = report.int8_weights or report.activations is not Activations.INT8
+    if (
+        has_other_precision
+        or limits.accept_loss
+        or limits.loss is not None
+        or report.evaluation is None
+    ):
         return False
     if check_default_limits(report.evaluation).broken:
         return True
@@ -32,8 +37,8 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
             code.matches(warning) for code in _SUSPICIONS for warning in report.warnings
         )
         return report.mixed or is_suspect
-    floats = (layer for layer in report.layers or () if layer.dtype is DType.FLOAT32)
-    return any(layer.operator in _WITH_MATRICES for layer in floats)
+    float_layers = (layer for layer in report.layers or () if layer.dtype is DType.FLOAT32)
+    return any(layer.operator in _WITH_MATRICES for layer in float_layers)
 
 
 def explain_int8_weights(

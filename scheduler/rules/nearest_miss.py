@@ -196,6 +196,7 @@ def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
     if _TIME in excess:
         flags.append(f"--max-time {ceil(1e3 * (report.worst_milliseconds or 0.0))}us")
     if report.loss is not None and report.loss.value > (limits.loss or 0.0):
+        # The loss in percent, rounded up to two decimals.
         flags.append(f"--max-loss {ceil(1e4 * report.loss.value) / 100:g}%")
     # Each flag lifts one of the `broken` limits. Others, such as a class's recall, have none here.
     lifts_all_limits = len(flags) == len(broken)

@@ -1,4 +1,8 @@
-"""Names the phases of a job, and holds what they hand on to each other."""
+"""Names the phases of a job, and holds what they hand on to each other.
+
+A job's candidates compete in a *race*. A *form* of the model is the original, a quantised or a
+compressed version. An *action* is a piece of work for a worker, named by its digest.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +88,8 @@ class CandidateRow:
     after: CandidateRow | None = None  # it is held back until that row has a report
     int8_rival: CandidateRow | None = None  # holds back a float one; see `waiting_floats`
     variants: tuple[VariantEstimate, ...] = ()  # its build's estimates; see `waiting_variants`
-    _traced: dict[str, object] | None = None  # what a report loses when it gets its time
+    # The simulation's trace. A report drops it when its time is estimated, so it is kept here.
+    _traced: dict[str, object] | None = None
     movable_weights: MovableWeights | None = None  # of its build; see `slow_flash`
 
     @property
@@ -152,8 +157,8 @@ class PreparedModel:
     """What the phases before the builds have found out about a job's model."""
 
     trained: TrainedModel | None = None
-    given: Inspection | None = None  # dropped once the candidates are listed, like the next
-    quantised: Inspection | None = None
+    given: Inspection | None = None  # of the user's model; dropped once candidates are listed
+    quantised: Inspection | None = None  # of the quantised model; dropped at the same time
     quantisation: QuantisationReport | None = None
     int8_weights: tuple[Inspection, QuantisationReport] | None = None  # races if int8 does harm
     may_be_pruned: bool = False  # its quantised weights take few values

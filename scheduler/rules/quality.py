@@ -1,6 +1,9 @@
 """Checks candidates' output quality against ``--limit``, and for damage by quantisation.
 
 A ``--max-loss`` job is checked by what `scheduler.phases.compression` measures instead.
+
+A report's *shortfalls* are the limits that it breaks, and its *doubts* are warnings. A chip with
+its *own arithmetic* does not compute the same bits as the model that it was given.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from tinymlaas.evaluate.limits import (
 )
 from tinymlaas.evaluate.text import headline
 
+# The metrics that compare a module's outputs with the original model's, and not with labels.
 AGAINST_ORIGINAL = (MetricName.ERROR, MetricName.DISAGREEMENT, MetricName.COSINE)
 
 
@@ -83,24 +87,28 @@ class QualityChecks:
         """Check a module by its own `evaluation`, and by the `threshold` in its header."""
         user_limits = self.limits.metrics or ()
         compared = self.compared
-        of_quantiser = compared
+        quantiser_evaluation = compared
         if not self.quantised:
             # The model as given is the original, from which a verified module does not differ.
             user_limits = tuple(
                 limit for limit in user_limits if limit.name not in AGAINST_ORIGINAL
             )
-            compared, of_quantiser = None, compared and _original_metrics(compared)
+            compared, quantiser_evaluation = None, compared and _original_metrics(compared)
         is_threshold_untested = False
         if threshold is not None:
             # The quantiser's alarms are at another threshold than the one that the device will use.
-            of_quantiser = of_quantiser and of_quantiser.with_metrics(
-                [m for m in of_quantiser.all_metrics if not _is_of_alarms(m, of_quantiser)]
+            quantiser_evaluation = quantiser_evaluation and quantiser_evaluation.with_metrics(
+                [
+                    m
+                    for m in quantiser_evaluation.all_metrics
+                    if not _is_of_alarms(m, quantiser_evaluation)
+                ]
             )
             if is_threshold_untested := evaluation is None:
-                evaluation = _evaluation_of_threshold(threshold, of_quantiser)
+                evaluation = _evaluation_of_threshold(threshold, quantiser_evaluation)
         findings = check_by_default(
             compared,
-            _merge(evaluation, of_quantiser),
+            _merge(evaluation, quantiser_evaluation),
             user_limits,
             accept_loss=self.limits.accept_loss,
         )
@@ -113,12 +121,15 @@ class QualityChecks:
 
 def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
     """Return whether a metric depends on an anomaly threshold."""
-    alarming = (
+    outputs_with_threshold = (
         other_metric.output
         for other_metric in evaluation.metrics
         if other_metric.threshold is not None
     )
-    return metric.name in (MetricName.FALSE_ALARMS, MetricName.RECALL) and metric.output in alarming
+    return (
+        metric.name in (MetricName.FALSE_ALARMS, MetricName.RECALL)
+        and metric.output in outputs_with_threshold
+    )
 
 
 def _evaluation_of_threshold(threshold: AnomalyThreshold, other: Evaluation | None) -> Evaluation:
@@ -159,12 +170,18 @@ def _merge(evaluation: Evaluation | None, other: Evaluation | None) -> Evaluatio
     if evaluation is None or other is None:
         return evaluation or other
     # Without a threshold in its header, a module alone always has 1% of false alarms.
-    alarming = {metric.output for metric in other.all_metrics if metric.threshold is not None}
-    of_other = {
-        (metric.name, metric.output) for metric in other.all_metrics if metric.output in alarming
+    outputs_with_threshold = {
+        metric.output for metric in other.all_metrics if metric.threshold is not None
+    }
+    preferred_keys = {
+        (metric.name, metric.output)
+        for metric in other.all_metrics
+        if metric.output in outputs_with_threshold
     }
     module_metrics = [
-        metric for metric in evaluation.all_metrics if (metric.name, metric.output) not in of_other
+        metric
+        for metric in evaluation.all_metrics
+        if (metric.name, metric.output) not in preferred_keys
     ]
     measured = {(metric.name, metric.output) for metric in module_metrics}
     extra_metrics = (
@@ -200,6 +217,7 @@ def _original_metrics(compared: Evaluation) -> Evaluation:
     """Return the original model's metrics from a comparison; without labels they count as 100%."""
     perfect = Interval(value=1.0, low=1.0, high=1.0)
 
+    # Put the original model's figure where the checks expect the module's.
     def turned(metric: Metric) -> Metric:
         return metric.model_copy(update={"module": metric.original or perfect, "original": None})
 

@@ -2,6 +2,9 @@
 
 One such comparison of candidates is a *race*. Each kind of CPU core has 256 slots for races, and a
 model's digest selects the slot. So storage is bounded, and a new race replaces an old one.
+
+A *form* is the original or a quantised version of the model. A cost is a logarithm, so log(10)
+means ten times the cost of the best candidate.
 """
 
 from __future__ import annotations

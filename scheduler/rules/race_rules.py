@@ -24,8 +24,8 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.evaluate.limits import check_part_losses, check_user_limits, largest_error
 from tinymlaas.scheduler.rules.real_time import real_time_violations
 
-_ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
-_LOST_PARTS = 3  # only the worst are named
+_ROUNDING = 1e-9  # allows for float rounding, so that a loss of 10 in 1,000 samples meets 1%
+_LOST_PARTS = 3  # of the classes or outputs that lose too much, only the worst are named
 
 
 def broken_limits(report: CandidateReport, limits: Limits, *, unsampled: bool = False) -> list[str]:
@@ -221,6 +221,7 @@ _UNDECIDED = Code.NO_SAMPLES_TO_JUDGE()
 _OUT_OF_REACH = 2
 _ONLY_TIMED = "the only usable candidate of those that were timed on the board"
 _NOT_TIMED = "it was not timed on the board, but the chosen one was"
+# A candidate with such a status might have worked.
 _MIGHT_HAVE = (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
 _PLAIN = Race()
 
@@ -384,7 +385,7 @@ def _explain_loss(
         criterion: (by.value(report, criterion), by.value(winner, criterion))
         for criterion in Objective
     }
-    if all(loser_figure == other for loser_figure, other in numbers.values()):
+    if all(loser_figure == winner_figure for loser_figure, winner_figure in numbers.values()):
         return "the same speed, flash and RAM as the chosen one"
     for objective in weights:
         if numbers[objective][0] is None and numbers[objective][1] is not None:
@@ -396,25 +397,26 @@ def _explain_loss(
         ]
         alike = f"{' and '.join(unknown)} are not known for either" if unknown else _AS_GOOD
         size = _flash_plus_ram_bytes(report)
-        least = _flash_plus_ram_bytes(winner)
-        if size is None or least is None or size <= least:
+        winner_size = _flash_plus_ram_bytes(winner)
+        if size is None or winner_size is None or size <= winner_size:
             return alike
-        return f"{alike} but larger: {size:,} bytes of flash and RAM together, not {least:,}"
+        return f"{alike} but larger: {size:,} bytes of flash and RAM together, not {winner_size:,}"
     filled_numbers = {
-        criterion: (number or 0, other or 0) for criterion, (number, other) in numbers.items()
+        criterion: (number or 0, winner_figure or 0)
+        for criterion, (number, winner_figure) in numbers.items()
     }
     if len(weights) > 1:
         parts = (
-            f"{number / max(other, 1):.3g} times the chosen one's {by.label(criterion)}"
-            for criterion, (number, other) in filled_numbers.items()
+            f"{number / max(winner_figure, 1):.3g} times the chosen one's {by.label(criterion)}"
+            for criterion, (number, winner_figure) in filled_numbers.items()
             if criterion in weights
         )
         return f"{', '.join(parts)}: {exp(above):.3g} times its cost ({_weights_text(weights, by)})"
     (only,) = weights
-    loser_figure, other = filled_numbers[only]
+    loser_figure, winner_figure = filled_numbers[only]
     reason = (
         f"{loser_figure:,} {by.label(only)}, "
-        f"{loser_figure / max(other, 1):.3g} times the chosen one's {other:,}"
+        f"{loser_figure / max(winner_figure, 1):.3g} times the chosen one's {winner_figure:,}"
     )
     if only is Objective.LATENCY and (report.instructions or inf) < (winner.instructions or 0):
         reason += ": it executes fewer instructions, but on this board they take longer"

@@ -1,4 +1,7 @@
-"""Computes how often a module must run to keep up with live input, and whether it can."""
+"""Computes how often a module must run to keep up with live input, and whether it can.
+
+A *hop* is the step from one window of samples to the next. The module runs once for each hop.
+"""
 
 from __future__ import annotations
 

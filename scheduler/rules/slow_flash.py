@@ -18,9 +18,9 @@ from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.rules.updatable import wants_updatable
 from tinymlaas.targets.speed import estimate_cycles
 
-_MIN_SPEEDUP = 4 / 3
-_LONG_WAITS = 1 / 3  # of a module's time
-_MIN_SPEEDUP_OF_LONG_WAITS = 1.1
+_MIN_SPEEDUP = 4 / 3  # by weights in RAM; a smaller one is not worth a note
+_LONG_WAITS = 1 / 3  # the share of a module's time from which its waits for flash count as long
+_MIN_SPEEDUP_OF_LONG_WAITS = 1.1  # replaces `_MIN_SPEEDUP` for a module with long waits
 _RESERVED_BYTES = 528  # that the compiler leaves beside the arena, for the stack and for alignment
 
 
@@ -126,6 +126,7 @@ def _estimate_time_left(
     work = row.work
     if not (work and work.cycles and work.flash and row.board):
         return 1
+    # `work` is the simulation's trace. Scale its counts of reads, and model the cycles again.
     lines = tuple(
         tuple(round(left_in_flash * n) for n in read_counts) for read_counts in work.flash.lines
     )

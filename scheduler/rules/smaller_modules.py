@@ -12,8 +12,8 @@ from tinymlaas.contract.results.report import CandidateReport, CompileResult, na
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.targets.speed import with_cpu_load
 
-_CROWDED_SHARE = 0.5
-_MUCH_SMALLER = 2 / 3
+_CROWDED_SHARE = 0.5  # a module crowds a memory if it takes more than this share of it
+_MUCH_SMALLER = 2 / 3  # of the winner's bytes
 _MIN_SAVED_BYTES = 16 << 10  # less is not worth a note on every small model
 _ESTIMATE_MARGIN = 1.25  # so that the suggested limit admits the variant once it is linked
 

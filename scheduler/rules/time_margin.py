@@ -38,7 +38,8 @@ def narrow_margin_notes(
         if _UNKNOWN_ERROR_FACTOR * took_ms > limit_ms:
             yield Code.TIME_MARGIN_UNKNOWN(board=board, limit_ms=limit_ms, margin=margin)
         return
-    # If no chip was slower than modelled, so few comparisons do not show that none can be.
+    # A negative `low` means that a chip was slower than modelled. If none was, `high` serves as
+    # the margin, because the comparisons are too few to show that no chip can be slower.
     possible_ms = took_ms / (1 + error.low) if error.low < 0 else took_ms * (1 + error.high)
     if possible_ms > limit_ms:
         yield Code.TIME_MARGIN_NARROW(

@@ -13,6 +13,7 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Limits
 
+# A model that scores this well, but is not shown to have learnt, was tested on too few samples.
 _PROMISING_SCORE = 0.85
 
 
@@ -27,8 +28,9 @@ def make_training_goal(
     target = board.capability_class()
     if limits.seconds is not None and not board.clock_hz:
         raise UsageError(f"--max-time needs the clock of {board.name}: give --clock")
-    in_time = limits.seconds and limits.seconds * (board.clock_hz or 0)
+    cycles_in_time = limits.seconds and limits.seconds * (board.clock_hz or 0)
 
+    # The goal is the tightest bound, of which a model may use only the share `headroom`.
     def find_least(*bounds: float | None) -> int | None:
         least = min((bound for bound in bounds if bound is not None), default=None)
         return None if least is None else int(training.headroom * least)
@@ -39,7 +41,9 @@ def make_training_goal(
         timing=board.timing,
         flash_bytes=find_least(limits.flash_bytes, target.capacity(MemoryKind.FLASH)),
         ram_bytes=find_least(limits.ram_bytes, target.capacity(MemoryKind.RAM)),
-        cycles=find_least(in_time, limits.instructions),  # an instruction takes a cycle or more
+        cycles=find_least(
+            cycles_in_time, limits.instructions
+        ),  # an instruction takes a cycle or more
         cycles_per_second=find_least(board.clock_hz) if training.stream else None,
         capacity=capacity,
     )
@@ -80,7 +84,7 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     if not report.learnt:
         score = report.balanced_accuracy or report.auc or report.r2
         seems_good = score is not None and score.value >= _PROMISING_SCORE
-        if report.stream:  # by the F1 score of its events
+        if report.stream:  # by its F1 score: 2 × found / (events + found + false alarms)
             counts = report.stream.classes
             total = sum(
                 class_counts.events + class_counts.found + class_counts.false_alarms

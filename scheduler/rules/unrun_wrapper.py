@@ -1,4 +1,8 @@
-"""Explains a job whose only module is source code for another runtime."""
+"""Explains a job whose only module is source code for another runtime.
+
+Such a module is a *wrapper*: it hands the model to that runtime, and cannot be run or measured
+here.
+"""
 
 from __future__ import annotations
 

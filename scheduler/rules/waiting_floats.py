@@ -7,6 +7,9 @@ A float candidate is left out if int8 is usable and clearly faster. That is know
 
 The candidates stay in the table until the winner is certain, since int8 may yet fail on the user's
 samples. ``--compiler all`` builds them, and ``benchmarks/skipped_floats.py`` compares the two.
+
+The *race* is the competition of a job's candidates. A float candidate's *rival* is the int8 one
+that it waits for. `NEAR` is the margin within which two candidates count as equally fast.
 """
 
 from __future__ import annotations
@@ -143,9 +146,9 @@ def _why_float_loses(plan: Plan, row: CandidateRow, rival: CandidateRow) -> str 
     if cycles is None or row.item is None:
         return None
     macs = min(_count_macs(row), _count_macs(rival))
-    least = int(macs * min_float_mac_cycles(candidate_of(row.item).task.target))
-    if least > (1 + NEAR) * cycles:
-        return f"floats take {least:,} cycles or more, against {cycles:,}"
+    min_float_cycles = int(macs * min_float_mac_cycles(candidate_of(row.item).task.target))
+    if min_float_cycles > (1 + NEAR) * cycles:
+        return f"floats take {min_float_cycles:,} cycles or more, against {cycles:,}"
     first = _find_first_variant(plan, row)
     if first.report is None or first.report.cycles is None or first.work is None:
         return None

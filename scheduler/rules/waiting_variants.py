@@ -7,6 +7,9 @@ it is slower. ``--compiler all`` builds all, and ``benchmarks/variants.py`` comp
 
 Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
 see `contract.module.variants`.
+
+`NEAR` is the margin within which two candidates count as equally fast. A variant's *bound* is the
+fewest cycles that it can take.
 """
 
 from __future__ import annotations
@@ -173,8 +176,9 @@ def why_slower(variant: VariantEstimate, cycles: int, waits: int | None) -> str 
         return f"at least {variant.cycles_at_least:,} cycles, against {cycles:,}"
     if waits is None:
         return None
-    saved = waits if variant.may_wait_less else 0
+    saved_wait_cycles = waits if variant.may_wait_less else 0
     noise = min(_NOISE_CYCLES, cycles)
-    if _TRUSTED_SHARE * variant.extra_cycles - noise - saved > NEAR * cycles:
+    # It loses if even a cautious part of its extra cycles exceeds the margin.
+    if _TRUSTED_SHARE * variant.extra_cycles - noise - saved_wait_cycles > NEAR * cycles:
         return f"estimated to take roughly {variant.extra_cycles / cycles:.0%} more cycles"
     return None

@@ -1,4 +1,9 @@
-"""Limits the bytes of the files that a finisher holds, without first asking for their sizes."""
+"""Limits the bytes of the files that a finisher holds, without first asking for their sizes.
+
+A *finisher* is the part of a scheduler that copies a job's files; see `finisher`. A copy first runs
+with a small limit. If a file exceeds it, the copy waits until that file's size can be reserved, and
+starts again.
+"""
 
 from __future__ import annotations
 

@@ -198,6 +198,7 @@ class _FinalRecordWriter:
 
     def _save_or_replace(self) -> tuple[JobEnded, bytes]:
         record, body = self._save()
+        # An equal time shows that the stored record is this job's own, and not an earlier one's.
         if record.time == self._event.time or not self._effect.outdated(record):
             return record, body
         # Receivers drop events whose id they know.

@@ -2,6 +2,8 @@
 
 A finisher remembers nothing, so any scheduler replica can do any piece of work. The store checks
 the digest of each upload, archive, image and log, both when it is read and when it is written.
+
+An *envelope* is a module's signed provenance, of which there is one for each signing key.
 """
 
 from __future__ import annotations
@@ -105,15 +107,15 @@ class StoreWriter:
 
     def _store_uploads(self, work: StoreUploads) -> Receipt:
         sizes = {}
-        new = []
+        new_digests = []
         for data in work.files:
             digest = sha256(data)
             key = keys.tenant_blob(work.tenant, digest)
             self._store.put(key, data)
             sizes[key.path] = len(data)
             if self._store.put_if_absent(keys.blob(digest), data):
-                new.append(digest)
-        return Receipt(sizes=sizes, new=tuple(new))
+                new_digests.append(digest)
+        return Receipt(sizes=sizes, new=tuple(new_digests))
 
     def _share_inputs(self, work: ShareInputs) -> Receipt:
         sizes = {}
@@ -229,10 +231,10 @@ class StoreWriter:
             f"{keys.envelopes_prefix(copy.digest)} has no envelope"
         )
         for key in envelopes:
-            place = copy.key_for(key)
+            envelope_key = copy.key_for(key)
             try:
-                envelope = read_at_most(self._store, place, dsse.MAX_ENVELOPE_BYTES)
-                image = self._read_envelope(place, envelope) or image
+                envelope = read_at_most(self._store, envelope_key, dsse.MAX_ENVELOPE_BYTES)
+                image = self._read_envelope(envelope_key, envelope) or image
                 files[key] = envelope
             except ObjectNotFound:  # during a rotation, only one of the keys may have signed
                 continue
@@ -241,9 +243,11 @@ class StoreWriter:
         if not files:
             raise problem
         images = [keys.module_image(copy.digest, image)] if image else []
-        large = (keys.module_archive(copy.digest), *images)
-        contents = self._threads.map(lambda key: read(copy.key_for(key), MAX_ARCHIVE_BYTES), large)
-        return files | dict(zip(large, contents, strict=True))
+        large_keys = (keys.module_archive(copy.digest), *images)
+        contents = self._threads.map(
+            lambda key: read(copy.key_for(key), MAX_ARCHIVE_BYTES), large_keys
+        )
+        return files | dict(zip(large_keys, contents, strict=True))
 
     def _list_envelopes(self, digest: str, signers: Sequence[str]) -> list[keys.Key]:
         if signers:

@@ -2,6 +2,9 @@
 
 Each piece of work may be done twice, also at the same time. A finisher refuses unknown kinds and
 fields, and the sender then does that work itself. So schedulers of different versions can be mixed.
+
+A *finisher* is any scheduler replica while it copies files and writes records; see `finisher`. A
+*ledger* is one version of a tenant's usage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Holds the calls that the scheduler's main loop has yet to make, now or after a pause."""
+"""Holds the calls that the scheduler's main loop has yet to make, now or after a pause.
+
+A *term* is a period in which this scheduler holds the lock that makes it the active one.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ from tinymlaas.scheduler.ports import (
 
 _FIRST_RETRY_SECONDS = 0.1
 _MAX_RETRY_SECONDS = 5.0
+# Paced retries pause for so long that all waiting calls together stay near this rate.
 _PACED_RETRIES_PER_SECOND = 50
 _MAX_PACED_SECONDS = 30.0
 
@@ -51,6 +55,7 @@ class PendingCalls:
         """
         paced_seconds = min(len(self._retries) / _PACED_RETRIES_PER_SECOND, _MAX_PACED_SECONDS)
         max_seconds = max(_MAX_RETRY_SECONDS, paced_seconds if is_paced else 0.0)
+        # The exponent is capped, since the tries have no limit and a float could overflow.
         wait = min(_FIRST_RETRY_SECONDS * 2 ** min(tries, 16), max_seconds)
         due_time = self._clock.seconds() + wait
         call_in_context: Callable[[], None] = partial(contextvars.copy_context().run, call)

@@ -120,6 +120,7 @@ class FarmStore:
         self._keyring_version = keyring_version
         self._is_authentic = is_authentic
         self._finish = finish or StoreWriter(store).perform
+        # These caches serve as sets, so every value is 1.
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._uploads = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
@@ -231,8 +232,8 @@ class FarmStore:
 
     def _read_inspection(self, model: str, facts: str) -> Inspection | None:
         key = keys.model_summary(model, facts[:40])
-        name = key.path, self._keyring_version()
-        inspection = self._inspections.get(name)
+        cache_key = key.path, self._keyring_version()
+        inspection = self._inspections.get(cache_key)
         if inspection is not None:
             return inspection
         try:
@@ -242,7 +243,7 @@ class FarmStore:
             return None
         if self._store.head(keys.blob(inspection.static_digest)) is None:
             return None
-        self._inspections.put(name, inspection, len(data))
+        self._inspections.put(cache_key, inspection, len(data))
         return inspection
 
     def read_outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
@@ -298,8 +299,12 @@ class FarmStore:
             return False
         if report.built_digest is not None:  # a job's last step signs it, if it wins
             return True
-        places = [keys.module_envelope(archive, signer) for signer in sorted(self._signers(pool))]
-        if not places or any(self._store.head(place) is not None for place in places):
+        envelope_keys = [
+            keys.module_envelope(archive, signer) for signer in sorted(self._signers(pool))
+        ]
+        if not envelope_keys or any(
+            self._store.head(envelope_key) is not None for envelope_key in envelope_keys
+        ):
             return True
         self._rotations += 1  # copies of the module lack the signature that is made now
         return False
@@ -395,10 +400,10 @@ class FarmStore:
         )
         receipt = self._finish(work)
         earlier = _parse_record(receipt.record)
-        gives_way = receipt.record is not None and (
+        must_replace_record = receipt.record is not None and (
             is_damaged(receipt.record) if earlier is None else earlier == replaces
         )
-        if receipt.lost is not None and (receipt.record is None or gives_way):
+        if receipt.lost is not None and (receipt.record is None or must_replace_record):
             raise ModuleLost(receipt.lost)
         if to_copy and receipt.lost is None:
             self._delivered.put(to_copy, key_state)
@@ -406,7 +411,7 @@ class FarmStore:
         if not receipt.written:
             if receipt.record is None:
                 raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")
-            if not gives_way:
+            if not must_replace_record:
                 if earlier is not None:  # else a newer version of tinymlaas has written it
                     self._recorded(earlier, False)
                 return earlier or record

@@ -1,6 +1,8 @@
 """Moves newer fields out of a message's data before sending, and back in after receiving.
 
 This is for backward compatibility: older versions refuse unknown fields in the data.
+
+The moved fields are called *additions*. `envelope.ExtendedEvent` sends them beside the data.
 """
 
 from __future__ import annotations

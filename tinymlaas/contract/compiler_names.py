@@ -1,4 +1,8 @@
-"""Resolves the values of ``--compiler``, including former names, to compilers and worker pools."""
+"""Resolves the values of ``--compiler``, including former names, to compilers and worker pools.
+
+It also names the options, sections and marks that compilers share with the rest of tinymlaas. A
+text in triple quotes describes the constant, or the group of constants, above it.
+"""
 
 from __future__ import annotations
 

@@ -71,8 +71,8 @@ def board_from_arguments(options: argparse.Namespace) -> OwnedBoard | None:
         Rejection: they are incomplete or malformed, or there is no such board.
     """
     links = [link for link in (options.gdb, options.probe) if link is not None]
-    memory = options.flash or options.flash_range or options.firmware
-    if not (links or options.board or options.tenant or options.probe_target or memory):
+    has_memory_option = options.flash or options.flash_range or options.firmware
+    if not (links or options.board or options.tenant or options.probe_target or has_memory_option):
         return None
     names = [
         name
@@ -147,13 +147,13 @@ class BoardWorkerProcess(WorkerProcess):
 
     def _check_board_periodically(self) -> None:
         """Check the board on a thread of its own, since a probe may take long to answer."""
-        logged = self._board.problem
+        logged_problem = self._board.problem
         while not self._stop.stop_requested:
             pause = _CHECK_SECONDS if self._board.problem is None else _RECHECK_SECONDS
             if self._idle and time.monotonic() - self._board.used_at >= pause:
                 self._check_board()
-            if (problem := self._board.problem) != logged:
-                logged = problem
+            if (problem := self._board.problem) != logged_problem:
+                logged_problem = problem
                 if problem is None:
                     _log.info("the board works", clock_hz=self._board.offer.clock_hz)
                 else:

@@ -82,8 +82,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if not 0 < options.port < 65535:
         parser.error("--port must be 1 to 65534")
-    plain = options.host if options.plain or is_loopback(options.host) else _LOOPBACK
-    public = None
+    plain_coap_host = options.host if options.plain or is_loopback(options.host) else _LOOPBACK
+    public_address = None
     if options.address:
         address_match = _ADDRESS.fullmatch(options.address.strip())
         if (
@@ -91,8 +91,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
             or not 1 < (port := int(address_match[2] or options.port + 1)) < 1 << 16
         ):
             parser.error("--address takes HOST or HOST:PORT, with an IPv6 address in brackets")
-        public = address_match[1].strip("[]"), port
-    addresses = ListenAddresses((options.host, options.port + 1), (plain, options.port), public)
+        public_address = address_match[1].strip("[]"), port
+    addresses = ListenAddresses(
+        (options.host, options.port + 1), (plain_coap_host, options.port), public_address
+    )
     return run_for_exit_status(lambda: _run(addresses, options.http_port))
 
 

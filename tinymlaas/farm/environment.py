@@ -115,13 +115,13 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
     farm = read(lambda: settings.farm_from_environment(environment))
     general_settings = read(lambda: settings.from_environment(environment))
     memory = read_variable(MEMORY_VARIABLE, _parse_memory_bytes)
-    contained = read(lambda: sandbox_settings.from_environment(environment, memory))
+    sandbox_options = read(lambda: sandbox_settings.from_environment(environment, memory))
     # Read before anything is refused, so that all that is wrong is told at once.
-    complete = partial(
+    make_environment = partial(
         Environment,
         pools=read_variable(POOLS_VARIABLE, _parse_pool_names),
         policy=read_variable(POLICY_VARIABLE, lambda _, text: Path(text)),
-        contained=contained or sandbox.Settings(),
+        contained=sandbox_options or sandbox.Settings(),
         drain_seconds=read_variable(
             DRAIN_VARIABLE, lambda name, text: parse(parse_seconds, text, name)
         ),
@@ -145,7 +145,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
     )
     if mistakes or farm is None or general_settings is None:
         raise UsageError(*dict.fromkeys(mistakes))
-    return complete(farm, general_settings)
+    return make_environment(farm, general_settings)
 
 
 def _check_certificate_files(environment: Mapping[str, str]) -> None:

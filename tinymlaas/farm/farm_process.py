@@ -129,9 +129,9 @@ class FarmMember(ServerProcess):
                 lines = [line.strip() for line in log.read().decode(errors="replace").splitlines()]
         except OSError:  # the log was removed; the process is restarted all the same
             return ""
-        wrong = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")]
+        errors = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")]
         last = next((line for line in reversed(lines) if line), "")
-        return "; ".join(wrong) or _json_log_message(last) or last
+        return "; ".join(errors) or _json_log_message(last) or last
 
 
 def _json_log_message(line: str) -> str:

@@ -2,7 +2,7 @@
 
 A process is well if its real work gets through. `storage.health` judges that for the store, and
 `broker.health` for each connection to RabbitMQ. A process cannot tell its own fault from
-everybody's, so each consequence here is harmless when all processes draw it.
+a fault of all processes. So each reaction here is harmless even if all processes show it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from tinymlaas.storage.health import StoreHealth
 
 _MAX_DISCONNECTED_SECONDS = 20.0  # enough to try several nodes
-_HANDOVER_SECONDS = 5.0
+_HANDOVER_SECONDS = 5.0  # for which a scheduler that was disconnected leaves the lock to others
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,8 @@ killed or earlier scheduler has left out is read from them when this one becomes
 A tenant's *ledger* holds its usage, and the time up to which its history is complete
 (`whole_until`). The *catch-up scan* compares the records with the history. A job that ends
 meanwhile may come both from that scan and from `add`, so whichever *claims* it first writes it.
+
+A job is *doubtful* if its record was found in the store, so that it may be in the history already.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ _MAX_QUEUED_JOBS = 20_000  # beyond that they are read from their records later
 _MAX_CLOCK_SKEW = timedelta(minutes=15)
 _MAX_SORTED_RECORDS = 20_000  # the scan sorts so many records by time at once
 _MAX_READ_RECORDS = 200  # it reads so many for one batch
-_SIZES_BYTES = 4 << 20
+_SIZES_BYTES = 4 << 20  # of the cache of files' sizes
 _CLAIM_SECONDS = 60.0  # a finisher's answer may come after the scan has found its record
 _MAX_DOUBTFUL_AGE = timedelta(days=1)  # retention may have removed an older job from the history
 _log = logging.getLogger(__name__)
@@ -360,9 +362,8 @@ class HistoryWriter:
             self._batches.append(_Batch(tenant, []))
             self._write_batches()
             if self._ledgers.get(tenant, ledger).number != ledger.number + 1:
-                listed_jobs = self._read_listed_jobs(
-                    tenant, since
-                )  # the finisher has written first
+                # The finisher has written first, so the history has grown.
+                listed_jobs = self._read_listed_jobs(tenant, since)
             # In `listed_jobs`, None marks a job that cannot run again. It needs no look.
             doubtful = (
                 (write_time, job_id)
@@ -372,16 +373,16 @@ class HistoryWriter:
             )
             while chunk := sorted(islice(doubtful, _MAX_SORTED_RECORDS), reverse=True):
                 for start in range(0, len(chunk), _MAX_READ_RECORDS):
-                    read = (
+                    entries = (
                         self._read_job(tenant, *time_and_id)
                         for time_and_id in chunk[start : start + _MAX_READ_RECORDS]
                     )
-                    new = [
+                    unwritten_entries = [
                         e
-                        for e in read
+                        for e in entries
                         if e and self._is_unwritten(e.line, listed_jobs, since, began)
                     ]
-                    yield _Batch(tenant, new)
+                    yield _Batch(tenant, unwritten_entries)
             yield _Batch(tenant, [], began)
         for tenant, ledger in self._ledgers.copy().items():
             if ledger.number and ledger.whole_until is None:
@@ -430,6 +431,7 @@ class HistoryWriter:
 
     def _is_in_history(self, line: EndLine) -> bool:
         position = job_history.Position.from_summary(line)
+        # A page lists what is before a position, and a longer id sorts just after this job's.
         just_after = position._replace(job_id=f"{line.job_id}-")
         page = job_history.read_history_page(
             self._store, line.tenant, JobFilter(since=line.time), just_after, 1

@@ -30,7 +30,7 @@ _DRAIN_POLL_SECONDS = 0.02
 _SEND_SECONDS = 20.0  # a client that reads nothing for so long is disconnected
 _REQUEST_BYTES = 64 << 10  # of headers that have not ended, with all of a domain's cookies
 _CONNECTIONS = 256  # the most idle ones; beyond that the oldest is closed
-_SWITCH_SECONDS = 0.0002
+_SWITCH_SECONDS = 0.0002  # see `_ThreadSwitchMiddleware`
 _USUAL_SWITCH_SECONDS = sys.getswitchinterval()
 _log = logging.getLogger(__name__)
 

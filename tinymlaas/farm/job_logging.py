@@ -116,16 +116,16 @@ class JobLoggerAndTracer:
     def on_task_sent(self, action: Action) -> TraceContexts | None:
         """Log that a task was sent to its pool, and return the trace contexts of its jobs."""
         item = action.item
-        first = next(iter(action.waiters.values()))
+        first_job = next(iter(action.waiters.values()))
         names = {"action": item.digest, "task_id": action.task_id, "pool": item.pool}
-        jobs = len(action.waiters)
-        _log.info("task sent", **names, waiting_jobs=jobs, **_job_log_fields(first))
+        job_count = len(action.waiters)
+        _log.info("task sent", **names, waiting_jobs=job_count, **_job_log_fields(first_job))
         contexts: list[str] = []
         for key in action.waiters:
             job_spans = self._jobs.get(key)
             span = job_spans.works.get(item.digest, INVALID_SPAN) if job_spans else INVALID_SPAN
             if (span_ref := reference_to(span)) is not None:
-                span.add_event("sent", {spans.TASK: action.task_id, spans.MERGED: jobs})
+                span.add_event("sent", {spans.TASK: action.task_id, spans.MERGED: job_count})
                 contexts.append(span_ref.traceparent)
             if len(contexts) > MAX_LINKS:
                 break
@@ -216,8 +216,8 @@ class JobLoggerAndTracer:
         if item.runs_compiler:
             build = candidate_of(item)
             task = build.task
-            called = candidate_name(build.compiler, task.kernels, task.options)
-            facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: called}
+            candidate_label = candidate_name(build.compiler, task.kernels, task.options)
+            facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: candidate_label}
         facts |= {spans.ACTION: item.digest, spans.POOL: item.pool}
         return self._tracing.begin(
             name, parent=job_spans.request, facts=facts | _span_attributes(job)

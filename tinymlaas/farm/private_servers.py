@@ -1,4 +1,7 @@
-"""Runs the RabbitMQ and S3 servers of a private farm."""
+"""Runs the RabbitMQ and S3 servers of a private farm.
+
+A farm is *private* if ``farm up`` starts these servers itself, on the same machine.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from tinymlaas.system.secret_variables import FILE_SUFFIX, STORE_SECRETS
 # Variables of the user that would point to other servers than the private ones.
 _FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_SESSION_TOKEN_FILE")
 
-DIRECT = ("no_proxy", "NO_PROXY")
+DIRECT = ("no_proxy", "NO_PROXY")  # the variables with the hosts that are reached without a proxy
 
 
 @dataclass
@@ -99,6 +102,6 @@ def strip_aws(environment: MutableMapping[str, str] = os.environ) -> None:
     for name in (*_FOREIGN, *of_other_store):
         environment.pop(name, None)
     environment["AWS_SESSION_TOKEN"] = ""
-    reached = next((environment[name] for name in DIRECT if environment.get(name)), "")
+    direct_hosts = next((environment[name] for name in DIRECT if environment.get(name)), "")
     for name in DIRECT:
-        environment[name] = ",".join(filter(None, (reached, "127.0.0.1")))
+        environment[name] = ",".join(filter(None, (direct_hosts, "127.0.0.1")))

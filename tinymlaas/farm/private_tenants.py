@@ -1,4 +1,8 @@
-"""Remembers which tenants of a private farm were removed, and whose credentials were replaced."""
+"""Remembers which tenants of a private farm were removed, and whose credentials were replaced.
+
+A farm is *private* if it runs its own RabbitMQ and S3 servers. A tenant's passwords are derived
+from a server's secret and a salt, so a new salt replaces them.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 A rollout's status is stored before it is announced. A marker in the store says that RabbitMQ has
 confirmed the announcement; a server that starts announces the ends that have none. An end without
-`detail` is from before this was done: it is no news, and only gets its marker.
+`detail` was stored by a release without markers. It is not announced, and only gets its marker.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tinymlaas.storage.keys import FLEETS, Key
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectStore
 
-_SECONDS = 5.0
+_SECONDS = 5.0  # the pause after a step that has failed
 _log = get_logger(__name__)
 
 

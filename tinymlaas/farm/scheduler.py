@@ -90,7 +90,7 @@ from tinymlaas.workers.compilers import registry
 
 _POLL_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
-_STALE_SECONDS = 30.0
+_STALE_SECONDS = 30.0  # without a turn of the main loop; then the liveness probe fails
 _TAKEOVER_SECONDS = 5.0  # from getting the lock until requests are read
 _KEYRING_SECONDS = 1.0
 _KEYRING_OVERDUE_SECONDS = 5.0
@@ -130,11 +130,11 @@ def default_pools(environment: Environment) -> tuple[str, ...]:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a scheduler until SIGTERM; return the exit status."""
-    contained = fork_if_pid_1()
+    is_in_container = fork_if_pid_1()
     parser = argparse.ArgumentParser(prog="python -m tinymlaas.scheduler", description=__doc__)
     parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
     options = parser.parse_args(arguments)
-    ignore_user_choice()  # it links the export for MicroPython
+    ignore_user_choice()  # keeps the sandbox on, since a scheduler links exports for MicroPython
 
     def run() -> None:
         environment = from_environment()
@@ -144,7 +144,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         configure(environment.log, log_identity, with_secrets(os.environ))
         stop = Stop()
         try:
-            _Scheduler(environment, stop, _process_display_name(contained)).run()
+            _Scheduler(environment, stop, _process_display_name(is_in_container)).run()
         except StartupInterrupted:
             _log.info("stopped during startup")
 
@@ -254,8 +254,8 @@ class _CoreWithMetrics(Core):
         self.metrics.set_requests_held(self.unfinished.count_messages(self._request_queue))
         self.metrics.set_missing_kernels(self.known.missing_kernels())
         # A scheduler that has lost the lock hears no more of the pools' faults.
-        met = self.faults.current_faults() if self.away.broker is None else ()
-        present = frozenset({*met, *((None, f) for f in self.checks.faults())})
+        job_faults = self.faults.current_faults() if self.away.broker is None else ()
+        present = frozenset({*job_faults, *((None, f) for f in self.checks.faults())})
         for pool, fault in present - self.present_faults:
             _log.error(f"waiting for {fault.waiting_status_text(pool)}", cause=fault.cause.value)
         self.present_faults = present
@@ -398,7 +398,8 @@ class _Scheduler:
         return store_health.wrap_store(watched_store, self._metrics.record_store_request)
 
     def _report_to_peers(self, has_store: bool) -> None:
-        # Once a peer has made the read, this scheduler counts as one without the store.
+        # If only one read is refused, name it to the peers. Once a peer has succeeded with it,
+        # this scheduler is cut off, and reports that it lacks the whole store.
         store = self._health.store
         is_partial = not has_store and store.was_probe_refused and not store.is_cut_off
         self._peers.report(has_store, self._suspects.unreadable if is_partial else None)
@@ -483,11 +484,11 @@ class _Scheduler:
                 self._peers.send_heartbeat()
             self._metrics.set_active(self._source.is_ready)
             self._metrics.set_finishers(self._finishers.finishers)
-            now = self._check_readiness().message
-            if now != state:
-                _log.info("state changed", state=now)
-                state = now
-        broke = not self._stop.stop_requested
+            new_state = self._check_readiness().message
+            if new_state != state:
+                _log.info("state changed", state=new_state)
+                state = new_state
+        has_loop_failed = not self._stop.stop_requested
         self._http.drain()  # first, because the requests under way still need the scheduler
         self._history.close()
         self._service.stop()
@@ -504,7 +505,7 @@ class _Scheduler:
             self._webhooks.close()
         self._observer.on_all_jobs_dropped()  # another scheduler takes the unfinished jobs
         self._tracing.close()
-        if broke:
+        if has_loop_failed:
             raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-SECONDS = 60.0
+SECONDS = 60.0  # without a turn of the consumer's loop; then it counts as stalled
 _AWAY_SECONDS = 10.0  # a longer gap between two checks means that this process itself was suspended
 
 

@@ -19,7 +19,7 @@ from tinymlaas.storage.keys import Key, is_key
 from tinymlaas.storage.observed import ObservedStore, failure_kind
 from tinymlaas.storage.port import ObjectStore, read_at_most
 
-# These stand beside the paths of objects.
+# `SuspectReads.unreadable` holds one of these names, or an object's path.
 KEYRING = "keyring"
 PEERS_READ = "a peer's read"  # its path is not passed on, or two peers would keep each other trying
 _HANGING_SECONDS = 2.0  # after which a read that is still open is suspect
@@ -72,8 +72,8 @@ class SuspectReads:
             StoreError: one of them fails, or takes much longer than `probe_store`.
         """
         began = time.monotonic()
-        stays = is_cut_off and is_key(self.unreadable or "")
-        own_path = self.unreadable if stays else self._find_own_suspect(began)
+        keeps_suspect = is_cut_off and is_key(self.unreadable or "")
+        own_path = self.unreadable if keeps_suspect else self._find_own_suspect(began)
         names = dict.fromkeys([KEYRING, *filter(None, [own_path, *self._list_peers_reads(began)])])
         passed_names: set[str] = set()
         readers = [

@@ -2,6 +2,8 @@
 
 With a private broker and store it needs nothing but this machine. Started again on the same state,
 it continues its unfinished jobs.
+
+A *member* is one of these child processes. To *drain* one is to let it finish its work and end.
 """
 
 from __future__ import annotations
@@ -71,7 +73,7 @@ OPERATORS_ENV_FILE = "operator.env"
 NO_AWS_SUFFIX = ".no-aws"
 METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
-_PATIENCE_SECONDS = 10.0
+_PATIENCE_SECONDS = 10.0  # between two reports of the processes that are not ready yet
 _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
@@ -155,8 +157,8 @@ def parse_workers(pools: Sequence[str]) -> dict[str, int]:
         if pool != PREPARE_POOL:
             registry.load_single_compiler(pool, general_settings.compilers)
         worker_counts[pool] = int(number or _DEFAULT_WORKERS.get(pool, 1))
-    every = with_built_in_pools(worker_counts)
-    return {pool: worker_counts.get(pool, _DEFAULT_WORKERS.get(pool, 1)) for pool in every}
+    all_pools = with_built_in_pools(worker_counts)
+    return {pool: worker_counts.get(pool, _DEFAULT_WORKERS.get(pool, 1)) for pool in all_pools}
 
 
 def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
@@ -188,20 +190,24 @@ def run(spec: FarmSpec, say: Say) -> None:
             strip_aws()
             say(f"starting RabbitMQ and S3 below {state}")
             salts = {tenant_role(tenant): salt for tenant, salt in record.salts.items()}
-            unnamed = sorted(tenants_with_tokens(state) - {*spec.tenants})
-            former = [*map(tenant_role, (*unnamed, *record.removed))]
-            private = stack.enter_context(run_private_servers(state, _roles(spec), salts, former))
+            unnamed_tenants = sorted(tenants_with_tokens(state) - {*spec.tenants})
+            former_roles = [*map(tenant_role, (*unnamed_tenants, *record.removed))]
+            private = stack.enter_context(
+                run_private_servers(state, _roles(spec), salts, former_roles)
+            )
             # With such a prefix, the farm's own queues would be among those deleted.
             if spec.without and not settings.prefix_from_environment().startswith(TENANT_QUEUES):
                 private.broker.delete_queues(tuple(map(tenant_queue_prefix, spec.without)))
-            for line in _describe_tenant_changes(spec, unnamed):
+            for line in _describe_tenant_changes(spec, unnamed_tenants):
                 say(line)
         environment = _child_environment(spec, private, record.removed)
         from_environment(environment)  # reports all missing and malformed variables
         for name, reason in sorted(registry.discover().unavailable.items()):
             say(f"compiler {name} is left out: {reason}")
-        opened = _status_page_variables(state, environment) if private is not None else {}
-        farm = _Farm(spec, environment, private, say, opened)
+        status_token_variables = (
+            _status_page_variables(state, environment) if private is not None else {}
+        )
+        farm = _Farm(spec, environment, private, say, status_token_variables)
         farm.start()
         with contextlib.ExitStack() as written:
             for path, variables in _list_env_files(spec, environment, private, farm.keyring()):
@@ -493,17 +499,21 @@ class _Farm:
                 del self._device_ports[server.name.split()[-1]]
             waiting = [process for process in waiting if process in self.members]
             needed = [process for process in waiting if process not in self.device_servers]
-            wrong = next(filter(None, (process.configuration_error() for process in needed)), None)
-            ended = next((process for process in needed if not process.running), None)
-            if wrong or ended:
-                raise wrong or Failure(f"{ended.name} {ended.describe_exit()}")  # type: ignore[union-attr]
-            late = time.monotonic() - reported_at > _PATIENCE_SECONDS
+            settings_error = next(
+                filter(None, (process.configuration_error() for process in needed)), None
+            )
+            ended_member = next((process for process in needed if not process.running), None)
+            if settings_error or ended_member:
+                raise settings_error or Failure(
+                    f"{ended_member.name} {ended_member.describe_exit()}"
+                )  # type: ignore[union-attr]
+            is_report_due = time.monotonic() - reported_at > _PATIENCE_SECONDS
             for member in list(waiting):
                 try:
                     member.check_ready()
                     waiting.remove(member)
                 except NotReady as error:
-                    if late:
+                    if is_report_due:
                         self.say(f"{member.name}: {error}")
                         reported_at = time.monotonic()
             time.sleep(_POLL_SECONDS)

@@ -1,6 +1,8 @@
 """Opens what a task works with (compiler, store, signer), inside the task's own process.
 
 The fork server imports this module's imports once, not once for each task.
+
+A task's *workbench* is its `BuildTools`.
 """
 
 from __future__ import annotations

@@ -95,10 +95,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"
 
-    ending = ExitStack()
+    cleanup = ExitStack()
 
     def run() -> None:
-        remarks = writable_cache.ensure_writable_cache(ending)
+        remarks = writable_cache.ensure_writable_cache(cleanup)
         environment = from_environment()
         changes = {"http_port": options.http_port, "drain_seconds": options.drain_seconds}
         overrides = {name: value for name, value in changes.items() if value is not None}
@@ -119,7 +119,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         except StartupInterrupted:
             _log.info("stopped during startup")
 
-    with ending:
+    with cleanup:
         return run_for_exit_status(run)
 
 
@@ -331,7 +331,7 @@ def _create_tools_factory(
 ) -> ToolsFactory:
     compiler = None if pool == PREPARE_POOL else pool
     farm = environment.farm
-    place = WorkbenchConfig(
+    config = WorkbenchConfig(
         compiler,
         farm.bucket,
         farm.endpoint,
@@ -340,4 +340,4 @@ def _create_tools_factory(
         credentials=store.lend(),
         store_latency=store.attempts.latency,
     )
-    return ToolsFactory(open_workbench, place)
+    return ToolsFactory(open_workbench, config)

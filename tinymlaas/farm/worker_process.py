@@ -1,4 +1,8 @@
-"""The parts that every worker of a farm has: its connections, metrics, main loop and draining."""
+"""The parts that every worker of a farm has: its connections, metrics, main loop and draining.
+
+A *turn* is one pass of the main loop. To *drain* is to take no more tasks, finish the current one,
+and end. Requests to stop a task (*kills*) arrive on a connection of their own.
+"""
 
 from __future__ import annotations
 
@@ -234,8 +238,10 @@ class WorkerProcess(ABC):
         if worker.outdated:
             return "the compiler has changed since this worker started"
         now = time.monotonic()
-        turned = self._consuming[0].last_consumer_loop_time() if self._consuming else now
-        if self._stall_detector.is_stalled(now, self._publisher.is_ready, turned):
+        last_consumer_turn = (
+            self._consuming[0].last_consumer_loop_time() if self._consuming else now
+        )
+        if self._stall_detector.is_stalled(now, self._publisher.is_ready, last_consumer_turn):
             return "RabbitMQ does not answer the request for tasks"
         return None
 
@@ -311,15 +317,15 @@ class WorkerProcess(ABC):
         """Answer the liveness probe. It fails only if the worker is stuck, not for an outage."""
         if self._worker is None or self._stop.stop_requested:
             return Health(True, "starting or draining")
-        turn = self._seconds_since_last_loop()
+        age = self._seconds_since_last_loop()
         if self._stall_detector.is_stuck:
             return Health(False, "RabbitMQ does not answer the request for tasks")
-        return Health(turn < _STALE_SECONDS, f"the main loop last ran {turn:.1f} s ago")
+        return Health(age < _STALE_SECONDS, f"the main loop last ran {age:.1f} s ago")
 
     def _seconds_since_last_loop(self) -> float:
         """Return the seconds since the loop's last turn; 0 while it does not run."""
-        turns = self._worker is not None and not self._stop.stop_requested
-        return time.monotonic() - self._last_turn if turns else 0.0
+        is_looping = self._worker is not None and not self._stop.stop_requested
+        return time.monotonic() - self._last_turn if is_looping else 0.0
 
     def _check_readiness(self) -> Health:
         if self._worker is None:

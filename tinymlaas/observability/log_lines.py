@@ -39,7 +39,10 @@ _HINT = re.compile(
 _NO_SECRET = ("_ID", "_FILE", "_PATH")  # these name something, as AWS_ACCESS_KEY_ID does
 # Repetitions that can start at many places are bounded, so that a hostile text takes no longer.
 _SECRETS = (
+    # The password in a URL.
     (re.compile(r"(://[^\s:/@\"']*):[^\s/\"']*@"), rf"\1:{HIDDEN}@"),
+    # The credentials of an Authorization header. The next two patterns find a value that is
+    # assigned to a secret's name, and a private key in PEM.
     (re.compile(r"(?i)\b(bearer|basic)\s+[\w.~+/=-]{6,}"), rf"\1 {HIDDEN}"),
     (
         re.compile(
@@ -85,6 +88,7 @@ class Redactor:
 
     def redact_traceback(self, text: str) -> str:
         """Return a traceback without secrets, or the end of a long one."""
+        # Far more is masked than is kept, so that the final cut does not leave half of a secret.
         return self._mask_secrets(text[-8 * _MAX_TRACEBACK_CHARS :])[-_MAX_TRACEBACK_CHARS:]
 
     def _redact_and_truncate(self, text: str) -> str:

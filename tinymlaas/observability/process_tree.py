@@ -42,7 +42,8 @@ def memory_bytes(root: int) -> int:
 
 
 def _process_memory_bytes(pid: int) -> int:
-    # The first is closed to us if the process has made itself undumpable, as a signer does.
+    # Pss divides each shared page among its processes. Its file cannot be read if the process has
+    # made itself undumpable, as a signer does, so VmRSS is the fallback. Both are in KiB.
     for name, field in (("smaps_rollup", b"\nPss:"), ("status", b"\nVmRSS:")):
         with contextlib.suppress(OSError, IndexError):
             return 1024 * int(Path(f"/proc/{pid}/{name}").read_bytes().split(field)[1].split()[0])

@@ -48,7 +48,7 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
     sampler = value_of("OTEL_TRACES_SAMPLER")
     samplers = "|".join(_SAMPLERS)
     compressions = "none|gzip|deflate"
-    wrong = [
+    errors = [
         *_validate(value_of("OTEL_TRACES_EXPORTER"), "otlp", "otlp or none"),
         *_validate(value_of(*_PROTOCOLS), "http/protobuf", "http/protobuf"),
         *_validate(value_of(*_TIMEOUTS), r"[0-9]{1,9}", "whole milliseconds"),
@@ -58,12 +58,12 @@ def traces_wanted(environment: Mapping[str, str]) -> bool:
     ]
     if sampler[1].lower() in _RATIO_SAMPLERS:
         ratio = value_of("OTEL_TRACES_SAMPLER_ARG")
-        wrong += _validate(ratio, r"0(\.[0-9]+)?|1(\.0+)?", "a ratio from 0 to 1")
+        errors += _validate(ratio, r"0(\.[0-9]+)?|1(\.0+)?", "a ratio from 0 to 1")
     name, address = value_of(*ENDPOINTS)
     if not _is_http_url(address):
-        wrong.append(f"{name} must be an http or https URL")
-    if wrong:
-        raise UsageError(*wrong)
+        errors.append(f"{name} must be an http or https URL")
+    if errors:
+        raise UsageError(*errors)
     return True
 
 
@@ -92,17 +92,17 @@ def _batch_setting_errors(variables: Sequence[tuple[str, str]]) -> list[str]:
     """Return the errors in OpenTelemetry's batch settings, such as a batch larger than
     the queue.
     """
-    wrong = [
+    errors = [
         error
         for variable in variables
         for error in _validate(variable, r"0*[1-9][0-9]{0,8}", "a whole number")
     ]
-    if not wrong:
+    if not errors:
         sizes = {name: int(text) for name, text in variables if text}
         queue, batch = (sizes.get(name, _DEFAULT_SIZES[name]) for name in (_QUEUE, _BATCH))
         if batch > queue:
-            wrong.append(f"{_BATCH} ({batch}) must be {_QUEUE} ({queue}) or less")
-    return wrong
+            errors.append(f"{_BATCH} ({batch}) must be {_QUEUE} ({queue}) or less")
+    return errors
 
 
 def _is_http_url(text: str) -> bool:

@@ -42,6 +42,7 @@ def recover_key_ids(signature: bytes, message: bytes) -> tuple[str, ...]:
     inverse = pow(r, -1, ORDER)
     try:
         # A key exchange multiplies a point, but gives only x; both values of y are wanted anyway.
+        # So `first` is ±(s / r) R, and `second` is -(e / r) G.
         x = ec.derive_private_key(s * inverse % ORDER, _CURVE).exchange(ec.ECDH(), _point_from_x(r))
         first = _point_from_x(int.from_bytes(x)).public_numbers()
         second = ec.derive_private_key(-e * inverse % ORDER, _CURVE).public_key().public_numbers()
@@ -52,10 +53,12 @@ def recover_key_ids(signature: bytes, message: bytes) -> tuple[str, ...]:
 
 
 def _point_from_x(x: int) -> ec.EllipticCurvePublicKey:
+    # The prefix 02 marks a compressed point with an even y.
     return ec.EllipticCurvePublicKey.from_encoded_point(_CURVE, b"\x02" + x.to_bytes(32))
 
 
 def _add_points(x1: int, y1: int, x2: int, y2: int) -> bytes:
+    # The chord rule for adding two different points of an elliptic curve, in affine coordinates.
     slope = (y2 - y1) * pow(x2 - x1, -1, _PRIME)
     x = (slope * slope - x1 - x2) % _PRIME
     return x.to_bytes(32) + ((slope * (x1 - x) - y1) % _PRIME).to_bytes(32)

@@ -2,6 +2,8 @@
 
 A key is given by its name in the key folder (``local``, or the name passed to ``keys new
 --builder``), by a prefix of its fingerprint, or by the path of a key file or a signer's socket.
+
+A *builder* is who a key signs for: a worker pool, or the local user.
 """
 
 from __future__ import annotations
@@ -169,9 +171,11 @@ class ImageKeys:
 
     def _retired_signers(self, builder: str) -> list[Signer]:
         revoked = {key_entry.fingerprint for key_entry in self.revoked}
-        since = {key_entry.fingerprint: index for index, key_entry in enumerate(self._entries)}
+        keyring_position = {
+            key_entry.fingerprint: index for index, key_entry in enumerate(self._entries)
+        }
         retired = key_folder.retired_keys(self._folder, builder)
-        retired.sort(key=lambda signer: -since.get(signer.public_key.fingerprint, 0))
+        retired.sort(key=lambda signer: -keyring_position.get(signer.public_key.fingerprint, 0))
         return [signer for signer in retired if signer.public_key.fingerprint not in revoked]
 
     def _signer_by_path_or_id(self, key: str) -> Signer:

@@ -53,8 +53,8 @@ def verify(data: bytes, keys: Sequence[PublicKey]) -> None:
     Raises:
         VerificationError: see `decode`; or none of `keys` has signed it.
     """
-    pair = decode(data).signature
-    signature = encode_dss_signature(int.from_bytes(pair[:32]), int.from_bytes(pair[32:]))
+    r_and_s = decode(data).signature
+    signature = encode_dss_signature(int.from_bytes(r_and_s[:32]), int.from_bytes(r_and_s[32:]))
     message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
     if not any(key.verifies(signature, message) for key in keys):
         raise VerificationError("the image is not signed by a trusted key")

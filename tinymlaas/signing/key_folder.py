@@ -213,8 +213,8 @@ def _as_store_errors(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         reason = error.strerror or str(error)
-        closed = error.errno in (errno.EROFS, errno.EACCES, errno.EPERM)
-        hint = "; set TINYMLAAS_KEYS to another, persistent folder" if closed else ""
+        is_unwritable = error.errno in (errno.EROFS, errno.EACCES, errno.EPERM)
+        hint = "; set TINYMLAAS_KEYS to another, persistent folder" if is_unwritable else ""
         raise StoreError(f"cannot use the signing key {path}: {reason}{hint}") from error
     except StoreError as error:
         raise StoreError(f"cannot use the signing key {path}: {error}") from error

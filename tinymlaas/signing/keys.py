@@ -170,6 +170,7 @@ def public_key_from_point(point: bytes) -> PublicKey:
         VerificationError: the point is not on the curve.
     """
     try:
+        # The prefix 04 marks an uncompressed point.
         return _wrap(ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), b"\4" + point))
     except ValueError:
         raise VerificationError("a key is not a point of the curve P-256") from None

@@ -37,7 +37,9 @@ def trust_on_first_use(settings: Settings, url: str, data: bytes) -> Trust:
     path = settings.keys / _FOLDER / f"{readable}-{sha256(url.encode())[:8]}.txt"
     try:
         files.make_private_folder(path.parent)
-        first = not path.exists() and files.create(path, f"{url} {root}\n".encode(), path.parent)
+        is_first_use = not path.exists() and files.create(
+            path, f"{url} {root}\n".encode(), path.parent
+        )
     except OSError as error:
         raise StoreError(
             f"cannot save the farm's keys in {path.parent} ({error.strerror or error}): set "
@@ -50,8 +52,10 @@ def trust_on_first_use(settings: Settings, url: str, data: bytes) -> Trust:
             "impersonating it"
         )
     check_version(settings.keys / SEEN, keyring, data)
-    new = f"first connection to the farm at {url}: its keys are trusted from now on (root {root})"
-    return _trust_from_keyring(keyring, (new,) if first else ())
+    first_use_remark = (
+        f"first connection to the farm at {url}: its keys are trusted from now on (root {root})"
+    )
+    return _trust_from_keyring(keyring, (first_use_remark,) if is_first_use else ())
 
 
 def find_farm_trust(settings: Settings, envelopes: bytes) -> Trust | None:

@@ -3,6 +3,9 @@
 ``keyring.json`` in the key folder is the source of truth. It is replaced atomically, under the
 folder's lock, before the change takes effect on other files. Running an interrupted command again
 completes it.
+
+A *builder* is who a key signs for: a worker pool, or the local user. After a rotation, the old
+key's signatures are still accepted for a time, the *overlap*.
 """
 
 from __future__ import annotations

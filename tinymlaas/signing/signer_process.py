@@ -143,6 +143,7 @@ class UserSigner:
         self._settings = settings
         # Without a sandbox a job can read the key anyway, so another process would protect nothing.
         self._signs_here = not is_linux() or is_disabled()
+        # Our own signing process; None if the settings name an external one.
         self._own = None if settings.signer else _cached_signer_process(settings.keys.absolute())
         self._new_key_report: StartReport | None = None
         self._remote = RemoteSigner(settings.signer) if settings.signer else None
@@ -199,9 +200,9 @@ class UserSigner:
                 )
             return key.signer
         if self._own is not None:
-            runs = self._own.pid is not None
+            was_running = self._own.pid is not None
             self._remote = RemoteSigner(self._own.ensure_running())
-            if not runs and self._own.ready.created:
+            if not was_running and self._own.ready.created:
                 self._new_key_report = self._own.ready
         assert self._remote is not None  # noqa: S101 - either was given
         return self._remote

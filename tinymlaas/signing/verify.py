@@ -108,12 +108,14 @@ def verify_module(
         _check_same_statement(first, other)
     if sha256(archive) != first.archive_digest:
         raise VerificationError(*archive_changes.describe_changes(archive, first.manifest_digest))
-    read = read_archive(archive)
+    parsed_archive = read_archive(archive)
     for statement in statements:
-        _check_matches_manifest(read, statement)
+        _check_matches_manifest(parsed_archive, statement)
         remarks += _check_built_in_sandbox(statement, required=require_sandbox)
     lines = tuple(line for _, line in signed.values())
-    return VerifiedModule(read, first, tuple(signed), lines, tuple(dict.fromkeys(remarks)))
+    return VerifiedModule(
+        parsed_archive, first, tuple(signed), lines, tuple(dict.fromkeys(remarks))
+    )
 
 
 def _verify_envelopes(

@@ -48,6 +48,7 @@ MODULES = {
     ),
     "devices": ("aiocoap", "cbor2", "OpenSSL"),
 }
+# The name of a module's package on PyPI, where the two differ.
 _PACKAGES = {
     "tflite_micro": "tflite-micro",
     "ethosu": "ethos-u-vela",
@@ -172,9 +173,13 @@ def _extra_requirements(installed: Distribution, extra: str) -> str:
     requirements = []
     for text in installed.requires or ():
         requirement, _, marker = text.partition(";")
-        if (of := _EXTRA.search(marker)) and of[1] == extra:
-            rest = _EXTRA.sub("", marker).strip()
+        if (extra_match := _EXTRA.search(marker)) and extra_match[1] == extra:
+            other_conditions = _EXTRA.sub("", marker).strip()
             requirements.append(
-                shlex.quote(f"{requirement.strip()}; {rest}" if rest else requirement)
+                shlex.quote(
+                    f"{requirement.strip()}; {other_conditions}"
+                    if other_conditions
+                    else requirement
+                )
             )
     return " ".join(requirements)

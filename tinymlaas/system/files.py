@@ -19,7 +19,8 @@ from typing import TypeVar
 
 PRIVATE_FILE = 0o600
 PRIVATE_FOLDER = 0o700
-# Windows cannot refuse a link, and would translate line ends.
+# Flags to open a file without following a link, and without translating its line ends. Windows
+# lacks the first, and only Windows needs the second.
 PLAIN = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
 _BUSY_SECONDS = 5.0
 _RETRY_SECONDS = 0.05

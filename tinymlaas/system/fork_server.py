@@ -24,7 +24,7 @@ from tinymlaas.system import files, guardian
 if TYPE_CHECKING:  # Windows has no fork server, and imports this module all the same
     from multiprocessing.context import ForkServerProcess
 
-_LOG_TAIL = 400
+_LOG_TAIL = 400  # characters of a log's last line that are reported
 
 _main_hidden = threading.Lock()
 _one_log: Path | None = None

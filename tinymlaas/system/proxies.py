@@ -17,6 +17,7 @@ NO_PROXY_VARIABLE = "NO_PROXY"
 _VARIABLES = {"http": "HTTP_PROXY", "https": "HTTPS_PROXY"}
 _PORTS = {"http": 80, "https": 443}
 # The login ends at the last @, because passwords are often written without percent-encoding.
+# The groups are the scheme, the login, the host and the port.
 _PROXY_URL = re.compile(
     r"(?:(https?)://|//|(?![a-z0-9]+://))(?:(.*)@)?([\w.-]+|\[[0-9a-f:.]+\])(?::(\d{1,5}))?(?:/.*)?",
     re.IGNORECASE | re.ASCII,

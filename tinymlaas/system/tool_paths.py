@@ -1,7 +1,7 @@
 """Finds compilers and simulators, the same ones inside the sandbox and outside it.
 
-Jobs do not have the user's PATH, so a gcc that is first on it does not build. What names a tool in
-a manifest must therefore search as jobs do.
+A *job* here is a process in the sandbox. Jobs do not have the user's PATH, so the first gcc on it
+may not be the one that builds. Code that names a tool in a manifest must search as jobs do.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ COMPILERS = (
 # In TINYMLAAS_TOOLCHAIN these words choose a toolchain. Other entries are folders.
 GCC = "gcc"
 ZIG = "zig"
-ZIG_CAN_REPLACE = COMPILERS[:2]
+ZIG_CAN_REPLACE = COMPILERS[:2]  # the bare-metal compilers for Arm and RISC-V
 _ZIG_FOR = "zig="  # before a compiler's name: tells a job what its caller has decided
 _SYSTEM = (Path("/usr/bin"), Path("/bin"))
 _SYSTEM_FOLDERS = ("/usr", "/bin", "/sbin", "/lib")

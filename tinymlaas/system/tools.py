@@ -15,7 +15,7 @@ from tinymlaas.contract.exit_status import raise_if_machine_fault
 from tinymlaas.system import guardian, tool_paths, zig
 from tinymlaas.system.host import system_environment
 
-_POLL = 0.02  # seconds between two calls of `until`
+_POLL = 0.02  # seconds between two calls of `is_finished` or `progress`
 _TEMPORARY = ("TMPDIR", "TEMP", "TMP") if os.name == "nt" else ("TMPDIR",)
 _PASSED_ON = ("PATH", "HOME")
 

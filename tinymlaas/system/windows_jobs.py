@@ -20,7 +20,7 @@ _EXTENDED_LIMIT_INFORMATION = 9
 _KILL_ON_JOB_CLOSE = 0x2000
 # JOBOBJECT_EXTENDED_LIMIT_INFORMATION, of which only LimitFlags is set.
 _LIMITS = struct.pack("@16xI2NINII48x4N", _KILL_ON_JOB_CLOSE, *[0] * 10)
-_KILLED = 1
+_KILLED = 1  # the exit code of the killed processes
 
 _lock = threading.Lock()
 _jobs: dict[int, ctypes.c_void_p] = {}

@@ -2,6 +2,9 @@
 
 A message is acknowledged only when the receiver has taken it, or RabbitMQ has confirmed the message
 that follows from it. So a process may be killed at any moment.
+
+The end of a job or rollout is *fanned out* into one *attempt* for each webhook that subscribes to
+it. An attempt is *held* from its delivery by RabbitMQ until it has been made.
 """
 
 from __future__ import annotations
@@ -187,11 +190,13 @@ class Dispatcher:
             return self.consumer.ack(delivery.token)
         body = attempt.body.encode()
         began = datetime.now(UTC)
-        clock = time.monotonic()
+        began_monotonic = time.monotonic()
         headers = signed_headers(webhook.secrets_at(began), attempt.id, body)
         answer = post(self._registry.allowed, webhook.url, headers, body)
         pause = _retry_delay_seconds(attempt, answer)
-        record = _make_delivery_record(attempt, answer, began, time.monotonic() - clock, pause)
+        record = _make_delivery_record(
+            attempt, answer, began, time.monotonic() - began_monotonic, pause
+        )
         with contextlib.suppress(StoreError):  # no reason to call the server again
             self._registry.record_delivery_problem(attempt.tenant, webhook, answer)
             self._registry.deliveries.add(attempt.tenant, webhook.id, record)
@@ -201,9 +206,11 @@ class Dispatcher:
             _log.warning(f"a webhook failed and is {record.outcome}", **facts)
         self._count(record.outcome)
         if pause is not None:
-            again = attempt.model_copy(update={"failures": attempt.failures + 1})
+            next_attempt = attempt.model_copy(update={"failures": attempt.failures + 1})
             # By itself, so that the server is not called again while the broker is away.
-            return self._keep_retrying(delivery, partial(self._postpone, delivery, again, pause))
+            return self._keep_retrying(
+                delivery, partial(self._postpone, delivery, next_attempt, pause)
+            )
         return self.consumer.ack(delivery.token)
 
     def _list_enabled(self, tenant: str, since: float) -> list[RegisteredWebhook]:

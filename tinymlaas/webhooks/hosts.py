@@ -29,6 +29,7 @@ _CARRIERS = (ipaddress.ip_network("64:ff9b::/96"), ipaddress.ip_network("::ffff:
 # Of IPv6 only this is routed in public, without 6to4 and Teredo, which lead anywhere.
 _GLOBAL = ipaddress.ip_network("2000::/3")
 _SIX_TO_FOUR = ipaddress.ip_network("2002::/16")
+# Where AWS serves a machine's metadata over IPv6.
 _AWS_SERVICES = ipaddress.ip_network("fd00:ec2::/32")
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address

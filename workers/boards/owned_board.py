@@ -272,10 +272,8 @@ class OwnedBoard:
             except (ModuleFailed, VerificationError) as error:
                 board.self_test()  # if this fails too, the module is not to blame
                 results.broken[module] = _format_error_reason(error)
-        for (
-            module,
-            cycles,
-        ) in cycles_by_module.items():  # only now, when all have proved to be steady
+        # Times are stored only now, when the counts of all modules have proved to be steady.
+        for module, cycles in cycles_by_module.items():
             board_time = BoardTime(**dict(conditions), cycles=cycles)
             results.timed[module] = store_board_time(place.store, place.pool, module, board_time)
             place.count("timed")
@@ -293,9 +291,11 @@ class OwnedBoard:
             steps = sorted(range(-_CLOCK_PERCENT, _CLOCK_PERCENT + 1), key=abs)
             clocks += [_round_two_digits(conditions.clock_hz * (1 + step / 100)) for step in steps]
         for clock in dict.fromkeys(clocks):
-            alike = conditions.model_copy(update={"clock_hz": clock})
-            if stored_times := read_board_times(place.store, place.pool, modules, alike):
-                return alike, stored_times
+            nearby_conditions = conditions.model_copy(update={"clock_hz": clock})
+            if stored_times := read_board_times(
+                place.store, place.pool, modules, nearby_conditions
+            ):
+                return nearby_conditions, stored_times
         return conditions, {}
 
     def _verify_and_count_cycles(

@@ -6,6 +6,8 @@ A worker checks its disk and tools every two seconds and before each task. After
 also runs an empty job in its sandbox. If its temporary files are deleted, it restarts its fork
 server, sandbox and signer. If a task or tool gets SIGKILL, SIGTERM, SIGINT, SIGHUP or SIGQUIT, the
 worker returns the task and goes on, since the model may have used up the memory.
+
+A *zygote* is a fork server of the sandbox, from which its jobs are forked.
 """
 
 from __future__ import annotations

@@ -70,6 +70,7 @@ class TaskEvent(NamedTuple):
 Notes = Callable[[TaskEvent], None]
 
 
+# `STORE_CALL` opens a request, and `STORE` ends one.
 def count_open_requests(before: int, note: TaskEvent) -> int:
     """Return how many of a task's store requests are open after `note`, which is about one."""
     return before + 1 if note.what is EventKind.STORE_CALL else max(0, before - 1)

@@ -4,6 +4,9 @@ The broker's adapter calls `PoolWorker.handle` with each message, and acknowledg
 returns. If the worker is killed before, the broker delivers the task to another worker. A worker
 returns a task untried (``suspect``) on its third delivery. The scheduler then finds out what
 happened to its workers, since a delivery count cannot tell a death from a lost connection.
+
+A *roll call* is the scheduler's request for heartbeats. A worker is *cut off* if it cannot reach
+the store while another can; see `storage.health`. A *service* version is a version of tinymlaas.
 """
 
 from __future__ import annotations
@@ -209,8 +212,8 @@ class BaseWorker(ABC):
                 encoded = self._encode_task_ended(end, trace.start_publish_span(end))
                 if (size := len(encoded)) > MAX_TRUSTED_BYTES:  # the scheduler would not read it
                     reason = f"its result has {size:,} bytes; the limit is {MAX_TRUSTED_BYTES:,}"
-                    rest = {"seconds": end.seconds, "log": end.log}
-                    end = self._make_end(task, TaskStatus.FAILED, reason, **rest)
+                    retained_fields = {"seconds": end.seconds, "log": end.log}
+                    end = self._make_end(task, TaskStatus.FAILED, reason, **retained_fields)
                     encoded = self._encode_task_ended(end, trace.start_publish_span(end))
                 self._recent_results.put(task.task_id, end, len(encoded))
                 if end.status is TaskStatus.RETRY and self._store_health.is_cut_off:
@@ -447,7 +450,7 @@ class BaseWorker(ABC):
         return None
 
     def _run_with_progress(self, task: PoolTask, deliveries: int, trace: TaskTrace) -> TaskEnd:
-        first = TaskStanding(
+        initial_report = TaskStanding(
             task_id=task.task_id,
             action=task.action,
             pool=task.pool,
@@ -464,7 +467,7 @@ class BaseWorker(ABC):
                 id=f"{task.task_id}-{next(steps)}",
                 source=self._event_source(),
                 traceparent=trace.traceparent,
-                data=first.model_copy(update=changes),
+                data=initial_report.model_copy(update=changes),
             )
             self._try_send(event)
 
@@ -633,9 +636,8 @@ class PoolWorker(BaseWorker):
 
     def _on_event(self, note: TaskEvent) -> None:
         if note.what is EventKind.STORE_WRITE_FAILED:
-            if (
-                self._failed_write is None or int(note.detail) > self._failed_write[1]
-            ):  # the largest
+            # Keep the largest write. The event's `detail` is its size.
+            if self._failed_write is None or int(note.detail) > self._failed_write[1]:
                 self._failed_write = keys.Key(note.name), int(note.detail)
         else:
             super()._on_event(note)

@@ -1,4 +1,7 @@
-"""The one wrapper that looks up and stores the results of tasks, with few requests in a row."""
+"""Looks up a task's result in the store, or computes and stores it, for every kind of task.
+
+Requests to the store are overlapped, so that a task seldom waits for one after the other.
+"""
 
 from __future__ import annotations
 

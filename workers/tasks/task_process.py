@@ -3,6 +3,8 @@
 The parent (`workers.tasks.pool_worker`) gets progress reports. The process itself only calls the
 steps and uses the store. All code that reads a model, or runs what a compiler made, runs in the
 sandbox.
+
+The sandbox forks its jobs from *zygotes*: processes that have the jobs' imports loaded.
 """
 
 from __future__ import annotations

@@ -50,4 +50,5 @@ class FleetKeys(Model):
 class NewKeyList(Model):
     """A signed list of the keys that devices are to trust, as a hexadecimal string."""
 
+    # The 512 bytes that `signing.key_list` writes.
     list: Annotated[str, Field(pattern=r"^[0-9a-fA-F]{1024}$")]

@@ -229,17 +229,17 @@ def _update_queue_paths(data: Path) -> None:
     If the folder was moved, or restored to another place, RabbitMQ would look in the old one.
     """
     for file in data.glob("*/*/*/*/config"):
-        place = str(file.parent.parent)
-        plain = place.isascii() and place.isprintable()
-        quoted = place.replace("\\", "\\\\").replace('"', '\\"')
-        term = f'"{quoted}"' if plain else str([*map(ord, place)])
+        queues_folder = str(file.parent.parent)
+        plain = queues_folder.isascii() and queues_folder.isprintable()
+        quoted = queues_folder.replace("\\", "\\\\").replace('"', '\\"')
+        term = f'"{quoted}"' if plain else str([*map(ord, queues_folder)])
         old_config = file.read_bytes()
-        moved = _PLACE.sub(
+        new_config = _PLACE.sub(
             lambda place_match, term=term: place_match[1] + term.encode(),  # type: ignore[misc]
             old_config,
         )
-        if moved != old_config:
-            files.replace(file, moved, file.parent)
+        if new_config != old_config:
+            files.replace(file, new_config, file.parent)
 
 
 def _probe_connection(url: str) -> None:

@@ -1,4 +1,8 @@
-"""Metrics of a device server."""
+"""Metrics of a device server.
+
+A rollout is *held* while something keeps it from going on. *Field* statistics are those that
+deployed devices report about their inferences.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from tinymlaas.contract.fleets.rollout_status import (
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import ProcessMetrics
 
-_EVIDENCE = "evidence"
+_EVIDENCE = "evidence"  # the label of a rollout that is held because it waits for evidence
 
 
 class DeviceMetrics(ProcessMetrics):
