@@ -109,7 +109,8 @@ class Code(Enum):
     )
     SLOW_FLASH = (
         "reading weights from flash slows the module down: with --option weights=ram it would be "
-        "about {speedup:.1f} times as fast ({cycles:,} cycles), and need {ram_bytes:,} B more RAM"
+        "about {speedup:.1f} times as fast ({cycles:,} cycles), and need up to {ram_bytes:,} B "
+        "more RAM"
     )
     WAITS_FOR_FLASH = "the module waits for flash during {share:.0%} of its time: {advice}"
     TIME_MARGIN_NARROW = (
