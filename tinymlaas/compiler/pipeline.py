@@ -27,6 +27,7 @@ from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, from_tflite
+from tinymlaas.graph.centring import centre_normalisations
 from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.graph.loops import LOOP, unroll_loops
@@ -132,6 +133,9 @@ def to_program(
         raise UnsupportedModel(
             "the layers of a uint8 model depend on its weights: convert it to int8, or " + WAY_ON
         )
+    keeps_steps = switches.updatable or switches.stepwise or switches.earlier_layers
+    if switches.is_on("activation-fusion") and foreign is None and not (placed or keeps_steps):
+        graph = centre_normalisations(graph)
     program = lower(graph, fold=fold, foreign=foreign, extra_lowerings=lowerings)
     program = drop_unread(program) if placed else optimise(program, switches).with_outputs_copied()
     # A sliding window is planned on the whole layers, and computes only new columns anyway.

@@ -30,6 +30,7 @@ from tinymlaas.graph import (
     substitutes,
     to_tflite,
 )
+from tinymlaas.graph.centring import centre_normalisations
 from tinymlaas.graph.fusion import fold_across_transpose, fuse_operators
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.operators import WEIGHTED, traits
@@ -159,7 +160,10 @@ def simplify(graph: Graph, activations: Activations, *, updatable: bool = True) 
     for operator in graph.operators:
         bodies = (simplify(body, activations, updatable=updatable) for body in operator.subgraphs)
         operator.subgraphs = tuple(bodies)
-    graph = substitutes.substitute_operators(fold_constants(graph), substitutes.BEFORE_FUSION)
+    graph = fold_constants(graph)
+    if not updatable:
+        graph = centre_normalisations(graph)
+    graph = substitutes.substitute_operators(graph, substitutes.BEFORE_FUSION)
     if not updatable:
         graph = graph.apply_rule(fold_across_transpose)
     graph = substitutes.substitute_operators(fuse_operators(graph), substitutes.AFTER_FUSION)

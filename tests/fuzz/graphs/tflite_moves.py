@@ -174,7 +174,36 @@ def standardise(n: G, x: str) -> str:
     return n("MUL", *(centred, factor)[:: n.pick(1, -1)], table="Mul")
 
 
+def keras_layer_norm(n: G, x: str) -> str:
+    """Normalise the last axis, in the operators that TensorFlow's converter writes for Keras."""
+
+    def row_mean(y: str) -> str:
+        return n("MEAN", y, [-1], table="Reducer", keepDims=True)
+
+    side = n.shape(x)[-1]
+    is_keras_3 = n.chance(0.6)
+    mean = row_mean(x)
+    variance = row_mean(n("SQUARED_DIFFERENCE", x, mean))
+    if is_keras_3:
+        correction = n("SQUARE", row_mean(n("SUB", x, mean, table="Sub")))
+        variance = n("SUB", variance, correction, table="Sub", fusedActivationFunction=1)
+    factor = n("RSQRT", n("ADD", variance, 0.1, table="Add"))
+    factor = n("MUL", factor, 1 + n.weights(side), table="Mul") if n.chance(0.9) else factor
+    product = n("MUL", x, factor, table="Mul")
+    shift = n("MUL", n("NEG", mean) if is_keras_3 else mean, factor, table="Mul")
+    if n.chance(0.2):
+        name = "ADD" if is_keras_3 else "SUB"
+        return n(name, product, shift, table=name.title(), **fused(n))
+    if is_keras_3:
+        shift = n("ADD", shift, n.weights(side), table="Add")
+    else:
+        shift = n("SUB", n.weights(side), shift, table="Sub")
+    return n("ADD", product, shift, table="Add", **fused(n))
+
+
 def layer_norm(n: G, x: str) -> str:
+    if n.chance(0.4):
+        return keras_layer_norm(n, at_most_4(n, x))
     y = standardise(n, at_most_4(n, x))
     side = n.shape(y)[-1]
     y = n("MUL", y, 1 + n.weights(side), table="Mul") if n.chance(0.8) else y

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import asdict
 
 import numpy as np
 from numpy.typing import NDArray
@@ -102,6 +103,16 @@ def evaluate_pair(
             exponent = 1 + (layer.kind == "squared_difference")
             value = requantize(value**exponent, *factors[2])
     return np.clip(value + layer.output_zero_point, layer.activation_min, layer.activation_max)
+
+
+def as_elementwise_layer(
+    layer: layers.AddLayer | layers.ElementwiseLayer,
+) -> layers.ElementwiseLayer:
+    """Convert an `AddLayer` to the more general `ElementwiseLayer`, unless it is one already."""
+    if isinstance(layer, layers.ElementwiseLayer):
+        return layer
+    fields = asdict(layer)
+    return layers.ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
 
 
 def requantise(sums: NDArray[np.int64], quant: layers.Requantisation) -> NDArray[np.int64]:

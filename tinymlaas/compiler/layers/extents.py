@@ -214,6 +214,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     MatMulLayer: _matmul,
     MinMaxLayer: _reduce,
     NineBitWeightsLayer: _by_shapes,
+    normalisation.KerasLayerNormLayer: _by_size,
     normalisation.L2NormalisationLayer: _by_size,
     normalisation.LayerNormF32Layer: _by_size,
     normalisation.LayerNormLayer: _by_size,

@@ -57,6 +57,43 @@ class LayerNormLayer(Layer):
 
 
 @dataclass(frozen=True, eq=False)
+class KerasLayerNormLayer(Layer):
+    """Computes ``x * f + (offset - mean * f)`` in int8, with the roundings of Keras's layers.
+
+    The factor f is a column's gain over a row's deviation. The rows have `size` elements.
+
+    Attributes:
+        mean: Gives the mean of a row.
+        squares: Gives the squared difference of each element from that.
+        variance: Gives the mean of those.
+        inverses: The table that gives the inverse deviation for a variance v at v + 128.
+        factor: Multiplies that by a gain, which gives f.
+        gains: The gain of each column.
+        product: Multiplies an element by f.
+        signed_means: The table that likewise gives the mean, or its negative.
+        mean_product: Multiplies that by f.
+        shifting: Adds that to a column's offset, or subtracts it; None without offsets.
+        offsets: The offset of each column, if any.
+        total: Combines the two terms.
+    """
+
+    rows: int
+    size: int
+    mean: ReduceLayer
+    squares: ElementwiseLayer
+    variance: ReduceLayer
+    inverses: Array
+    factor: ElementwiseLayer
+    gains: Array
+    product: ElementwiseLayer
+    signed_means: Array
+    mean_product: ElementwiseLayer
+    shifting: ElementwiseLayer | None
+    offsets: Array | None
+    total: ElementwiseLayer
+
+
+@dataclass(frozen=True, eq=False)
 class LayerNormF32Layer(FloatLayer):
     """Standardises rows of `size` floats, and then applies each column's gain and offset."""
 

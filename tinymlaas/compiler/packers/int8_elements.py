@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import lru_cache
 from itertools import product
 
@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer, LutLayer, SoftmaxLayer, SvdfLayer
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
-from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.evaluation import as_elementwise_layer, evaluate_pair
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array
@@ -89,14 +89,6 @@ def weighted_sum_factors(layer: AddLayer | ElementwiseLayer) -> dict[str, int] |
     """
     sizeless = replace(as_elementwise_layer(layer), shape=(), strides=((), ()))
     return _search_exact_factors(sizeless)  # the strips of a layer share the search
-
-
-def as_elementwise_layer(layer: AddLayer | ElementwiseLayer) -> ElementwiseLayer:
-    """Convert an `AddLayer` to the more general `ElementwiseLayer`, unless it is one already."""
-    if isinstance(layer, ElementwiseLayer):
-        return layer
-    fields = asdict(layer)
-    return ElementwiseLayer("add", (fields.pop("size"),), ((1,), (1,)), **fields)
 
 
 @lru_cache(maxsize=256)

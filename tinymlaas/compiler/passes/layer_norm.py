@@ -2,7 +2,8 @@
 
 Formats have no such operator for int8, and our reader decomposes that of floats. The int8 layer
 keeps each of their roundings. Its gain and offset stay layers of their own, whose kernels hold a
-column's numbers in registers and so are faster.
+column's numbers in registers and so are faster. In the form that TensorFlow's converter writes for
+Keras they are mixed with the other steps, and so belong to the layer.
 
 For each row x, the pattern is (x − mean(x)) / √(mean((x − mean(x))²) + ε) × gain + offset.
 """
@@ -25,7 +26,7 @@ from tinymlaas.compiler.layers import (
     ReduceLayer,
     ReshapeLayer,
 )
-from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.evaluation import as_elementwise_layer, evaluate_pair
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,
     ActivationF32Layer,
@@ -33,13 +34,20 @@ from tinymlaas.compiler.layers.float32 import (
     ReduceF32Layer,
 )
 from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
-from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer, LayerNormLayer
+from tinymlaas.compiler.layers.normalisation import (
+    KerasLayerNormLayer,
+    LayerNormF32Layer,
+    LayerNormLayer,
+)
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.strides import merge
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
 _Binary = ElementwiseLayer | BinaryF32Layer
+_ALL = "all"
+_ROW = "row"
+_COLUMN = "column"
 _Found = tuple[Layer, int]
 """A layer normalisation, and the tensor that it reads."""
 
@@ -55,7 +63,7 @@ def fuse_layer_norms(program: Program, is_faster: Callable[[Layer], bool]) -> Pr
     reads.update(program.outputs)
     replaced = dict[Step, Step | None]()
     for step in reversed(program.steps):  # so that a match takes its gain and offset along
-        if step in replaced or not isinstance(step.layer, _Binary):
+        if step in replaced or not isinstance(step.layer, _Binary | AddLayer):
             continue
         matcher = _Matcher(program, writers)
         try:
@@ -90,8 +98,12 @@ class _Matcher:
     def match(self, last: Step) -> _Found:
         """Return the layer normalisation that ends in the step `last`."""
         self.steps.add(last)
-        match = self._match_floats if isinstance(last.layer, BinaryF32Layer) else self._match_int8
-        layer, source = match(last)
+        if isinstance(last.layer, BinaryF32Layer):
+            layer, source = self._match_floats(last)
+        elif _name_kind(last) == "mul":
+            layer, source = self._match_int8(last)
+        else:
+            layer, source = self._match_keras_int8(last)
         numbers = [source, *(step.outputs[0] for step in self.steps)]
         if any(self._values[number].persistent for number in numbers):
             raise _NoMatch
@@ -128,6 +140,93 @@ class _Matcher:
                 )
                 return layer, x
         raise _NoMatch
+
+    def _match_keras_int8(self, last: Step) -> _Found:
+        if _name_kind(last) not in ("add", "sub"):
+            raise _NoMatch
+        scaled, shifted = last.inputs
+        product = self._find_writer(scaled)
+        if _name_kind(product) != "mul":
+            raise _NoMatch
+        x, factor = product.inputs
+        outer_product = self._find_writer(factor)
+        inverse, gains = self._split_constant(outer_product, "mul")
+        self._rows = prod(self._values[inverse].shape)
+        self._size = gains.size
+        factor_layer = self._order_operands(outer_product, inverse, "mul", spans=(_ROW, _COLUMN))
+        mean_product = self._find_writer(shifted)
+        shifting = offsets = None
+        if _name_kind(mean_product) != "mul":
+            step = mean_product
+            constants = [n for n in step.inputs if self._values[n].data is not None]
+            if len(constants) != 1:
+                raise _NoMatch
+            shifting = self._order_operands(step, constants[0], "add", "sub", spans=(_COLUMN, _ALL))
+            offsets = np.ravel(np.asarray(self._values[constants[0]].data))
+            mean_product = self._find_writer(step.inputs[step.inputs[0] == constants[0]])
+        if factor not in mean_product.inputs:
+            raise _NoMatch
+        signed_mean = mean_product.inputs[mean_product.inputs[0] == factor]
+        mean, signed_means = self._tabulate(signed_mean)
+        variance, inverses = self._tabulate(inverse)
+        first = self._find_row_sum(mean)
+        second = self._find_row_sum(variance)
+        squares = self._find_writer(second.inputs[0])
+        if first.inputs[0] != x or self._split_by_rows(squares, "squared_difference") != (x, mean):
+            raise _NoMatch
+        match first.layer, squares.layer, second.layer:
+            case (
+                ReduceLayer(dtype=DType.INT8) as averaging,
+                ElementwiseLayer() as squaring,
+                ReduceLayer(dtype=DType.INT8) as spreading,
+            ):
+                layer = KerasLayerNormLayer(
+                    rows=self._rows,
+                    size=self._size,
+                    mean=averaging,
+                    squares=squaring,
+                    variance=spreading,
+                    inverses=inverses,
+                    factor=factor_layer,
+                    gains=gains,
+                    product=self._order_operands(product, x, "mul"),
+                    signed_means=signed_means,
+                    mean_product=self._order_operands(
+                        mean_product, signed_mean, "mul", spans=(_ROW, _ALL)
+                    ),
+                    shifting=shifting,
+                    offsets=offsets,
+                    total=self._order_operands(last, scaled, "add", "sub"),
+                )
+                return layer, x
+        raise _NoMatch
+
+    def _order_operands(
+        self, step: Step, first: int, *kinds: str, spans: tuple[str, str] = (_ALL, _ALL)
+    ) -> ElementwiseLayer:
+        """Return the layer of an int8 `step` of one of the `kinds`, with `first` as first operand.
+
+        `spans` say whether the operands have a number for each row, column or element.
+        """
+        if _name_kind(step) not in kinds or not isinstance(step.layer, AddLayer | ElementwiseLayer):
+            raise _NoMatch
+        layer = as_elementwise_layer(step.layer)
+        if step.inputs[0] != first:
+            if layer.kind == "sub":
+                raise _NoMatch
+            order = (0,) if layer.kind == "mul" else (1, 0, 2)
+            layer = replace(
+                layer,
+                strides=layer.strides[::-1],
+                input_zero_points=layer.input_zero_points[::-1],
+                multipliers=tuple(layer.multipliers[n] for n in order),
+                shifts=tuple(layer.shifts[n] for n in order),
+            )
+        strides = {_ALL: (self._size, 1), _ROW: (1, 0), _COLUMN: (0, 1)}
+        loops = merge((self._rows, self._size), *(strides[span] for span in spans))
+        if set(layer.dtypes) != {DType.INT8} or merge(layer.shape, *layer.strides) != loops:
+            raise _NoMatch
+        return layer
 
     def _tabulate(self, number: int, source_number: int | None = None) -> tuple[int, Array]:
         """Return the int8 tensor of which `number` is a function, and the table of that."""
@@ -272,7 +371,7 @@ def _name_kind(step: Step) -> str:
     layer = step.layer
     if isinstance(layer, BinaryF32Layer | ActivationF32Layer):
         return layer.kind if layer.bounds == UNBOUNDED else ""
-    return layer.kind if isinstance(layer, ElementwiseLayer) else ""
+    return layer.kind if isinstance(layer, AddLayer | ElementwiseLayer) else ""
 
 
 def _both_orders(pair: tuple[int, ...]) -> Iterator[tuple[int, int]]:

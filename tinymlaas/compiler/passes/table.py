@@ -21,6 +21,7 @@ from tinymlaas.compiler.passes.fusion import (
     fuse_float_clamps_and_adds,
     scalar_ops_to_lookup_tables,
 )
+from tinymlaas.compiler.passes.idle_operands import drop_idle_operands
 from tinymlaas.compiler.passes.padding import fuse_padding
 from tinymlaas.compiler.passes.special_cases import simplify_convolutions
 from tinymlaas.compiler.passes.tables_of_chains import tabulate_chains
@@ -37,6 +38,7 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
     ("reshape-removal", cancel_transposes),
     ("pad-fusion", fuse_padding),
     ("activation-fusion", tabulate_floats),
+    ("activation-fusion", drop_idle_operands),
     ("activation-fusion", tabulate_chains),
     ("activation-fusion", fuse_activations),
     ("activation-fusion", fuse_float_clamps_and_adds),
@@ -48,6 +50,7 @@ PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
 # result, skips them. No pass changes an integer result.
 _HIDING = (
     tabulate_floats,
+    drop_idle_operands,
     tabulate_chains,
     fold_transposes,
     cancel_transposes,
@@ -66,7 +69,7 @@ _BY_VALUE: dict[object, Callable[[Program], Program]] = {
 }
 # Updatable modules of earlier releases have the steps that these would remove, and a retrained
 # model must give the same steps.
-_NOT_IF_UPDATABLE = (cancel_transposes,)
+_NOT_IF_UPDATABLE = (cancel_transposes, drop_idle_operands)
 
 
 def optimise(program: Program, switches: Switches) -> Program:

@@ -12,10 +12,17 @@ from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.unit.compiler.kernels import firmware
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import UNOPTIMISED, Module
-from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer, LayerNormLayer
+from tinymlaas.compiler.layers.normalisation import (
+    KerasLayerNormLayer,
+    LayerNormF32Layer,
+    LayerNormLayer,
+)
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.graph import constant, from_tflite
+from tinymlaas.graph.centring import centre_normalisations
+from tinymlaas.graph.float_run import run_samples
 from tinymlaas.models.reference import OnnxReference, open_exact_reference
 from tinymlaas.workers.compilers.native.compile_model import build
 
@@ -27,22 +34,24 @@ def _list_kernels(model, name, target, switches=None, fmt=ModelFormat.TFLITE):
     return [(step.layer, code) for _, step, code in built.module.live_steps()]
 
 
-def _grow_int8(seed: int, size: int) -> TfliteGrower:
-    n = TfliteGrower(np.random.default_rng(seed), quantised=True)
+def _grow(seed: int, size: int, move=tflite_moves.standardise, *, quantised=True) -> TfliteGrower:
+    n = TfliteGrower(np.random.default_rng(seed), quantised=quantised)
     n.float_ends = False
     n.most_elements = 3000
     x = n.input([1, n.pick(1, 3, 7, 20), size])
-    n.graph.outputs = [tflite_moves.standardise(n, x)]
+    n.graph.outputs = [move(n, x)]
     return n
 
 
-def _draw_int8_cases(board: str, count: int) -> list[firmware.Case]:
+def _draw_int8_cases(
+    board: str, count: int, move=tflite_moves.standardise, kind=LayerNormLayer
+) -> list[firmware.Case]:
     sizes = (12, 16, 20, 32, 48, 76) if board == "m55" else (3, 8, 13, 16, 30, 48)
     cases = []
     for seed in range(count):
-        graph = _grow_int8(seed, sizes[seed % len(sizes)]).graph
+        graph = _grow(seed, sizes[seed % len(sizes)], move).graph
         kernels = _list_kernels(graph.file(), f"k{seed}", firmware.BOARDS[board].target)
-        if [type(layer) for layer, _ in kernels] != [LayerNormLayer]:
+        if [type(layer) for layer, _ in kernels] != [kind]:
             continue
         tflm = open_exact_reference(graph.file())
         (given,) = graph.samples()[(0, 4, 5)[seed % 3]]
@@ -70,13 +79,48 @@ def test_int8_keeps_the_bits_of_tflm(board, runner, optimise, count, tmp_path: P
     assert [case.kernel.function for case, ran in pairs if ran.wrong or ran.guards] == []
 
 
+@pytest.mark.parametrize(
+    ("board", "optimise", "count"),
+    [
+        ("m4", "-O2", 8),
+        pytest.param("m4", "-O0", 60, marks=pytest.mark.slow),
+        pytest.param("rv32", "-Os", 24, marks=pytest.mark.slow),
+    ],
+)
+def test_int8_from_keras_keeps_the_bits_of_tflm(board, optimise, count, tmp_path: Path) -> None:
+    cases = _draw_int8_cases(board, count, tflite_moves.keras_layer_norm, KerasLayerNormLayer)
+    answers = firmware.run(cases, firmware.BOARDS[board], tmp_path, optimise)
+    pairs = zip(cases, answers, strict=True)
+    assert [case.kernel.function for case, ran in pairs if ran.wrong or ran.guards] == []
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_floats_from_keras_are_centred_first(seed: int) -> None:
+    grown = _grow(seed, 13, tflite_moves.keras_layer_norm, quantised=False).graph
+    graph = centre_normalisations(from_tflite.read(grown.file()))
+    graph = graph.subgraph(graph.outputs)
+    names = [operator.name for operator in graph.operators]
+    assert names[:7] == ["MEAN", "SUB", "MUL", "MEAN", "ADD", "RSQRT", "MUL"]
+    sample = grown.samples()[0]
+    (centred,) = run_samples(graph, [sample])
+    np.testing.assert_allclose(centred, grown.reference()(sample), atol=1e-5)
+
+
+def test_mean_of_another_tensor_is_not_taken_for_a_normalisation() -> None:
+    graph = from_tflite.read(
+        _grow(0, 13, tflite_moves.keras_layer_norm, quantised=False).graph.file()
+    )
+    graph.operators[0].inputs[0] = constant(np.ones(graph.inputs[0].shape))
+    assert centre_normalisations(graph) is graph
+
+
 @pytest.mark.parametrize("switches", [Switches(updatable=True), Switches("flash")])
 def test_updatable_and_small_modules_keep_their_steps(switches: Switches) -> None:
-    assert len(_list_kernels(_grow_int8(0, 16).graph.file(), "k", _M4F, switches)) >= 6
+    assert len(_list_kernels(_grow(0, 16).graph.file(), "k", _M4F, switches)) >= 6
 
 
 def test_steps_stay_if_another_reads_their_mean() -> None:
-    graph = _grow_int8(0, 16).graph
+    graph = _grow(0, 16).graph
     graph.outputs.append(graph.nodes[0].outputs[0])
     assert len(_list_kernels(graph.file(), "k", _M4F)) >= 6
 

@@ -426,6 +426,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, from_template("normalisation/unit_length_s8.c.j2"))
     ],
     normalisation.LayerNormLayer: [Kernel(GENERIC, layer_norm.int8)],
+    normalisation.KerasLayerNormLayer: [Kernel(GENERIC, layer_norm.keras_int8)],
     # Layers of int16.
     layers.ConvS16Layer: [
         Kernel(VECTOR_UNIT, convolution_pie_int16.conv, when=[is_plain]),

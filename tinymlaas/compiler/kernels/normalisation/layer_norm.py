@@ -1,4 +1,4 @@
-"""Layer normalisation row by row: where that is faster, and the kernel for int8."""
+"""Layer normalisation row by row: where that is faster, and the kernels for int8."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import Layer
-from tinymlaas.compiler.layers.normalisation import LayerNormLayer
+from tinymlaas.compiler.layers.normalisation import KerasLayerNormLayer, LayerNormLayer
 from tinymlaas.compiler.packers.int8_elements import weighted_sum_factors
 from tinymlaas.contract.device import Fpu
 
@@ -37,6 +37,9 @@ def is_wanted(context: KernelContext) -> bool:
 def is_faster(context: KernelContext, layer: Layer) -> bool:
     """Return whether the kernel here takes `layer`, and beats those of the layer's steps."""
     isa = context.isa
+    if isinstance(layer, KerasLayerNormLayer):
+        has_vectors = isa.pie or isa.family is Family.MVE
+        return isa.long_multiply and not has_vectors and _has_plain_scales(layer)
     if not isinstance(layer, LayerNormLayer):
         return context.target.fpu is not Fpu.NONE and isa.family is not Family.MVE
     if isa.pie or not isa.long_multiply:
@@ -46,6 +49,21 @@ def is_faster(context: KernelContext, layer: Layer) -> bool:
     bounds = {(x.activation_min, x.activation_max) for x in (layer.difference, layer.product)}
     has_plain_scaling = bounds == {(-128, 127)} and -layer.product.shifts[0] in _RIGHT_SHIFTS
     return has_plain_scaling and weighted_sum_factors(layer.difference) is not None
+
+
+def _has_plain_scales(layer: KerasLayerNormLayer) -> bool:
+    """Return whether the products only shift right, and each sum is one weighted sum."""
+    products = (layer.squares, layer.factor, layer.product, layer.mean_product)
+    sums = (layer.total,) if layer.shifting is None else (layer.shifting, layer.total)
+    bounds = {(step.activation_min, step.activation_max) for step in (*products, *sums[:-1])}
+    # The input is halved exactly if the mean has no coarser scale.
+    is_halved = (layer.squares.multipliers[0], layer.squares.shifts[0]) == (1 << 30, 0)
+    return (
+        is_halved
+        and bounds == {(-128, 127)}
+        and all(-step.shifts[-1] in _RIGHT_SHIFTS for step in products)
+        and all((factors := weighted_sum_factors(step)) and factors["shift"] < 32 for step in sums)
+    )
 
 
 def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> KernelCode:
@@ -64,3 +82,25 @@ def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> Kernel
     pairs = dsp_snippets() if family is Family.DSP else ()
     code = replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
     return replace(code, includes=requant.HELIUM) if family is Family.MVE else code
+
+
+def keras_int8(layer: KerasLayerNormLayer, function: str, context: KernelContext) -> KernelCode:
+    """Return the kernel of an int8 layer in Keras's form that `is_faster`."""
+    family = context.isa.family
+    shifting = weighted_sum_factors(layer.shifting) if layer.shifting else None
+    offsets = None
+    if shifting and layer.offsets is not None:
+        offsets = layer.offsets.astype(np.int32) * shifting["first"] + shifting["offset"]
+    code = render_kernel(
+        "normalisation/keras_layer_norm_s8.c.j2",
+        layer,
+        function,
+        in_place=True,
+        family=family,
+        gains=2 * (layer.gains.astype(np.int16) - layer.factor.input_zero_points[1]),
+        offsets=offsets,
+        shifting=shifting,
+        total=weighted_sum_factors(layer.total),
+    )
+    pairs = dsp_snippets() if family is Family.DSP else ()
+    return replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
