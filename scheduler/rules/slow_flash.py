@@ -86,6 +86,9 @@ def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None
 def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] | None:
     """Return a candidate's cycles with its weights in RAM, and the bytes that would move there.
 
+    The arena may grow by less, since a module with its weights in flash can spend RAM to read them
+    less often.
+
     Its reads of flash are taken to be spread evenly over all constants. The arrays are chosen as
     the compiler chooses them: in their order, as far as they fit the board's RAM and `max_ram`
     bytes. The result is None if none fits, or if the candidate has no trace of its flash reads.

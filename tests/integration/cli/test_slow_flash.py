@@ -10,7 +10,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.test_loop_weights import Recurrence
 
 pytestmark = pytest.mark.slow
-_NOTE = re.compile(r"weights=ram .*?\(([\d,]+) cycles\), and need ([\d,]+) B more RAM")
+_NOTE = re.compile(r"weights=ram .*?\(([\d,]+) cycles\), and need up to ([\d,]+) B more RAM")
 
 
 def compile_policy(cli, board: str, *arguments: str):

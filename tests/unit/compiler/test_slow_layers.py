@@ -3,6 +3,8 @@
 import numpy as np
 import pytest
 
+from tests.integration.compiler.int8_graphs import P4
+from tests.support.optional import optional
 from tests.unit.compiler.operators.options import MulOptions
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.passes.test_passes import conv
@@ -81,3 +83,13 @@ def test_any_large_scalar_layer_with_helium_says_so():
     assert find_reason(M55, (1, 16, 16, 8), 8) == ""
     assert find_reason_of(M55, "DIV", (1, 600), "int8") == _NO_VECTOR_KERNEL
     assert find_reason_of(M4, "DIV", (1, 600), "int8") == ""
+
+
+@pytest.mark.skipif(not isa_of(P4).p4_pie, reason=optional("there is no QEMU for RISC-V"))
+def test_an_operator_without_any_kernel_for_the_p4_does_not_blame_its_shape():
+    model, tensor = Model(), T((1, 600), "int8", 0.05)
+    inputs = [model.input(tensor) for _ in range(2)]
+    model.outputs.append(model.op("MUL", inputs, tensor, MulOptions(0)))
+    built = build(model.to_bytes(), "m_run", P4, parse({}))
+    (row,) = layer_list(built.module, built.switches, built.chosen_for)
+    assert row.why_slow.endswith("none for this operator and type, whatever its shape")

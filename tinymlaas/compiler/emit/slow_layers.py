@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
-from tinymlaas.compiler.kernels.choice.table import fast_kernel, find_kernel
+from tinymlaas.compiler.kernels.choice.table import KERNELS, fast_kernel, find_kernel
 from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel, small_layer_factor
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family
@@ -120,6 +120,9 @@ def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> 
         return "this core's vector unit has no floats"
     if isinstance(kernel.part, ConvF32Layer) and context.switches.fma is False:
         return "fma=off forbids it"
+    families = [row.family for row in KERNELS.get(type(kernel.part), ())]
+    if context.isa.p4_pie and KernelFamily.P4_VECTOR_UNIT not in families:
+        return "on the ESP32-P4 we have none for this operator and type, whatever its shape"
     if large:  # this also holds in strips, which may be too short for a vector kernel
         probe = context.with_no_reasons()
         code = fast_kernel(kernel.part, "probe", probe)
