@@ -243,6 +243,21 @@ def _standardise(graph: Layers, sides: Sides):
     return graph.binary("MUL", centred, factor)
 
 
+def _normalise_as_keras(graph: Layers, sides: Sides):
+    def per_column(low: float, high: float):
+        values = np.random.default_rng(sides).uniform(low, high, sides.depth)
+        number = graph._tensor(values.shape, "int8", high / 127, 0, np.rint(values * 127 / high))
+        return replace(x, number=number, samples=values.reshape(1, 1, 1, -1))
+
+    x = graph.input(1, sides.height, sides.depth)
+    mean = graph.mean(x, 2, keep=True)
+    variance = graph.mean(graph.binary("SQUARED_DIFFERENCE", x, mean), 2, keep=True)
+    inverse = graph.function("RSQRT", graph.binary("ADD", variance, 0.1))
+    factor = graph.binary("MUL", inverse, per_column(0.5, 1.5))
+    shift = graph.binary("SUB", per_column(-0.3, 0.3), graph.binary("MUL", mean, factor))
+    return graph.binary("ADD", graph.binary("MUL", x, factor), shift)
+
+
 def _quantise(graph: Layers, sides: Sides):
     return graph.converted("QUANTIZE", graph.input(1, sides.depth), "int8")
 
@@ -397,6 +412,7 @@ def _other_tflite_layers() -> Iterator[Series]:
     yield Series("SOFTMAX int8", _softmax_int8)
     yield from _tflite("QUANTIZE", _quantise, ["float32"])
     yield from _tflite("layer normalisation", _standardise, ["int8"])
+    yield from _tflite("Keras's layer normalisation", _normalise_as_keras, ["int8"])
     yield Series("PRELU with constant slopes", _prelu_with_constant_slopes, ("depth", "width"))
     yield Series("dynamic range", _dynamic_range)
     yield Series("banded int8", _banded_int8, ())
