@@ -265,6 +265,7 @@ def _describe_crash(error: Exception) -> str:
 
 def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Compiled]:
     found, refusal = inspect(model, "model"), None
+    device_options = case.device_options if case.simulated else {}  # the host's gcc lacks some
     for kernels in KERNELS:
         task = CompileTask(
             name="net",
@@ -273,7 +274,7 @@ def _compiled(case: Case, model: bytes, folder: Path) -> tuple[CompileTask, Comp
             summary=found.summary,
             target=TARGETS[case.target],
             kernels=kernels,
-            options=options_for(case, native.describe().options) | case.device_options,
+            options=options_for(case, native.describe().options) | device_options,
         )
         try:
             if reasons := native.supports(task).reasons:
