@@ -136,6 +136,7 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
             late = create_object(client, bucket, key, b"late")
         finally:
             client.delete_object(Bucket=bucket, Key=key)
+    # `won` lists the writers that were told they are first. `late` is whether a later write won.
     if not won and not late:  # the winner's answer was lost, and its retry met its own object
         return False
     if len(won) != 1 or late or stored != b"%d" % won[0]:

@@ -116,7 +116,6 @@ def _spell_in_ascii(text: str) -> str:
 def _transliterate(character: str) -> str:
     parts = unicodedata.normalize("NFKD", character)
     plain = "".join(part for part in parts if part.isascii())
-    is_separator = (
-        unicodedata.category(character)[0] in "CMPZ"
-    )  # control, accent, punctuation, blank
+    # Unicode's categories are C for controls, M for accents, P for punctuation and Z for blanks.
+    is_separator = unicodedata.category(character)[0] in "CMPZ"
     return plain or ("_" if is_separator else f"_u{ord(character):x}_")

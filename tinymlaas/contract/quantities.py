@@ -182,6 +182,7 @@ def parse_count(value: object, maximum: int) -> int:
     number = _parse_with_unit(text, {"": 1}, advice)
     if number > maximum or number != int(number):
         raise ValueError(advice)
+    # Plain digits are converted directly, so that a large number stays exact.
     return int(text if text.lstrip("+").isdecimal() else number)  # a float has only 53 bits
 
 

@@ -16,9 +16,8 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Rejection, one_line
 
 MAX_BYTES = 256 * 1024  # limit for clients: a request with two files inside
-MAX_TRUSTED_BYTES = (
-    8 * 1024 * 1024
-)  # limit between scheduler and workers: a task contains a model's summary
+# The limit between scheduler and workers is higher, because a task contains a model's summary.
+MAX_TRUSTED_BYTES = 8 * 1024 * 1024
 MAX_DEPTH = 24
 # Limits for a client's request. They bound the work of validation, which makes an error for each
 # wrong value and for each missing field. The largest valid request has 4,096 classes, each as an

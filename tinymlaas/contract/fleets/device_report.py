@@ -3,6 +3,8 @@
 Over LwM2M, DTLS vouches for the device, and the report is only its state. Over any other transport
 it also has the device's properties, a rising number and an HMAC. docs/device-image-format.md has
 the layout, and `tinymlaas/devices/agent/updater.c` the same in C.
+
+The *agent* is the C code on a device that installs modules and reports on them.
 """
 
 from __future__ import annotations

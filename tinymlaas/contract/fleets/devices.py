@@ -1,4 +1,8 @@
-"""Defines a tenant's devices. Times are seconds since 1970."""
+"""Defines a tenant's devices. Times are seconds since 1970.
+
+An *arena* is the RAM that a module works in, and a *slot* is a place in flash for a module. A
+module *on trial* is new and not yet confirmed.
+"""
 
 from __future__ import annotations
 

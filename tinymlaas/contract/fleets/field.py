@@ -1,4 +1,8 @@
-"""Defines the statistics that devices report on their module, and when a new version is worse."""
+"""Defines the statistics that devices report on their module, and when a new version is worse.
+
+*Field* data are what deployed devices report. The *former* module is the one that a device ran
+before the new version. A device may run both on the same inputs to compare them.
+"""
 
 from __future__ import annotations
 
@@ -105,7 +109,7 @@ class FieldReport(Counters):
         return ", ".join(
             f"{bin_index / len(shares):.2f}-{(bin_index + 1) / len(shares):.2f}: {share:.0%}"
             for bin_index, share in reversed(list(enumerate(shares)))
-            if share >= 0.005
+            if share >= 0.005  # a smaller share would be printed as 0%
         )
 
 

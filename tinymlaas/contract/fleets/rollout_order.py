@@ -1,4 +1,7 @@
-"""Defines what a rollout installs, how it proceeds, and which devices can take it."""
+"""Defines what a rollout installs, how it proceeds, and which devices can take it.
+
+A *rollout* installs module images or a firmware on a tenant's devices, one group after another.
+"""
 
 from __future__ import annotations
 

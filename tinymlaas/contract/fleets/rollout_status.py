@@ -1,4 +1,8 @@
-"""Defines a rollout's state, and the commands that change it. Times are seconds since 1970."""
+"""Defines a rollout's state, and the commands that change it. Times are seconds since 1970.
+
+A rollout updates devices one group after another. The *soak* is the time for which a group is
+watched before the next begins. To go *back* is to roll the update back.
+"""
 
 from __future__ import annotations
 
@@ -187,9 +191,8 @@ class RolloutSummary(Model):
     def revoked(self) -> int:
         """The number of updated devices that dropped the module because its key was revoked."""
         device_count = self.detail.revoked if self.detail else 0
-        return device_count or self.reasons.get(
-            KEY_REVOKED, 0
-        )  # released servers give only the reason
+        # Released servers give only the reason.
+        return device_count or self.reasons.get(KEY_REVOKED, 0)
 
     @property
     def has_gone_back(self) -> bool:

@@ -1,4 +1,8 @@
-"""Defines the settings of audio and motion features, and their defaults in each audio library."""
+"""Defines the settings of audio and motion features, and their defaults in each audio library.
+
+The kind ``micro`` is the fixed-point audio front end of TensorFlow Lite Micro. The key ``like``
+names the library that computed the features in training, whose defaults then apply.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Defines the front end: what a module computes from a sensor's samples before its network."""
+"""Defines the front end: what a module computes from a sensor's samples before its network.
+
+`feeds` is the network's input tensor that the front end fills. *Deltas* are the changes of the
+features over time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Defines the front end that fills a model's input from a camera's frame."""
+"""Defines the front end that fills a model's input from a camera's frame.
+
+`feeds` is the network's input tensor that the front end fills.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Defines what the user says about a sensor's recordings, and how a module takes its readings."""
+"""Defines what the user says about a sensor's recordings, and how a module takes its readings.
+
+A *reading* is one value for each axis at one moment. A *take* is one recording of one class, such
+as a single gesture.
+"""
 
 from __future__ import annotations
 

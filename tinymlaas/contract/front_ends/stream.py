@@ -1,4 +1,8 @@
-"""Defines streaming modules: a sliding input window, and state that is fed back between calls."""
+"""Defines streaming modules: a sliding input window, and state that is fed back between calls.
+
+The *hop* is the number of new time steps that one call takes. A *hit* is an event that a detector
+reports.
+"""
 
 from __future__ import annotations
 

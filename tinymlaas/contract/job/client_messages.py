@@ -1,4 +1,8 @@
-"""Defines the messages between clients and the farm: a job's request, status and end."""
+"""Defines the messages between clients and the farm: a job's request, status and end.
+
+A class whose name ends in ``Standing`` holds the present status of a job or candidate. `NEWER`
+lists the fields that older versions would refuse; see `ExtendedEvent` in envelope.py.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Defines a compile order: what a client wants compiled, with its files."""
+"""Defines a compile order: what a client wants compiled, with its files.
+
+A job builds several *candidates*, each with one compiler and one set of options. Their comparison
+is called the *race*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tells from a model's last operators whether it ends in scores from 0 to 1, or in raw numbers."""
+"""Tells from a model's last operators whether it ends in scores from 0 to 1, or in raw numbers.
+
+A model's *head* is its last operators, which decide the range of its outputs.
+"""
 
 from __future__ import annotations
 

@@ -139,6 +139,7 @@ class Abilities(Model):
         return self.emulates_integers and summary.quantised
 
 
+# The abilities of compilers on older workers, which declare none; see `default_abilities`.
 _UNDECLARED = {
     NATIVE: Abilities.model_construct(
         features=True,

@@ -1,4 +1,9 @@
-"""Defines the compiler plugin interface: its input (`CompileTask`) and output (`Compiled`)."""
+"""Defines the compiler plugin interface: its input (`CompileTask`) and output (`Compiled`).
+
+A *module* is the compiled model, and its *arena* is the block of RAM that it works in. The
+*reference* is the runtime whose outputs the module's are compared with. MACs are
+multiply-accumulate operations.
+"""
 
 from __future__ import annotations
 
@@ -58,10 +63,10 @@ class ConditionalVariant(Model):
 
     def suits(self, summary: ModelSummary, target: CapabilityClass) -> bool:
         """Return whether these compiler options are worth trying for a model and target."""
-        has = {"dsp": target.dsp, "fpu": target.fpu is not Fpu.NONE}
+        has_extension = {"dsp": target.dsp, "fpu": target.fpu is not Fpu.NONE}
         return (
             target.core in self.cores
-            and all(has[extension] for extension in self.extensions)
+            and all(has_extension[extension] for extension in self.extensions)
             and summary.macs >= self.least_macs
             and any(u.name in self.operators and u.dtype in self.dtypes for u in summary.operators)
         )
@@ -186,12 +191,12 @@ class CompilerDescription(Model):
 
     def has_operator(self, format: ModelFormat, dtype: DType, name: str) -> bool:
         """Return whether the compiler takes an operator in this format and type."""
-        alike = (
+        matching_supports = (
             support
             for support in self.operators
             if support.format is format and support.dtype is dtype
         )
-        return any(name in support.operators for support in alike)
+        return any(name in support.operators for support in matching_supports)
 
     def lacking(self, summary: ModelSummary) -> list[OperatorUse]:
         """Return the model's operators that the compiler lacks in their format and type."""
@@ -319,6 +324,7 @@ class Estimate(Model):
     comparable_cycles: Annotated[int, Field(ge=0)] = omittable(0)
 
 
+# The share of the linked size by which an `Estimate` of flash or RAM may be wrong.
 ESTIMATE_ERROR = 0.15
 
 

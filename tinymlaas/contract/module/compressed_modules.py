@@ -1,4 +1,7 @@
-"""Defines the report on a compressed candidate, and formats its loss of accuracy as text."""
+"""Defines the report on a compressed candidate, and formats its loss of accuracy as text.
+
+A *student* is a new network that has learnt to give the original's answers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Defines a model compression's goals, its changes to each layer, and the accuracy lost."""
+"""Defines a model compression's goals, its changes to each layer, and the accuracy lost.
+
+A *form* is one compressed variant of a model. A *student* is a new network that has learnt to give
+the original's answers (knowledge distillation).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Defines how thoroughly a module was verified."""
+"""Defines how thoroughly a module was verified.
+
+A module is verified by comparing its outputs with those of a *reference*, a runtime that runs the
+model itself. A class *wins* for an input if it is the model's answer.
+"""
 
 from __future__ import annotations
 
@@ -182,6 +186,7 @@ class Coverage(Model):
             return f"{same}: {self._describe_unseen_classes()[0]}" if self.unseen_classes else same
         if self.unseen_classes:
             return self._describe_unseen_classes()[0]
+        # More than half of the comparisons were inconclusive.
         if 2 * self.inconclusive > total:
             return (
                 f"rounding or an overflow decides the outputs for {self.inconclusive:,} of "

@@ -1,4 +1,8 @@
-"""Defines the module manifest, which describes an archive to loaders, users and auditors."""
+"""Defines the module manifest, which describes an archive to loaders, users and auditors.
+
+The *reference* is the runtime whose outputs the module's are compared with. *Golden samples* are
+inputs with the reference's outputs for them.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Writes down and compares the scales and zero points of a module's inputs and outputs.
 
 Training a quantised model again changes them, so that the same bytes stand for other numbers.
+
+A *step* is the real value of one integer unit. An input of sensor readings may have one for each
+axis.
 """
 
 from __future__ import annotations
@@ -86,4 +89,5 @@ def _shortest_float32_text(scale: float) -> str:
         text = f"{scale:.{digits}g}"
         if struct.pack("f", float(text)) == struct.pack("f", scale):
             return text
+    # Nine significant digits identify any float32.
     return f"{scale:.9g}"

@@ -23,6 +23,7 @@ NATIVE_MACHINES = ("host", "node")
 """The machines that run modules at their real speed, so that time can be measured."""
 
 Count = Annotated[int, Field(ge=0, le=1 << 60)]
+# One count for each cache size in `CACHE_BYTES`.
 ByCache = Annotated[
     tuple[Count, ...], Field(min_length=len(CACHE_BYTES), max_length=len(CACHE_BYTES))
 ]

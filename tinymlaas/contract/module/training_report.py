@@ -1,4 +1,8 @@
-"""Defines the report of `tinymlaas train`. A module's record has it without the user's data."""
+"""Defines the report of `tinymlaas train`. A module's record has it without the user's data.
+
+A *take* is one recording of one class, and *rest* is an idle sensor's signal. A *group* is the
+person, machine or file that recordings come from. A *window* is the readings of one inference.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +16,7 @@ from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 
+# A small drawing of a recording, as hexadecimal bytes; see `DataPreview`.
 _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
 
 SHARED_GROUPS_DOUBT = "may be too good: some groups are in both training and test"

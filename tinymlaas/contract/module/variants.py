@@ -2,6 +2,9 @@
 
 The scheduler and the workers both use this module. The choice depends only on the task, so a cached
 outcome has the same estimates whichever job built it.
+
+A *variant* is one set of compiler options. A model that is computed in *strips* works on a few rows
+of its tensors at a time, which saves RAM.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ IMAGE_FEATURES = "image features"
 FASTEST_NEEDS_LATENCY = "--fastest cannot be combined with another --objective than latency"
 IMAGE_IS_NO_STREAM = "features of an image cannot be combined with --stream or --state"
 _NEEDS_MAX_LOSS = "fastest and student need a limit on the loss: add max_loss"
+# The compiler options, by name and value, that an updatable module cannot have.
 _NOT_UPDATABLE = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": "esp-nn"}
 
 

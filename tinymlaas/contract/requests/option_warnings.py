@@ -93,6 +93,7 @@ def extra_percent_warnings(prefix: str, value: object) -> Iterator[str]:
     """Yield a warning if a lower limit on a share looks like a fraction with a % sign."""
     number = _try_parse_fraction(value)
     if number is not None and "%" in str(value) and 0 < number <= _SUSPECT_MINIMUM:
+        # For example, 0.9% is read as 0.009, and probably means 90%.
         meant = f"{10_000 * number:g}%"
         yield (
             f"{prefix}{100 * number:g}% asks for almost nothing; if you mean {meant}, write "

@@ -62,9 +62,8 @@ class OptionsModel(Model):
         except UsageError as error:
             raise ValueError(str(error)) from None
         model = validate(options_by_field)
-        model._warnings = tuple(
-            check_job(options_by_field)
-        )  # the fields no longer show whether there was a %
+        # The raw options are checked, because the fields no longer show whether there was a %.
+        model._warnings = tuple(check_job(options_by_field))
         return model
 
     @property

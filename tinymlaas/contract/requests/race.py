@@ -1,4 +1,8 @@
-"""Defines how candidates are compared: the weight of each objective, and limits for the winner."""
+"""Defines how candidates are compared: the weight of each objective, and limits for the winner.
+
+A *candidate* is one build of a job's model, with one compiler and one set of options. Their
+comparison is called the *race*.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,7 @@ from pydantic import BeforeValidator, Field, create_model
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.requests.options import OPTIONS
 
+# The options that an order carries. Some of them change the module, and some go to the quantiser.
 ORDER_OPTIONS = tuple(name for name, option in OPTIONS.items() if option.wire_type is not None)
 BUILD_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].changes_module)
 QUANTISER_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].for_quantiser)

@@ -1,4 +1,8 @@
-"""Defines what `tinymlaas detect` reports: misses, false accepts and delay of a detector."""
+"""Defines what `tinymlaas detect` reports: misses, false accepts and delay of a detector.
+
+A *hit* is an event that the detector reports, and a *false accept* is a wrong hit. A *hop* is the
+new input of one inference. *Background* is the time outside the labelled events.
+"""
 
 from __future__ import annotations
 
