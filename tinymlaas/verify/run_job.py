@@ -33,6 +33,7 @@ _ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
 INPUTS = "inputs.bin"
 OUTPUTS = "outputs.bin"
 NO_STACK = "the stack is deeper than there is room for"  # as the harness's C prints it
+_GUEST_FAULT = "qemu: fatal:"  # QEMU prints this before it aborts for a fault such as a lockup
 
 
 class RunFailed(ToolchainError):
@@ -44,6 +45,13 @@ class RunFailed(ToolchainError):
 
 class RunTimedOut(RunFailed):
     """The module did not end in time, perhaps only because the machine is busy."""
+
+    is_defect = False
+    leaves_sandbox = True
+
+
+class SimulatorEnded(RunFailed):
+    """The simulator ended without blaming the module, as it does when it lacks memory."""
 
     is_defect = False
     leaves_sandbox = True
@@ -249,7 +257,8 @@ class RunFolder:
         if done.returncode < 0:
             name = signal.Signals(-done.returncode).name
             if simulated:
-                raise RunFailed(
+                error = RunFailed if _GUEST_FAULT in done.stderr else SimulatorEnded
+                raise error(
                     f"the simulator of {machine_name} was ended by {name}: {_error_of(done)}"
                 )
             raise RunFailed(f"the module crashed on {machine_name}: {name}")

@@ -29,5 +29,6 @@ def test_simulator_crash_is_not_blamed_on_the_module(
     job: Any = SimpleNamespace(timeout=60, samples=[])
     bench = RunFolder(job, job, tmp_path, ())
     command = ["bash", "-c", f"echo '{said}' >&2; kill -ABRT $$"]
-    with pytest.raises(RunFailed, match=reason):
+    with pytest.raises(RunFailed, match=reason) as raised:
         bench.run_command(command, "here", simulated=simulated)
+    assert raised.value.is_defect == ("printed nothing" not in reason)
