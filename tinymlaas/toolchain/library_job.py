@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -10,6 +11,7 @@ from pathlib import Path, PurePosixPath
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.sandbox import job_files
+from tinymlaas.sandbox.error_transfer import JobOutOfMemory
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.toolchain import cflags, elf_image, elf_symbols, float_abi, isolation, xtensa
@@ -22,6 +24,8 @@ from tinymlaas.toolchain.cross_compilers import (
 
 _JOBS = 2
 _TIMEOUT = 600.0
+# What gcc and clang print at a limit of memory.
+_NO_MEMORY = re.compile(r"(?m)^(virtual memory exhausted|(\w+|LLVM ERROR): out of memory).*")
 
 
 @dataclass(frozen=True)
@@ -199,6 +203,8 @@ def compile_source(
     if done.returncode != 0:
         sys.stderr.write(done.stderr)  # all errors, for the log
         compiler = Path(command[0]).name
+        if shortage := _NO_MEMORY.search(done.stderr):
+            raise JobOutOfMemory(f"{compiler} cannot compile {source}: {shortage[0]}")
         raise CompilerCrashed(f"{compiler} rejects {source}: {first_error(done.stderr)}")
     toolchain.finish_object(cwd / object_file)
 

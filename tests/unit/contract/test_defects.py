@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -12,6 +15,7 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.sandbox import error_transfer
 from tinymlaas.system.tools import TimedOut
 from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow, LinkRejected
+from tinymlaas.toolchain.library_job import compile_source
 from tinymlaas.verify.run_job import RunFailed, RunTimedOut, StackTooDeep
 
 DEFECTS = (errors.Failure, errors.CompilerCrashed, LinkRejected, RunFailed)
@@ -36,3 +40,23 @@ def test_only_wrong_code_is_a_defect(kind: type[errors.TinymlaasError]) -> None:
 
 def test_another_compilers_crash_is_not_our_defect() -> None:
     assert not has_own_defect(report_after(errors.CompilerCrashed("it failed"), "tvm"))
+
+
+@pytest.mark.parametrize(
+    ("message", "is_defect"),
+    [
+        ("virtual memory exhausted: Cannot allocate memory", False),
+        ("cc1: out of memory allocating 65536 bytes after a total of 135168 bytes", False),
+        ("net.c:1:1: error: unknown type name", True),
+    ],
+)
+def test_a_c_compiler_that_lacks_memory_shows_no_defect(
+    message: str, is_defect: bool, tmp_path: Path
+) -> None:
+    command = ["bash", "-c", f"echo '{message}' >&2; exit 1"]
+    toolchain: Any = SimpleNamespace(
+        compiler="gcc", headers=None, elf_machine="EM_ARM", command=lambda *_: command
+    )
+    with pytest.raises(errors.CompilerCrashed, match=message) as raised:
+        compile_source(toolchain, (), "net.c", "net.o", tmp_path)
+    assert has_own_defect(report_after(raised.value)) == is_defect
