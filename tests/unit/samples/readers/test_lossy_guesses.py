@@ -264,13 +264,14 @@ def test_takes_that_cannot_be_found_are_said(tmp_path):
     assert any("unbroken recording" in note and "--index" in note for note in data.notes)
 
 
-@pytest.mark.parametrize("kind", ["noise", "sawtooth", "spikes", "slow sensor", "timed"])
+@pytest.mark.parametrize("kind", ["noise", "sawtooth", "square", "spikes", "slow sensor", "timed"])
 def test_an_unbroken_signal_is_not_divided(kind, tmp_path):
     rows = np.arange(1000)
     quiet = noise(0, 1000) / 10_000
     columns = {
         "noise": [noise(0, 1000)],
         "sawtooth": [quiet + rows[:, None] % 50 / 10],
+        "square": [quiet + rows[:, None] // 20 % 2 * 5],
         "spikes": [quiet + noise(1, 1000) * (rows[:, None] % 50 == 0)],
         "slow sensor": [quiet, noise(1, 20).repeat(50, axis=0)],
         "timed": [rows * 10, np.concatenate([gesture(take, 100) for take in range(10)])],

@@ -46,12 +46,16 @@ def find_joined_takes(readings: Array) -> Array:
     }
     for length in sorted(lengths):
         starts = np.arange(length, len(readings) - 1, length)
-        # A sawtooth, such as an angle, jumps by the same amount each time.
-        if len(starts) < _MIN_TAKES - 1 or steps[starts - 1].std(axis=0).max() < _MIN_JUMP_FACTOR:
+        if len(starts) < _MIN_TAKES - 1 or _are_periodic(steps[starts - 1]):
             continue
         if any(_stand_out(jumps, starts, share) for share in (1, _JUMPING_SHARE)):
             return starts
     return no_rows
+
+
+def _are_periodic(steps: Array) -> bool:
+    """Return whether every second of the `steps` is alike, as in a sawtooth or a square wave."""
+    return all(steps[first::2].std(axis=0).max() < _MIN_JUMP_FACTOR for first in (0, 1))
 
 
 def _stand_out(jumps: Array, starts: Array, jumping_share: float) -> bool:
