@@ -131,7 +131,9 @@ def test_a_project_with_recordings_and_a_model_is_a_data_set(names, has_samples,
     [("electrode_1", "electrode_10"), ("ann_ch1", "ann_ch2"), ("acc_x", "acc_y"), ("x", "y", "z")],
 )
 def test_a_file_for_each_channel_is_refused_with_a_pattern_that_works(names, tmp_path):
-    write_logs(tmp_path, *(f"{label}/{name}.csv" for label in ("fist", "rest") for name in names))
+    paths = [f"{label}/{name}.csv" for label in ("fist", "rest") for name in names]
+    for seed, path in enumerate(paths):
+        write(tmp_path / path, "level", *to_lines(noise(seed, 100, 1)))
     with pytest.raises(UsageError, match="channels of one recording") as refusal:
         read(tmp_path)
     pattern = re.search("--file-pattern '(.*?)'", str(refusal.value))[1]
@@ -147,6 +149,19 @@ def test_a_file_for_each_channel_is_refused_with_a_pattern_that_works(names, tmp
 def test_classes_that_are_named_like_axes_are_no_channels(form, tmp_path):
     write_logs(tmp_path, *map(form.format, "xyz"))
     assert len(read(tmp_path).classes) == 3
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        [f"{label}/{label}_{axis}.csv" for label in ("shake", "tilt") for axis in "xyz"],
+        ["follow/follow1.csv", "follow/follow2.csv", *(f"lead/lead{n}.csv" for n in (1, 2, 3))],
+    ],
+    ids=["directions", "class"],
+)
+def test_takes_that_are_named_like_channels_are_read(names, tmp_path):
+    write_logs(tmp_path, *names)
+    assert [recording.file for recording in read(tmp_path).recordings] == names
 
 
 def test_a_table_of_features_with_time_stamps_is_pointed_to_the_option(tmp_path):

@@ -13,6 +13,7 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.samples.readers.folders.data_sets import name_inside
 from tinymlaas.samples.readers.folders.file_labels import label_files
 from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.tables.headings import find_xyz_columns
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))[a-z]*", re.IGNORECASE)
@@ -22,6 +23,7 @@ _CHANNEL = re.compile(
     r"|[xyz](?=(?:[ _-]axis)?(?:[ _-](?:train|test))?\.\w+$))",
     re.IGNORECASE,
 )
+_MAX_HEADER_CHARS = 4096
 
 
 def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = False) -> list[str]:
@@ -54,13 +56,18 @@ def _find_channel_doubts(root: Path, logs: Sequence[DataFile]) -> list[str]:
     """
     twins = defaultdict[tuple[str, str, str], list[str]](list)
     for log in logs:
-        if _CHANNEL.search(log.name):
+        # The takes of a class such as ``lead`` are numbered too.
+        words = {match[0].rstrip("0123456789_- ") for match in _CHANNEL.finditer(log.name)}
+        if words - {log.likely_class}:
             twins[_CHANNEL.sub("*", log.name), log.likely_class, str(log.group)].append(log.name)
     paired = [names for names in twins.values() if len(names) > 1]
     if 2 * sum(map(len, paired)) <= len(logs):
         return []
     first, second, *_ = paired[0]
     channel = [*_CHANNEL.finditer(first)][-1]
+    first_path = next(log.path for log in logs if log.name == first)
+    if channel[0][-1].isalpha() and _has_three_axes(first_path):
+        return []  # the letter is then a direction, as in shake_x.csv
     pattern = f"*{first[channel.start() : channel.end() + 1]}*"
     return [
         path_text(
@@ -70,6 +77,16 @@ def _find_channel_doubts(root: Path, logs: Sequence[DataFile]) -> list[str]:
             "`inspect --index FILE` writes"
         )
     ]
+
+
+def _has_three_axes(log: Path) -> bool:
+    """Return whether the first line of a `log` heads columns for x, y and z."""
+    try:
+        with log.open(encoding="utf-8-sig", errors="replace") as file:
+            header = file.readline(_MAX_HEADER_CHARS)
+    except OSError:  # the log's reader reports it
+        return False
+    return bool(find_xyz_columns([cell.strip() for cell in re.split(r"[,;\t]", header)]))
 
 
 def _find_paired_files(logs: Sequence[DataFile]) -> list[str]:
