@@ -12,8 +12,8 @@ from tinymlaas.toolchain.c_helpers import c_float_literal
 
 BATCH = 32
 """The candidates that one pass over the output sorts. Each takes eight bytes of stack."""
-STACK_BYTES = 512
-"""The bound that the header states, and that verification checks."""
+STACK_BYTES = 768
+"""The bound that the header states, and that verification checks. A Cortex-M0 takes about 570."""
 _TEMPLATE = Path(__file__).with_name("c_boxes.h.j2")
 
 

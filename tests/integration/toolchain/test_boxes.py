@@ -102,6 +102,15 @@ def test_c_gives_the_boxes_of_python_on_simulated_cores(kind, board, dtype, tran
     check(kind, dtype, catalog.get(board).capability_class(), cache, transposed=transposed)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("board", ["arduino-zero", "visionfive-2"])
+def test_the_stated_stack_holds_on_the_cores_with_the_largest_frames(board, cache):
+    header, outputs, decoder = build_header(make_export("yolov5"), "int8")
+    cases = [BoxCase(make_scene(decoder.layout, decoder.specs, 0, 6), BoxLimits(max_boxes=4))]
+    target = catalog.get(board).capability_class()
+    check_decoder("net", header, outputs, decoder, cases, target, cache)
+
+
 def test_the_check_finds_a_decoder_that_keeps_duplicates(cache):
     header, outputs, decoder = build_header(make_export("yolov8"), "int8")
     broken = header.replace(b"- both) * max_iou", b"- both) * (max_iou + 1.0f)")
