@@ -197,7 +197,7 @@ def _explain_other_model(path: Path, record: ModuleRecord) -> str:
     if record.origin is None and record.from_float:
         return (
             f"{path} is not the model that the module was built from, which is an integer model: "
-            "give the file that 'tinymlaas quantise' makes"
+            "give the file that 'tinymlaas quantize' makes"
         )
     return f"{path} is not the model that the module was built from"
 
