@@ -73,7 +73,7 @@ def open_url(
     `timeout` is in seconds. No redirect is followed, since its target would get the token.
 
     Raises:
-        Unreachable: the connection fails, before or while the response is read.
+        IncompleteAnswer: the connection fails, before or while the response is read.
         UsageError: a certificate's file cannot be used.
     """
     # urllib3 would resolve a name such as ".." in the path, and so address another resource.
