@@ -291,10 +291,19 @@ class _RowReader:
         if self._channels.count != NUMBERED_CHANNELS or not self._are_class_numbers(channel):
             return False
         numbers = np.rint(self._read(channel))
-        if clues.selects or clues.class_count > 2 or numbers.max() > 1:
+        if clues.selects or numbers.max() > 1:
             return True
         # Scores of a second class may round to 0, and those behind an objectness to 1.
-        if self._share_of_corners() < 0.99 and numbers.min() == numbers.max():
+        looks_like_score = self._share_of_corners() < 0.99 and numbers.min() == numbers.max()
+        if clues.class_count > 2:
+            if looks_like_score:
+                question = (
+                    f"whether {clues.class_count:,} class names are too many for its two scores, "
+                    "or the second is a class number"
+                )
+                self._doubts.append(_open(question, ScoreKind.NUMBERED))
+            return True
+        if looks_like_score:
             return False
         if numbers.min() == numbers.max() and self._follows_cells(BoxOrder.CORNERS):
             question = "whether its rows end in two scores, or in a score and a class number"
@@ -349,15 +358,17 @@ class _RowReader:
             is_softmax = False
         if is_softmax and (first > 0.5 or names == count - 1):
             return ScoreKind.BACKGROUND
+        # Behind an objectness, an empty candidate has a class too, since nothing trains it.
+        has_class = first < _LOW_SCORE and rest_max > 2 * _LOW_SCORE and rest_sum < 3
         if names == count and not is_softmax:
+            if may_have_objectness and has_anchors and has_class:
+                question = "whether its first score is that of a class, or one name is too many"
+                self._doubts.append(_open(question, ScoreKind.CLASSES, ScoreKind.OBJECTNESS))
             return ScoreKind.CLASSES
         if names == count - 1:
             return ScoreKind.OBJECTNESS if may_have_objectness else ScoreKind.BACKGROUND
-        # Behind an objectness, an empty candidate has a class too, since nothing trains it.
-        if may_have_objectness and not is_softmax:
-            has_class = first < _LOW_SCORE and rest_max > 2 * _LOW_SCORE and rest_sum < 3
-            if has_class or has_anchors:
-                return ScoreKind.OBJECTNESS
+        if may_have_objectness and not is_softmax and (has_class or has_anchors):
+            return ScoreKind.OBJECTNESS
         is_like_rest = rest_sum < _LOW_SCORE or 3 * first > rest_sum / (count - 1)
         if is_softmax or max(first, rest_max) >= _LOW_SCORE or not is_like_rest:
             other_kind = ScoreKind.OBJECTNESS

@@ -15,7 +15,10 @@ from tests.support.detectors import (
 )
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.box_words import parse_box_layout
+from tinymlaas.contract.models.detectors import looks_like_detector
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.evaluate.box_scenes import make_scene
 
@@ -111,6 +114,26 @@ def test_class_names_settle_the_objectness_unless_their_count_is_wrong(random):
     assert "there are 2 class names" in export.decide(names=2, meanings=BOXES).note
 
 
+@pytest.mark.parametrize("dtype", ["float32", "int8"])
+def test_too_many_names_do_not_turn_a_second_score_into_a_class_number(dtype, random):
+    boxes = to_shares(empty_boxes(random))
+    for last_score in (0, 0.99):  # of a second class, or of the only one behind an objectness
+        scores = low_scores(random, boxes, 2) + np.array([0, last_score])
+        export = DetectorOutputs([np.dstack([boxes, scores])])
+        layout, note = export.decide(dtype, names=80)
+        assert layout is None
+        assert "80 class names" in note
+        assert export.decide(dtype, names=80, words="numbered").layout.class_numbers is not None
+
+
+def test_one_name_too_many_does_not_turn_an_objectness_into_a_class():
+    export = make_export("yolov5")
+    layout, note = export.decide(names=4)
+    assert layout is None
+    assert Code.BOX_LAYOUT_OPEN.matches(note)
+    assert "there are 4 class names" in export.decide(names=4, words="yolov5", meanings=BOXES).note
+
+
 def test_an_objectness_and_a_single_class_are_no_softmax(random):
     boxes = to_shares(empty_boxes(random, per_cell=3))
     person = DetectorOutputs(
@@ -164,6 +187,19 @@ def test_other_models_get_neither_decoder_nor_note(random):
     for values in (letters, key_points, features, random.random((SAMPLES, 24, 10))):
         assert DetectorOutputs([values]).decide() == (None, None)
     assert make_export("yolov8").decide(meanings={"y0": Meaning.VALUES}) == (None, None)
+
+
+@pytest.mark.parametrize("step", [1, 2])
+def test_a_mask_or_a_depth_map_is_no_detector(step):
+    def looks_so(output_shape):
+        tensors = {
+            "inputs": (TensorSpec(name="x", shape=(1, 64, 96, 3), dtype="float32"),),
+            "outputs": (TensorSpec(name="y", shape=output_shape, dtype="float32"),),
+        }
+        return looks_like_detector(ModelSummary.model_construct(**tensors, operators=()))
+
+    assert not looks_so((1, 64 // step, 96 // step))
+    assert looks_so((1, 64 // step, 126))
 
 
 def test_layout_words_have_one_spelling():

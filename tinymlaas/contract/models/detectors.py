@@ -18,6 +18,7 @@ NUMBERED_CHANNELS = COORDINATES + 2
 TRAILING_CHANNELS = (32, 51)
 """What YOLO has after its scores: the coefficients of a mask, or COCO's 17 key points."""
 _MIN_IMAGE_SIDE = 16
+_MAP_STEPS = (1, 2)  # the input's pixels along each side of a cell of a mask or a depth map
 
 
 def long_axes(shape: Sequence[int]) -> tuple[int, ...]:
@@ -44,7 +45,10 @@ def looks_like_detector(summary: ModelSummary) -> bool:
     # Three axes may as well be a sequence, and computed features are a spectrum.
     if not has_camera and (summary.front_end is not None or len(summary.inputs[0].shape) != 4):
         return False
-    shapes = (long_axes(output.shape) for output in summary.outputs if len(output.shape) == 3)
+    width, height = size
+    map_shapes = {(height // step, width // step) for step in _MAP_STEPS}
+    shapes = {long_axes(output.shape) for output in summary.outputs if len(output.shape) == 3}
+    shapes -= map_shapes
     return any(len(shape) == 2 and max(shape) >= COORDINATES for shape in shapes)
 
 
