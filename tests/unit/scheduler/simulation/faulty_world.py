@@ -217,7 +217,9 @@ class FaultyWorld(Agenda):
         """Observe a write or a deletion."""
         key = request["Key"]
         body = request.get("Body")
-        if key.startswith("jobs/") and key.endswith("/result.json"):
+        if key.startswith("tenants/") and body:
+            self.properties.on_tenant_object_stored(key, body)
+        elif key.startswith("jobs/") and key.endswith("/result.json"):
             _, tenant, job_id, _ = key.split("/")
             self.clients[tenant, job_id].on_record_stored(body and json.loads(body))
             is_conditional = request.get("IfMatch") or request.get("IfNoneMatch")

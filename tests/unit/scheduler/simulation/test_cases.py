@@ -226,6 +226,11 @@ def test_a_tenant_of_the_backlog_catches_up() -> None:
     FaultyWorld(make_scenario(640182)).play()
 
 
+@pytest.mark.slow
+def test_usage_misses_only_the_batch_during_which_its_scheduler_ends() -> None:
+    FaultyWorld(make_scenario(650740)).play()
+
+
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
     job = replace(
         SHORT_JOB, seconds=2, fails_once=True, resend_at=6, deadline=9, has_fixed_deadline=True
