@@ -359,6 +359,7 @@ class Core:
                 self._term.intake.refuse_reused_id(job)
             elif job is not None and job.end is not None and job.end.time == record.time:
                 job.saved = True
+                self._term.intake.on_record_saved(job)
             elif job is not None and job.end is not None:  # it had ended before
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
         return is_same_order

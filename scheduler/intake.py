@@ -196,6 +196,7 @@ class RequestIntake:
         self._shared.ending.drop_plan(job)
         self._shared.jobs.pop(job.key, None)
         self._shared.observer.on_request_refused(job, reason)
+        self._admission.unmark_recorded(*job.key)
         if job.order:
             self._admission.release(job.tenant, job.order)
         self._shared.meter.count_invalid_request()
@@ -364,8 +365,14 @@ class RequestIntake:
         reasons, _ = self._rejected_as_busy.get(key, ((), None))
         return reasons
 
+    def on_record_saved(self, job: FarmJob) -> None:
+        """Note that a job has become part of its tenant's usage."""
+        if job.order:  # else it was not admitted
+            self._admission.mark_recorded(*job.key)
+
     def release(self, key: JobKey, state: JobState) -> None:
         """Forget a job whose end is stored and published, which makes room for another."""
+        self._admission.unmark_recorded(*key)
         if not state.repeatable:
             self._cancellations.on_ended_permanently(key)
         self._shared.ending.forget_finished_job(key, state, self._admission)

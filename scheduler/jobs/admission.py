@@ -141,6 +141,8 @@ class Admission:
         self._quota = quota
         self._policy = policy
         self._jobs: Counter[str] = Counter()
+        # By tenant, the ids of the jobs whose record is stored, and so counts as usage already.
+        self._recorded: dict[str, set[str]] = {}
         self._total = 0
         self._bytes = 0
 
@@ -174,13 +176,24 @@ class Admission:
         policy = self._policy
         tenant_jobs = self._jobs[tenant]
         if self._quota is not None:
-            self._quota.check(tenant, tenant_jobs)
+            self._quota.check(tenant, tenant_jobs - len(self._recorded.get(tenant, ())))
         later = "try again later, with the same id if you like"
         if tenant_jobs >= policy.waiting:
             jobs = f"{tenant_jobs:,} unfinished {'jobs' if tenant_jobs > 1 else 'job'}"
             raise FarmBusy(f"tenant {tenant} has {jobs}, which is the limit: {later}")
         if self._total >= policy.total or self._bytes + len(order) > policy.total_bytes:
             raise FarmBusy(f"the farm has reached its limit of unfinished jobs: {later}")
+
+    def mark_recorded(self, tenant: str, job_id: str) -> None:
+        """Keep an admitted job from counting twice against the quota while its end is published."""
+        self._recorded.setdefault(tenant, set()).add(job_id)
+
+    def unmark_recorded(self, tenant: str, job_id: str) -> None:
+        """Undo `mark_recorded`, if it was called for the job."""
+        job_ids = self._recorded.get(tenant, set())
+        job_ids.discard(job_id)
+        if not job_ids:
+            self._recorded.pop(tenant, None)
 
     def release(self, tenant: str, order: bytes) -> None:
         """Remove an ended job from the counts that the admission limits apply to."""

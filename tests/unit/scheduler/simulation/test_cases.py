@@ -13,6 +13,7 @@ from tests.unit.scheduler.simulation.scenarios import make_scenario
 from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
 from tests.unit.scheduler.simulation.threads import current_process
 from tinymlaas.broker.topology import Topology
+from tinymlaas.contract.job.usage import MonthlyLimits
 from tinymlaas.farm import connections
 
 LONG_JOB = Job(at=5, tenant="a", job_id="long", model="m0", seconds=60)
@@ -229,6 +230,14 @@ def test_a_tenant_of_the_backlog_catches_up() -> None:
 @pytest.mark.slow
 def test_usage_misses_only_the_batch_during_which_its_scheduler_ends() -> None:
     FaultyWorld(make_scenario(650740)).play()
+
+
+def test_a_job_counts_once_against_the_quota_while_its_end_is_published() -> None:
+    next_job = replace(SHORT_JOB, at=13, job_id="next", model="m1")
+    slow = Fault(6, 20, Kind.SLOW, "scheduler-0", "publisher", delay=3)
+    policy = {"waiting": 10, "monthly": MonthlyLimits(jobs=2)}
+    world = play([SHORT_JOB, next_job], [slow], policy=policy)
+    assert not world.clients["a", "next"].refusals
 
 
 def test_a_retry_does_not_inherit_the_deadline_of_a_redelivered_try() -> None:
