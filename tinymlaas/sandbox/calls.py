@@ -429,5 +429,6 @@ def _decode_answer(answer: bytearray, kind: Any, job_name: str) -> Any:
     except (decoder.Malformed, ValueError, RecursionError) as error:
         raise CompilerCrashed(f"{job_name} returned an invalid answer: {error}") from None
     except MemoryError:
-        raise CompilerCrashed(f"{job_name} returned more than fits into memory") from None
+        message = f"{job_name} returned more than fits into memory"
+        raise error_transfer.JobOutOfMemory(message) from None
     raise CompilerCrashed(f"{job_name} ended without an answer")

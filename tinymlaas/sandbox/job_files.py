@@ -24,6 +24,13 @@ _MAX_PATH_DEPTH = 16
 _PART = re.compile(r"[A-Za-z0-9_.+=,@-]{1,128}")
 
 
+class JobOutputTooLarge(CompilerCrashed):
+    """A sandbox job has written more files or bytes than may leave it."""
+
+    is_defect = False
+    leaves_sandbox = True
+
+
 def validate_relative_path(path: str) -> str:
     """Return `path` if it is plain and relative: no `..`, no control characters, not too long.
 
@@ -80,7 +87,7 @@ def _walk_files(folder: Path, max_files: int) -> Iterator[tuple[str, str]]:
             for entry in sorted(entries, key=lambda child: child.name):
                 count += 1
                 if count > max_files:
-                    raise CompilerCrashed(f"the sandbox job wrote more than {max_files:,} files")
+                    raise JobOutputTooLarge(f"the sandbox job wrote more than {max_files:,} files")
                 path = validate_relative_path(prefix + entry.name)
                 if entry.is_symlink():
                     raise CompilerCrashed(
@@ -110,5 +117,5 @@ def _read_regular_file(place: str, path: str, max_bytes: int) -> bytes:
             )
         content = file.read(min(facts.st_size, max_bytes) + 1)
     if len(content) > max_bytes:
-        raise CompilerCrashed(f"{path} makes the sandbox job's output larger than allowed")
+        raise JobOutputTooLarge(f"{path} makes the sandbox job's output larger than allowed")
     return content

@@ -29,6 +29,7 @@ FIRMWARE = "firmware.elf"
 _LIBRARY = "lib/lib{name}.a"
 ARENA_SYMBOL = "tinymlaas_arena"
 _LINK_TIMEOUT = 300.0
+_NO_MEMORY = "memory exhausted"  # as GNU ld says it
 # In the words of GNU ld and of LLD.
 UNDEFINED = re.compile(r"undefined (?:reference to [`']|(?:hidden )?symbol: )([^'\r\n]+)")
 _OVERFLOW = (
@@ -267,7 +268,8 @@ def link_image(
             "has (a module has no heap and makes no system call)"
         )
     linker = Path(toolchain.path("gcc")).name
-    raise LinkRejected(f"{linker} cannot link the module: {first_error(done.stderr)}")
+    error = ToolchainError if _NO_MEMORY in done.stderr else LinkRejected
+    raise error(f"{linker} cannot link the module: {first_error(done.stderr)}")
 
 
 def _link_with_lld(

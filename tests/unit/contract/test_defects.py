@@ -12,7 +12,7 @@ import pytest
 from tinymlaas.contract import errors
 from tinymlaas.contract.results.defects import has_own_defect, mark_defect
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.sandbox import error_transfer
+from tinymlaas.sandbox import error_transfer, job_files
 from tinymlaas.system.tools import TimedOut
 from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow, LinkRejected
 from tinymlaas.toolchain.library_job import compile_source
@@ -20,7 +20,7 @@ from tinymlaas.verify.run_job import RunFailed, RunTimedOut, StackTooDeep
 
 DEFECTS = (errors.Failure, errors.CompilerCrashed, LinkRejected, RunFailed)
 OF_THE_MODEL = (errors.UnsupportedModel, errors.TooBigToAddress, LinkOverflow, StackTooDeep)
-OF_A_LIMIT = (TimedOut, RunTimedOut, error_transfer.JobOutOfMemory)
+OF_A_LIMIT = (TimedOut, RunTimedOut, error_transfer.JobOutOfMemory, job_files.JobOutputTooLarge)
 OF_THE_MACHINE = (errors.MachineFault, errors.ToolNotInstalled, errors.ToolchainError, CannotLink)
 
 
