@@ -217,7 +217,7 @@ def make_rebuild_job(
             detector=detector or record.detector,
             logit=record.logit,
             box_meanings=record.box_meanings,
-            **parameters.build_options(),
+            **parameters.build_options() | {"box_layout": record.box_words},
         ),
         calibration=arithmetic.calibration if arithmetic else None,
     )

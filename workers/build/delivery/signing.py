@@ -57,6 +57,9 @@ def _sign(
     job: CandidateJob,
     tools: BuildTools,
 ) -> bytes:
+    build_options = job.task.build_options()
+    # Released versions refuse a parameter that they do not know. The module's record has this one.
+    build_options.pop("box_layout", None)
     parameters = ExternalParameters(
         model=job.source_digest,
         name=job.task.name,
@@ -69,7 +72,7 @@ def _sign(
         features=front_end.features if (front_end := job.task.summary.front_end) else None,
         options=job.task.options,
         normal_samples=job.anomaly and job.anomaly.samples,
-        **job.task.build_options(),
+        **build_options,
     )
     builder = Builder(id=tools.builder)
     return sign_module(
