@@ -256,7 +256,7 @@ class _RowReader:
         order = self._find_order(layout)
         in_shares = self._find_unit() is CoordinateUnit.SHARES
         follows_cells = self._follows_cells(order)
-        if not self._find_scores(layout.scores).all():
+        if not (self._clues.has_detection_operator or self._find_scores(layout.scores).all()):
             self._doubts.insert(0, Doubt(_RAW_HEAD))
         if self._clues.stated.order is None and not self._clues.has_detection_operator:
             self._check_for_anchors(order, follows_cells=follows_cells)
