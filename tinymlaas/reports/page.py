@@ -122,7 +122,8 @@ def render_report(
                 for worker_pool in pools
             )
             accuracy = next(filter(None, stored_accuracies), None)
-            facts["matrix"] = accuracy and _sample_matrix(accuracy, names, outputs)
+            if accuracy is not None and accuracy.confusion:
+                facts["matrix"] = _sample_matrix(accuracy, names, outputs)
     if winner is not None:
         facts["headline"] = describe_outcome(
             winner, is_trained=result.training is not None, has_reasons=bool(result.reasons)

@@ -93,6 +93,7 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
     page = (cli.home / "report.html").read_text()
     assert '<rect x="8.00" y="16.00" width="32.00" height="32.00"/>' in page
     assert "&lt;b&gt;blue" in page
+    assert "Confusion matrix" not in page
 
     assert cli("export", "cam-host.zip", "--as", "cmake", "-o", "exported").status == 0
     (header,) = (cli.home / "exported").rglob("cam.h")
