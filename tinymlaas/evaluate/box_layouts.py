@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.models.box_layout import MAX_CLASS_NUMBER, BoxLayout, OutputChannels
 from tinymlaas.contract.models.box_words import (
+    AnchorState,
     BoxOrder,
     ChannelPlace,
     CoordinateUnit,
@@ -41,29 +42,46 @@ _NEEDS_ANCHORS = (
     "its coordinates are offsets that still need anchors: export the model with the decoding of "
     "its boxes"
 )
+_ANCHORS_OPEN = "that its boxes need no anchors, since they do not follow its cells"
 
 
 class Doubt(NamedTuple):
-    """Why a layout cannot be relied on. If it is only open, `options` are those that settle it."""
+    """Why a layout cannot be relied on.
+
+    If it is only open, one of the `words` of ``--box-layout`` settles it, or else another `option`.
+    """
 
     reason: str
-    options: tuple[str, ...] = ()
+    words: tuple[str, ...] = ()
+    option: str = ""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the user can settle it."""
+        return bool(self.words or self.option)
+
+
+_SCORES_OPEN = Doubt("which output has the scores", option="--meaning OUTPUT=score")
 
 
 class LayoutGuess(NamedTuple):
     """The likeliest `layout` of an output, if it can have one, and the `doubts` about it.
 
     With `follows_cells`, the boxes keep to their own places in all samples and cover the input.
+    With `assumes_order`, only a convention says that they are corners with x first.
+    With `is_raw_head`, the shapes are a detector's, and the boxes may still need anchors.
     """
 
     layout: BoxLayout | None
     doubts: tuple[Doubt, ...] = ()
     follows_cells: bool = False
+    assumes_order: bool = False
+    is_raw_head: bool = False
 
     @property
     def is_possible(self) -> bool:
         """Whether the layout is certain, or options can make it so."""
-        return self.layout is not None and all(doubt.options for doubt in self.doubts)
+        return self.layout is not None and all(doubt.is_open for doubt in self.doubts)
 
 
 @dataclass(frozen=True)
@@ -90,7 +108,7 @@ class LayoutClues:
 
 
 def _open(question: str, *words: str) -> Doubt:
-    return Doubt(question, tuple(f"--box-layout {word}" for word in words))
+    return Doubt(question, words)
 
 
 def guess_box_layout(outputs: Sequence[Array], position: int, clues: LayoutClues) -> LayoutGuess:
@@ -246,6 +264,7 @@ class _RowReader:
         self._used_boxes = self._boxes[self._boxes.any(axis=-1)]
         self._anchors_per_cell = _count_anchors(candidates, clues.image)
         self._doubts: list[Doubt] = []
+        self._assumes_order = False
 
     def guess(self) -> LayoutGuess:
         """Return the layout, or none if no scores belong to the boxes."""
@@ -258,10 +277,21 @@ class _RowReader:
         follows_cells = self._follows_cells(order)
         if not (self._clues.has_detection_operator or self._find_scores(layout.scores).all()):
             self._doubts.insert(0, Doubt(_RAW_HEAD))
-        if self._clues.stated.order is None and not self._clues.has_detection_operator:
+        if self._clues.stated.anchors is None and not self._clues.has_detection_operator:
             self._check_for_anchors(order, follows_cells=follows_cells)
         layout = layout.model_copy(update={"order": order, "in_shares": in_shares})
-        return LayoutGuess(layout, tuple(self._doubts), follows_cells)
+        has_detector_shape = self._candidates >= _MIN_CANDIDATES and (
+            is_bare or self._anchors_per_cell > 0
+        )
+        reasons = {doubt.reason for doubt in self._doubts}
+        may_need_anchors = not reasons.isdisjoint((_RAW_HEAD, _NEEDS_ANCHORS, _ANCHORS_OPEN))
+        return LayoutGuess(
+            layout,
+            tuple(self._doubts),
+            follows_cells=follows_cells,
+            assumes_order=self._assumes_order,
+            is_raw_head=has_detector_shape and may_need_anchors,
+        )
 
     def _read(self, channels: OutputChannels) -> Array:
         return read_channels(self._outputs[channels.output], channels, self._candidates)
@@ -365,15 +395,19 @@ class _RowReader:
                 question = "whether its first score is that of a class, or one name is too many"
                 self._doubts.append(_open(question, ScoreKind.CLASSES, ScoreKind.OBJECTNESS))
             return ScoreKind.CLASSES
-        if names == count - 1:
-            return ScoreKind.OBJECTNESS if may_have_objectness else ScoreKind.BACKGROUND
         if may_have_objectness and not is_softmax and (has_class or has_anchors):
             return ScoreKind.OBJECTNESS
         is_like_rest = rest_sum < _LOW_SCORE or 3 * first > rest_sum / (count - 1)
-        if is_softmax or max(first, rest_max) >= _LOW_SCORE or not is_like_rest:
-            other_kind = ScoreKind.OBJECTNESS
-            if is_softmax or not may_have_objectness:
-                other_kind = ScoreKind.BACKGROUND
+        looks_like_class = not is_softmax and max(first, rest_max) < _LOW_SCORE and is_like_rest
+        other_kind = ScoreKind.OBJECTNESS
+        if is_softmax or not may_have_objectness:
+            other_kind = ScoreKind.BACKGROUND
+        if names == count - 1:
+            if looks_like_class:
+                question = f"whether a class name is missing or its first score is the {other_kind}"
+                self._doubts.append(_open(question, other_kind))
+            return other_kind
+        if not looks_like_class:
             question = f"whether its first score is that of a class or the {other_kind}"
             self._doubts.append(_open(question, ScoreKind.CLASSES, other_kind))
         return ScoreKind.CLASSES
@@ -394,7 +428,7 @@ class _RowReader:
         stated_parts = [part for part in scored if self._meaning(part) is Meaning.SCORE]
         scores, *runners_up = stated_parts or scored
         if runners_up:
-            self._doubts.append(Doubt("which output has the scores", ("--meaning OUTPUT=score",)))
+            self._doubts.append(_SCORES_OPEN)
         return self._split_scores(scores, may_have_objectness=False)
 
     def _meaning(self, channels: OutputChannels) -> Meaning | None:
@@ -431,8 +465,7 @@ class _RowReader:
             if self._clues.has_detection_operator and places == (0, 1, 2):
                 scores, classes = second, first
             elif not (self._clues.has_detection_operator and places == (1, 0, 3)):
-                options = ("--meaning OUTPUT=score",)
-                self._doubts.append(Doubt("which output has the scores", options))
+                self._doubts.append(_SCORES_OPEN)
         elif not self._are_class_numbers(classes):
             self._doubts.append(Doubt("no class numbers belong to its boxes"))
         counts = [
@@ -470,6 +503,7 @@ class _RowReader:
         if layout.scores.output != self._channels.output:
             question = "whether its corners begin with x or y"
             self._doubts.append(_open(question, BoxOrder.CORNERS, BoxOrder.CORNERS_Y_FIRST))
+        self._assumes_order = True
         return BoxOrder.CORNERS
 
     def _find_unit(self) -> CoordinateUnit:
@@ -506,13 +540,18 @@ class _RowReader:
         """Add a doubt if the coordinates are, or may be, relative to each candidate's own place."""
         if not len(self._used_boxes):
             return
-        boxes = self._used_boxes
-        corners = to_corners(boxes, order)
+        if not self._are_boxes(order):
+            reason = _NEEDS_ANCHORS
+            if self._are_boxes(BoxOrder.CENTRE_AND_SIZE):
+                reason = f"its coordinates are no corners: write xywh in place of {order}"
+            self._doubts.insert(0, Doubt(reason))
+        elif self._anchors_per_cell and not follows_cells and self._extent() <= _MAX_CELL_DISTANCE:
+            self._doubts.append(_open(_ANCHORS_OPEN, AnchorState.DECODED))
+
+    def _are_boxes(self, order: BoxOrder) -> bool:
+        """Return whether most boxes, read in this `order`, have no negative centre or size."""
+        corners = to_corners(self._used_boxes, order)
         margin = -0.02 * self._extent()
         is_outside = (corners[:, :2] + corners[:, 2:] < margin).any(axis=1)
         has_no_size = (corners[:, 2:] - corners[:, :2] < margin).any(axis=1)
-        if (is_outside | has_no_size).mean() > 0.2:
-            self._doubts.insert(0, Doubt(_NEEDS_ANCHORS))
-        elif self._anchors_per_cell and not follows_cells and self._extent() <= _MAX_CELL_DISTANCE:
-            question = "whether its boxes still need anchors, since they do not follow its cells"
-            self._doubts.append(_open(question, order))
+        return bool((is_outside | has_no_size).mean() <= 0.2)

@@ -11,7 +11,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code, Message
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.box_layout import BoxLayout, BoxUnit
-from tinymlaas.contract.models.box_words import StatedLayout
+from tinymlaas.contract.models.box_words import BoxOrder, StatedLayout
 from tinymlaas.contract.models.classes import SELECTING_OPERATORS, TFLITE_DETECTION_OPERATOR
 from tinymlaas.contract.models.detectors import (
     COORDINATES,
@@ -33,6 +33,7 @@ from tinymlaas.evaluate.box_layouts import (
 from tinymlaas.evaluate.meanings import Array, Context, infer_meanings
 
 _MAX_OUTPUTS = 32
+_MAX_SCORE_STEP = 0.5  # a larger one leaves at most two values from 0 to 1
 
 
 class LayoutDecision(NamedTuple):
@@ -83,21 +84,26 @@ class DetectorFacts:
             for position, meaning in self._list_object_outputs().items()
         }
         if not self.is_stated:
-            guesses = {
+            evident_guesses = {
                 position: guess
                 for position, guess in guesses.items()
                 if guess.is_possible and self._is_evident(outputs[position], guess, clues)
             }
+            raw_heads = {n: guess for n, guess in guesses.items() if guess.is_raw_head}
+            guesses = evident_guesses or raw_heads
         if not guesses:
             return LayoutDecision()
         position, guess = self._choose_output(guesses)
         doubts = (*self._list_limits(guess.layout), *guess.doubts)
         if guess.layout is None or doubts:
-            return LayoutDecision(note=_explain(names[position], doubts))
+            return LayoutDecision(note=_explain(names[position], doubts, clues.stated))
         layout = self._map_to_pixels(guess.layout)
-        return LayoutDecision(
-            layout, Code.BOX_LAYOUT(layout=layout.describe(names), unit=layout.unit)
-        )
+        sentence = layout.describe(names)
+        if guess.assumes_order:
+            other_orders = (BoxOrder.CORNERS_Y_FIRST, BoxOrder.CENTRE_AND_SIZE)
+            options = " or ".join(_write_option(clues.stated, order) for order in other_orders)
+            sentence += f"; corners with x first are only the convention, which {options} changes"
+        return LayoutDecision(layout, Code.BOX_LAYOUT(layout=sentence, unit=layout.unit))
 
     def _uses(self, *operators: str) -> bool:
         return any(use.name in operators for use in self.summary.operators)
@@ -160,7 +166,7 @@ class DetectorFacts:
         if runners_up and guess.is_possible and evidence(runners_up[0]) == evidence(best):
             is_grid = guess.layout is not None and guess.layout.grid is not None
             option = f"--meaning OUTPUT={Meaning.HEATMAP if is_grid else Meaning.BOXES}"
-            doubt = Doubt("which of several outputs has the objects", (option,))
+            doubt = Doubt("which of several outputs has the objects", option=option)
             guess = guess._replace(doubts=(doubt,))
         return best, guess
 
@@ -178,6 +184,13 @@ class DetectorFacts:
             is_counted = number not in (layout.main_output, layout.scores.output)
             if not _is_real(spec) and not (is_counted and "int" in spec.dtype):
                 reasons.append(f"the decoder reads float32 and quantised numbers, not {spec.dtype}")
+        quantization = outputs[layout.scores.output].quantization
+        if quantization and quantization.scale > _MAX_SCORE_STEP:
+            reasons.append(
+                f"its scores are quantised in steps of {quantization.scale:.3g}, too coarse for "
+                "values from 0 to 1: export the model with coordinates from 0 to 1, or with the "
+                "scores in an output of their own"
+            )
         return [Doubt(reason) for reason in reasons]
 
     def _map_to_pixels(self, layout: BoxLayout) -> BoxLayout:
@@ -209,10 +222,26 @@ def _is_real(spec: TensorSpec) -> bool:
     return spec.dtype.itemsize <= 2 and spec.quantization.scale > 0
 
 
-def _explain(output_name: str, doubts: Sequence[Doubt]) -> Message:
+def _write_option(stated_layout: StatedLayout, *words: str) -> str:
+    """Return ``--box-layout`` with `words` after the stated ones, since it counts only once."""
+    return f"--box-layout {','.join(filter(None, (stated_layout.text, *words)))}"
+
+
+def _explain(output_name: str, doubts: Sequence[Doubt], stated_layout: StatedLayout) -> Message:
     """Return the note on an output that gets no decoder: the obstacle, or all open questions."""
     output = repr(output_name[:60])
-    if obstacle := next((doubt for doubt in doubts if not doubt.options), None):
+    if obstacle := next((doubt for doubt in doubts if not doubt.is_open), None):
         return Code.NO_BOXES(why=f"output {output} cannot be decoded, since {obstacle.reason}")
-    questions = (f"{doubt.reason} (give {' or '.join(doubt.options)})" for doubt in doubts)
-    return Code.BOX_LAYOUT_OPEN(output=output, questions=", and ".join(questions))
+    first_words = [doubt.words[0] for doubt in doubts if doubt.words]
+    needs_list = len(first_words) > 1
+
+    def advise(doubt: Doubt) -> str:
+        if doubt.words and needs_list:
+            return " or ".join(doubt.words)
+        options = " or ".join(_write_option(stated_layout, word) for word in doubt.words)
+        return f"give {options or doubt.option}"
+
+    questions = ", and ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
+    if needs_list:
+        questions += f": give one word for each, as in {_write_option(stated_layout, *first_words)}"
+    return Code.BOX_LAYOUT_OPEN(output=output, questions=questions)

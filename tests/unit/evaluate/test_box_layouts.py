@@ -92,12 +92,12 @@ def open_exports(random):
     return {
         "objectness": DetectorOutputs([np.dstack([boxes, unsure_scores])]),
         "yxyx": DetectorOutputs([shuffled, low_scores(random, boxes, 3)]),
-        "xywh": DetectorOutputs([np.dstack([unplaced, low_scores(random, boxes, 3)])]),
+        "decoded": DetectorOutputs([np.dstack([unplaced, low_scores(random, boxes, 3)])]),
         "pixels": DetectorOutputs([np.dstack([boxes / 8, low_scores(random, boxes, 3)])]),
     }
 
 
-@pytest.mark.parametrize("word", ["objectness", "yxyx", "xywh", "pixels"])
+@pytest.mark.parametrize("word", ["objectness", "yxyx", "decoded", "pixels"])
 def test_what_is_open_is_not_guessed_and_the_option_in_the_note_settles_it(word, random):
     export = open_exports(random)[word]
     layout, note = export.decide(meanings=BOXES)
@@ -105,6 +105,62 @@ def test_what_is_open_is_not_guessed_and_the_option_in_the_note_settles_it(word,
     assert Code.BOX_LAYOUT_OPEN.matches(note)
     assert f"--box-layout {word}" in note
     assert export.decide(words=word, meanings=BOXES).layout is not None
+
+
+def test_the_advice_on_several_questions_works_as_printed(random):
+    export = DetectorOutputs(
+        [np.dstack([empty_boxes(random) / 8, random.uniform(0.3, 0.7, (SAMPLES, 126, 4))])]
+    )
+    note = export.decide(meanings=BOXES).note
+    assert "(classes or objectness)" in note
+    assert note.endswith("as in --box-layout classes,pixels")
+    assert export.decide(words="classes,pixels", meanings=BOXES).layout is not None
+    second_note = export.decide(words="objectness", meanings=BOXES).note
+    assert "give --box-layout objectness,pixels or" in second_note
+
+
+@pytest.mark.parametrize(("kind", "word"), [("yolov8", "objectness"), ("separate", "background")])
+def test_one_name_too_few_does_not_take_the_first_class_away(kind, word):
+    export = make_export(kind)
+    layout, note = export.decide(names=2)
+    assert layout is None
+    assert "a class name is missing" in note
+    assert f"--box-layout {word}" in note
+    assert export.decide(names=2, words=word).layout.scores.count == 2
+
+
+def test_the_note_says_which_order_is_only_a_convention():
+    export = make_export("numbered")
+    assert "--box-layout yxyx or --box-layout xywh changes" in export.decide().note
+    assert "--box-layout" not in export.decide(words="xyxy").note
+    assert "--box-layout" not in make_export("ssd").decide().note
+
+
+@pytest.mark.parametrize("words", [None, "xywh", "xyxy", "yolov8"])
+@pytest.mark.parametrize("meanings", [{}, BOXES])
+def test_anchors_are_noticed_whatever_is_stated(words, meanings, random):
+    offsets = random.normal(0, 1, (SAMPLES, 100, 4))
+    distances = random.uniform(0, 8, (SAMPLES, 126, 4))
+    ssd = DetectorOutputs([offsets, low_scores(random, offsets, 3)])
+    yolo = DetectorOutputs([np.dstack([distances, low_scores(random, distances, 3)])])
+    for export in (ssd,) if words == "xyxy" else (ssd, yolo):
+        layout, note = export.decide(words=words, meanings=meanings)
+        assert layout is None
+        assert "anchors" in note
+
+
+def test_a_wrong_order_is_not_blamed_on_anchors():
+    note = make_export("yolov8").decide(words="xyxy", meanings=BOXES).note
+    assert "write xywh in place of xyxy" in note
+
+
+def test_scores_in_the_steps_of_pixels_get_no_decoder(random):
+    boxes = 4 * empty_boxes(random)
+    export = DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])])
+    assert export.decide().layout is not None
+    layout, note = export.decide("int8")
+    assert layout is None
+    assert "too coarse" in note
 
 
 def test_class_names_settle_the_objectness_unless_their_count_is_wrong(random):

@@ -42,11 +42,18 @@ class ChannelPlace(StrEnum):
     LAST = "channels-last"
 
 
+class AnchorState(StrEnum):
+    """Says that the model applies its anchors itself, where its boxes do not show that."""
+
+    DECODED = "decoded"
+
+
 _KINDS = {
     "order": BoxOrder,
     "unit": CoordinateUnit,
     "scores": ScoreKind,
     "channels": ChannelPlace,
+    "anchors": AnchorState,
 }
 _PRESETS = {
     "yolov5": "xywh,objectness",
@@ -63,6 +70,7 @@ class StatedLayout:
     unit: CoordinateUnit | None = None
     scores: ScoreKind | None = None
     channels: ChannelPlace | None = None
+    anchors: AnchorState | None = None
 
     @staticmethod
     def parse(text: str | None) -> StatedLayout:
