@@ -51,6 +51,7 @@ from tinymlaas.scheduler.rules.training import list_shortfalls
 from tinymlaas.scheduler.rules.unrun_wrapper import unrun_wrapper_notes
 from tinymlaas.system.recent_values import RecentValues
 
+# The size and the lifetime of the cache of results, which jobs with the same order share.
 _RESULT_BYTES = 8 << 20
 _RESULT_SECONDS = 60.0
 _MEMORY_PER_JSON_BYTE = 8  # roughly, once a result is parsed
@@ -71,8 +72,10 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
         reports, plan.order.objective, plan.order.race, plan.unsampled_places()
     )
     rows = [row for row in plan.table if row.report is not None]
-    of_winner = None if result.chosen is None else rows[result.chosen].quantisation
-    result = result.model_copy(update={"quantisation": of_winner or plan.model.quantisation})
+    winner_quantisation = None if result.chosen is None else rows[result.chosen].quantisation
+    result = result.model_copy(
+        update={"quantisation": winner_quantisation or plan.model.quantisation}
+    )
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
         result = report_loss_or_nearest_miss(plan, result)
@@ -117,7 +120,8 @@ def end_event(
     """Return the final event of `job`. Its id depends only on the job, so a repetition is
     recognised.
 
-    It refers to the log of the job's build, or to `last_words`.
+    It refers to the log of the job's build, or else to `last_words`: the end of the logs of
+    workers that died.
     """
     log = job.plan.failures.log if job.plan else None
     order = job.plan.order if job.plan and job.plan.has_given_order else read_order(job.order)
@@ -284,6 +288,7 @@ class JobFinisher:
         stage = job.state
         if stage is not JobState.QUEUED:
             self.record_stage_duration(job, stage)
+        # A job that is queued to be planned again has waited only since it was put back.
         elif job.replans:
             job.waited_seconds += self._clock.seconds() - job.since
         else:
@@ -383,7 +388,7 @@ class JobFinisher:
 class FinishedJobs:
     """The jobs that finished last, for lists. A job is listed once its record is published.
 
-    Only its line is kept: a whole record takes a hundred times as much memory.
+    Only its summary is kept: a whole record takes a hundred times as much memory.
     """
 
     def __init__(self) -> None:

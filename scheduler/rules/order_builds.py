@@ -64,6 +64,7 @@ def make_build_work_items(
 
     candidates: list[WorkItem | CandidateReport] = []
     # A compiler that the user has named is not filtered out: its rejection says what it lacks.
+    # `RACES` are the choices `auto` and `all`, with which several compilers compete.
     if order.compiler in RACES:
         capable = keep_capable_compilers(order, contenders, inspection.summary)
         contenders = keep_compilers_for_board(capable, inspection.summary, device)

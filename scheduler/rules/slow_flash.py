@@ -99,15 +99,15 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     board = row.board
     if not (report and report.cycles and work and work.cycles and work.flash and weights and board):
         return None
-    room = _count_free_ram_bytes(row, max_ram)
-    moved = 0
+    free_bytes = _count_free_ram_bytes(row, max_ram)
+    moved_bytes = 0
     for size in weights.array_bytes:
-        if moved + size <= room:
-            moved += size
-    if not moved:
+        if moved_bytes + size <= free_bytes:
+            moved_bytes += size
+    if not moved_bytes:
         return None
-    share_in_flash = 1 - moved / max(weights.total_bytes, moved)
-    return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved
+    share_in_flash = 1 - moved_bytes / max(weights.total_bytes, moved_bytes)
+    return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved_bytes
 
 
 def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
@@ -122,9 +122,11 @@ def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
 def _estimate_time_left(
     row: CandidateRow, *, left_in_flash: float, runs_from_flash: bool = True
 ) -> float:
-    """Return the share of a candidate's time that remains with this share of its reads of weights.
+    """Return the share of a candidate's time that remains if it reads less from flash.
 
-    It is 1 if the candidate has no trace of its flash reads.
+    `left_in_flash` is the share of its reads of weights that still go to flash. Without
+    `runs_from_flash`, its code is not read from there either.
+    The result is 1 if the candidate has no trace of its flash reads.
     """
     work = row.work
     if not (work and work.cycles and work.flash and row.board):

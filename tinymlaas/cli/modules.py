@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from tinymlaas.running.modules import CheckedModule
     from tinymlaas.verify.probe.connection import ProbeSetup
 
+# The headings under which `--help` groups the options.
 _HITS = "Hits in a stream"
 _BOXES = "Boxes of an object detector"
 _NUMBERS = "Running the module again"
@@ -249,9 +250,11 @@ def _set_up_probe(
     """Prepare to run a module through a debug probe, then ask for consent to use the board."""
     from tinymlaas.devices.probe_runs import ProbeRunner
 
-    runs = ProbeRunner(checked, module, connection, board, profile=profile)
-    confirm_board_use(connection.safety_warning(checked.archive.manifest.target, runs.device), yes)
-    return runs
+    probe_runner = ProbeRunner(checked, module, connection, board, profile=profile)
+    confirm_board_use(
+        connection.safety_warning(checked.archive.manifest.target, probe_runner.device), yes
+    )
+    return probe_runner
 
 
 def _show_measurement(board_run: Measurement | None, cycles: int | None, output: Output) -> None:
@@ -414,21 +417,29 @@ def verify(
         verification = modules.verify_board_output_file(checked, outputs)
     else:
         verification = checked.archive.manifest.verification
-    took, clock_hz = (
+    milliseconds, clock_hz = (
         (verification.milliseconds, verification.clock_hz) if verification else (None, None)
     )
-    check = (
-        profiles.check_timing(checked.archive, device, took, clock_hz) if device and took else None
+    timing_check = (
+        profiles.check_timing(checked.archive, device, milliseconds, clock_hz)
+        if device and milliseconds
+        else None
     )
     if as_json:
         output.json(
-            _report(checked, verification, rerun=rerun).model_copy(update={"model_check": check})
+            _report(checked, verification, rerun=rerun).model_copy(
+                update={"model_check": timing_check}
+            )
         )
         return
     _print_signature_check(checked, module.name, output)
     _show_verification(verification, heading, output)
     if serial is not None:
-        output.line(render.compare_times(took, check, board_known=bool(device), clock_hz=clock_hz))
+        output.line(
+            render.compare_times(
+                milliseconds, timing_check, board_known=bool(device), clock_hz=clock_hz
+            )
+        )
 
 
 def _check_single_run_method(

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 _PROBABILITIES = "probabilities"
+# Advice for users who call a method of a scikit-learn estimator on a `CompiledModel`.
 _ESTIMATOR_METHODS = {
     "predict_proba": "its model has none; call predict(X, output=…) with an output's name",
     "decision_function": "call predict(X, output=…) with the name or number of the scores' output",
@@ -111,7 +112,7 @@ class ModuleReport(CandidateReport):
             )
         path = self._module.with_suffix(".html") if file is None else Path(file)
         check_report_path(path, "file")
-        # One that an earlier version has pickled has no archive.
+        # A report that an earlier version has pickled has no archive.
         write_file(path, self._job.render_report(getattr(self, "_archive", None)))
         return path
 
@@ -334,7 +335,7 @@ class CompiledModel:
     # IPython calls these two: https://ipython.readthedocs.io/en/stable/config/integrating.html
 
     def _repr_html_(self) -> str | None:
-        # One that an earlier version has pickled has no content.
+        # An object that an earlier version has pickled has no content.
         return None if self._content is None else self._describe().to_html()
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:

@@ -1,6 +1,7 @@
 """Turns a newly trained model into an image of weights for an updatable module, on this machine.
 
 The model is prepared by the steps of a compile job, with the options in the module's record.
+The "first" job is the one that compiled the module.
 """
 
 from __future__ import annotations
@@ -114,13 +115,15 @@ def write_weights_image(
     """
     check_directory(target.parent)
     stated_meaning = images.parse_stated_meaning(meaning)
-    new = make_weights(model, module.archive, options, progress=progress, is_tested=is_tested)
-    of_old_weights = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
-    notes = (*(x for x in module.remarks if x not in of_old_weights), *new.notes)
-    report = images.sign_and_write(
-        new.image, new.ran, target, version, stated_meaning, sign_with, notes
+    new_weights = make_weights(
+        model, module.archive, options, progress=progress, is_tested=is_tested
     )
-    return report.model_copy(update={"accuracy": new.accuracy})
+    old_weights_notes = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
+    notes = (*(x for x in module.remarks if x not in old_weights_notes), *new_weights.notes)
+    report = images.sign_and_write(
+        new_weights.image, new_weights.ran, target, version, stated_meaning, sign_with, notes
+    )
+    return report.model_copy(update={"accuracy": new_weights.accuracy})
 
 
 def make_weights(
@@ -176,30 +179,36 @@ def make_weights(
     # comes first, and a file that is given as both counts once.
     samples = list({file.digest: file for file in reversed(files[1:])}.values())
     normal_samples = files[1] if record.anomaly_threshold else None
-    new = make_new_weights(
+    new_weights = make_new_weights(
         module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
     )
-    figures = WeightsFigures(None, prepared.quantisation, new.error, new.ran.instructions)
+    figures = WeightsFigures(
+        None, prepared.quantisation, new_weights.error, new_weights.ran.instructions
+    )
     # The quantiser and the threshold have their own figures on the calibration samples.
     if order.data or (order.calibration and not (prepared.quantisation or normal_samples)):
-        evaluation = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
+        evaluation = evaluate_weights(
+            new_weights.module, files[-1], limits, is_test_data=bool(order.data)
+        )
         figures = replace(figures, evaluation=evaluation)
     notes = (
         *(loaded.notes if isinstance(loaded, UserModelFile) else ()),
         *sample_notes,
         *normalisation_notes,
         *_describe_classes(
-            read_record(new.module), record, is_named=is_named or bool(model_classes)
+            read_record(new_weights.module), record, is_named=is_named or bool(model_classes)
         ),
         *prepared.notes,
         *filter(Code.SUMS_OVERFLOW.matches, prepared.inspection.notes),
         *filter(Code.DYNAMIC_SUMS_OVERFLOW.matches, prepared.inspection.notes),
-        *new.notes,
+        *new_weights.notes,
         *images.warn_of_short_hop(module),
-        *judge_weights(new.module, figures, limits, stated_options),
+        *judge_weights(new_weights.module, figures, limits, stated_options),
     )
-    image = images.describe_image(new.image, new.module, record.task)
-    return replace(new, image=image, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy)
+    image = images.describe_image(new_weights.image, new_weights.module, record.task)
+    return replace(
+        new_weights, image=image, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy
+    )
 
 
 def check_ready_weights(
@@ -222,8 +231,8 @@ def check_ready_weights(
         configure_sandbox()
         samples = open_job_samples(stated_options.data, DATA, True, stated_options)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
-    on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
-    notes = judge_weights(module, WeightsFigures(evaluation), on_labels, stated_options)
+    label_limits = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
+    notes = judge_weights(module, WeightsFigures(evaluation), label_limits, stated_options)
     return module, (*notes, *images.warn_of_short_hop(code))
 
 

@@ -133,6 +133,7 @@ def to_program(
         raise UnsupportedModel(
             "the layers of a uint8 model depend on its weights: convert it to int8, or " + WAY_ON
         )
+    # With these switches the program must keep the model's own steps, so none is rewritten here.
     keeps_steps = switches.updatable or switches.stepwise or switches.earlier_layers
     if switches.is_on("activation-fusion") and foreign is None and not (placed or keeps_steps):
         graph = centre_normalisations(graph)

@@ -1,7 +1,10 @@
 """Evaluates a module's outputs with the metrics of each output's task.
 
-- One logit without labels has the error of its probability, since its size far from 0 changes no
-  decision.
+The "original" is the model that the module is compared with. A "part" is a class or a channel that
+has a metric of its own. "Marks" are independent yes-or-no answers, as in a multi-label task.
+
+- A single logit without labels is judged by the error of its probability, since its size far from
+  0 changes no decision.
 - Inferred scores that stay below 0.1 are judged as values if they are spread over their range, and
   as a detector that never fires if most are near the lowest.
 """
@@ -93,20 +96,20 @@ def evaluate(
                 original,
                 module,
             )
-            of_output = [*_MEASURES[meaning.task](case)]
+            output_metrics = [*_MEASURES[meaning.task](case)]
             if (
                 limits_disagreement
                 and expected is not None
-                and of_output
-                and of_output[0].name is MetricName.ACCURACY
+                and output_metrics
+                and output_metrics[0].name is MetricName.ACCURACY
             ):
                 # Add the disagreement that the user has limited. It gets no loss, since with labels
                 # the loss is that of the accuracy.
                 unlabelled = replace(case, context=replace(output_context, labels=None))
-                of_output.insert(
+                output_metrics.insert(
                     1, next(_class_metrics(unlabelled)).model_copy(update={"loss": None})
                 )
-            metrics += of_output
+            metrics += output_metrics
     reported_metrics = _keep_worst_metrics(metrics, {limit.part for limit in limits if limit.part})
     return Evaluation(
         samples=len(module[0]),
@@ -198,13 +201,18 @@ def _class_metrics(case: _Case) -> Iterator[Metric]:
     reference = case.known
     labels = case.context.labels
     axis = output.axis or reference.ndim - 1
-    before, after = case.both(lambda values: predicted_classes(values, output.meaning, axis))
+    original_classes, module_classes = case.both(
+        lambda values: predicted_classes(values, output.meaning, axis)
+    )
+    # A single score separates two classes. An output of class numbers does not tell their count.
     width = 2 if reference.ndim == 1 else reference.shape[axis]
     count = 0 if output.meaning is Meaning.CLASS else width
-    if labels is not None and labels.size == after.size:
-        answers = TrueAndPredictedClasses(labels.reshape(after.shape), before, after, True, count)
-    elif before is not None:
-        answers = TrueAndPredictedClasses(before, None, after, False, count)
+    if labels is not None and labels.size == module_classes.size:
+        answers = TrueAndPredictedClasses(
+            labels.reshape(module_classes.shape), original_classes, module_classes, True, count
+        )
+    elif original_classes is not None:
+        answers = TrueAndPredictedClasses(original_classes, None, module_classes, False, count)
     else:
         return
     names = case.context.classes if count in (0, len(case.context.classes)) else ()
@@ -227,9 +235,13 @@ def _measure_marks(case: _Case) -> Iterator[Metric]:
     if truth is None and labels is not None and case.got.ndim == 2:
         truth = labels.reshape(-1, 1) == np.arange(case.got.shape[1])
     truth = None if truth is None else by_label(truth.reshape(case.got.shape) != 0)
-    before, after = case.both(lambda values: by_label(is_marked(values, output.meaning)))
+    original_marks, module_marks = case.both(
+        lambda values: by_label(is_marked(values, output.meaning))
+    )
     name = MetricName.IOU if is_mask else MetricName.F1
-    metrics = [*case.metrics(overlaps.mark_figures(name, truth, before, after, case.folds))]
+    metrics = [
+        *case.metrics(overlaps.mark_figures(name, truth, original_marks, module_marks, case.folds))
+    ]
     yield from metrics
     if truth is None or not metrics:  # the user's threshold may lie anywhere
         yield from case.errors()
@@ -243,17 +255,30 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
         yield from _measure_marks(case)
         return
     axis = output.axis or -1
-    before, after = case.both(lambda values: predicted_classes(values, output.meaning, axis))
-    truth = truth.reshape(after.shape) if truth is not None and truth.size == after.size else None
-    width = case.known.shape[axis]
+    original_masks, module_masks = case.both(
+        lambda values: predicted_classes(values, output.meaning, axis)
+    )
+    truth = (
+        truth.reshape(module_masks.shape)
+        if truth is not None and truth.size == module_masks.size
+        else None
+    )
+    class_count = case.known.shape[axis]
     if output.meaning is Meaning.CLASS:
-        class_maps = [after if before is None else before, *([] if truth is None else [truth])]
+        class_maps = [
+            module_masks if original_masks is None else original_masks,
+            *([] if truth is None else [truth]),
+        ]
         highest = max(
             int(class_map[class_map < _MAX_MASK_CLASSES - 1].max(initial=0))
             for class_map in class_maps
         )
-        width = max(highest + 1, len(case.context.classes))
-    metrics = [*case.metrics(overlaps.mask_figures(truth, before, after, width, case.folds))]
+        class_count = max(highest + 1, len(case.context.classes))
+    metrics = [
+        *case.metrics(
+            overlaps.mask_figures(truth, original_masks, module_masks, class_count, case.folds)
+        )
+    ]
     yield from metrics
     if truth is None or not metrics:
         yield from _measure_classes(case)
@@ -303,11 +328,11 @@ def _measure_peaks(case: _Case) -> Iterator[Metric]:
         maps = maps.reshape(*maps.shape[:2], -1, maps.shape[-1])[:, int(has_background) :]
         return _sigmoid(maps) if output.meaning is Meaning.LOGITS else maps
 
-    before, after = case.both(as_maps)
+    original_maps, module_maps = case.both(as_maps)
     figures = detections.peak_figures(
-        truth, before, after, _THRESHOLD if has_background else _MIN_PEAK, case.folds
+        truth, original_maps, module_maps, _THRESHOLD if has_background else _MIN_PEAK, case.folds
     )
-    metrics = [*case.metrics(figures, names[-after.shape[1] :])]
+    metrics = [*case.metrics(figures, names[-module_maps.shape[1] :])]
     yield from metrics or case.errors()
 
 
@@ -334,8 +359,10 @@ def _measure_anomalies(case: _Case) -> Iterator[Metric]:
     labels = case.context.labels
     if case.output.meaning is Meaning.RECONSTRUCTION:
         if (signal := case.context.signal) is not None:
-            before, after = case.both(lambda values: anomalies.anomaly_scores(values, signal))
-            yield from anomalies.alarm_metrics(name, before, after, case.context)
+            original_scores, module_scores = case.both(
+                lambda values: anomalies.anomaly_scores(values, signal)
+            )
+            yield from anomalies.alarm_metrics(name, original_scores, module_scores, case.context)
         yield from case.errors()
         return
     # A classifier without a sigmoid has such scores too. If 0.5 separates most, it has an accuracy.
@@ -345,9 +372,8 @@ def _measure_anomalies(case: _Case) -> Iterator[Metric]:
         reference[~normal]
     ):
         yield next(_class_metrics(case))
-    score_context = replace(
-        case.context, header_threshold=None, original_threshold=None
-    )  # of another output
+    # The context's thresholds belong to another output.
+    score_context = replace(case.context, header_threshold=None, original_threshold=None)
     yield from anomalies.alarm_metrics(name, case.want, case.got, score_context)
     yield from case.errors(Meaning.VALUES)  # the user's threshold is unknown, so all must be kept
 

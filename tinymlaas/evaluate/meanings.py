@@ -5,6 +5,9 @@ names of classes, and exact properties such as a sum of 1. Anything else is mark
 
 Where the task is unclear, the output's error is checked. Which value is the largest is checked too
 if the values compete as logits do, and do not rise and fall together as a forecast's do.
+
+The "truth" is the samples' right answers where these are more than a class, such as boxes or masks.
+A "map" is an output with values for each position of an image or a sequence.
 """
 
 from __future__ import annotations
@@ -30,16 +33,16 @@ _SUM_TOLERANCE = 0.05  # int8 probabilities add up only roughly
 _MAX_UNEXPLAINED = 0.5
 # The standard deviations of a classifier's logits differ by at most this factor.
 _MAX_SPREAD_RATIO = 4.0
-_COORDINATES = 4
+_COORDINATES = 4  # of a box
 # The median lead of the largest logit over the next, in standard deviations.
 _MIN_LEAD = 0.1
 _MIN_LEAD_IN_MAP = 1.0
 # Neighbouring logits correlate less than this; the steps of a forecast correlate more.
 _MAX_NEIGHBOUR_CORRELATION = 0.8
 _MAX_MAP_CLASSES = 256
-_MAX_LABELS = 32
-_MIN_SIDE = 8
-_MIN_EMBEDDING = 4
+_MAX_LABELS = 32  # a longer row of values may be steps of time, and not classes
+_MIN_SIDE = 8  # of an output that is taken for an image with one channel
+_MIN_EMBEDDING = 4  # values in an output that is taken for an embedding
 _SAMPLES_LOOKED_AT = 2000
 _BLOCK = 1 << 14  # elements
 _TASK_OF_MEANING = {
@@ -122,8 +125,10 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
         values = squeeze_inner(raw)
         if stated_meaning is None:
             stated_meaning = context.stated.get(EVERY_OUTPUT)
-            other = reconstructs and not _has_same_size_as_input(values, context)
-            if stated_meaning is Meaning.RECONSTRUCTION and other:  # such as the autoencoder's code
+            is_other_output = reconstructs and not _has_same_size_as_input(values, context)
+            if (
+                stated_meaning is Meaning.RECONSTRUCTION and is_other_output
+            ):  # such as the autoencoder's code
                 stated_meaning = None
         if stated_meaning is not None and (
             problem := _why_impossible(stated_meaning, values, context)
@@ -205,6 +210,8 @@ def _are_normalised_boxes(rows: Array) -> bool:
     """Return whether rows begin with a box inside the frame, followed by a score that is rare."""
     if rows.shape[-1] <= _COORDINATES or not in_unit_range(rows[..., _COORDINATES:]):
         return False
+    # A heuristic for coordinates that are shares of the frame: the boxes lie roughly inside it,
+    # their positions are spread around its middle, and most scores are low.
     positions = rows[..., :2].reshape(-1, 2)
     sizes = rows[..., 2:_COORDINATES]
     inside = (
@@ -310,9 +317,8 @@ def _meaning_by_form(output: _Output, subset: Array) -> Meaning | None:
     fits_class_names = (
         subset.shape[1:] == (len(context.classes),) and context.head is not Head.SIGMOID
     )
-    if (
-        labelled or fits_class_names or (subset.max() <= 0 and class_axis(np.exp(subset)))
-    ):  # a log-softmax
+    # The last condition recognises a log-softmax.
+    if labelled or fits_class_names or (subset.max() <= 0 and class_axis(np.exp(subset))):
         return Meaning.LOGITS
     return None if score_channels(subset) is None else Meaning.BOXES
 

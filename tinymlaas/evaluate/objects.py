@@ -1,4 +1,7 @@
-"""Finds the objects in a detector's output: boxes after non-maximum suppression, or peaks."""
+"""Finds the objects in a detector's output: boxes after non-maximum suppression, or peaks.
+
+A peak is a local maximum in a grid of scores. IoU is the intersection over union of two boxes.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ MAX_SHARE = 2.0
 
 
 class Objects(NamedTuple):
-    """The objects of each sample, best first; a score of 0 marks a place that only fills up.
+    """The objects of each sample, best first; an entry with a score of 0 is only padding.
 
     `boxes` has the shape (samples, objects, 4), with left, top, right and bottom. `places` are
     their positions among the detector's candidates.
@@ -58,8 +61,8 @@ class Objects(NamedTuple):
 
 def box_iou(single_boxes: Array, other_boxes: Array) -> Array:
     """Return the IoU of one box of each sample with all `other_boxes` of that sample."""
-    both, either = _intersection_and_union(single_boxes, other_boxes)
-    return np.asarray(both / np.maximum(either, 1e-30))
+    intersection, union = _intersection_and_union(single_boxes, other_boxes)
+    return np.asarray(intersection / np.maximum(union, 1e-30))
 
 
 def _intersection_and_union(single_boxes: Array, other_boxes: Array) -> tuple[Array, Array]:
@@ -67,8 +70,8 @@ def _intersection_and_union(single_boxes: Array, other_boxes: Array) -> tuple[Ar
     sides = np.minimum(box[..., 2:], other_boxes[..., 2:]) - np.maximum(
         box[..., :2], other_boxes[..., :2]
     )
-    both = np.maximum(sides[..., 0], 0) * np.maximum(sides[..., 1], 0)
-    return both, _area(box) + _area(other_boxes) - both
+    intersection = np.maximum(sides[..., 0], 0) * np.maximum(sides[..., 1], 0)
+    return intersection, _area(box) + _area(other_boxes) - intersection
 
 
 def read_channels(values: Array, channels: OutputChannels, candidates: int) -> Array:
@@ -235,11 +238,18 @@ def suppress(candidates: Objects, max_iou: float, max_count: int = _MAX_OBJECTS)
         best = remaining.argmax(axis=1)
         winners.append(best)
         winner_scores.append(remaining[samples, best])
-        alive = np.flatnonzero(winner_scores[-1])
-        both, either = _intersection_and_union(boxes[alive, best[alive]], boxes[alive])
-        is_same_class = classes[alive] == classes[alive, best[alive], None]
-        is_duplicate = is_same_class & (both > 0) & (both > either * either.dtype.type(max_iou))
-        remaining[alive] = np.where(is_duplicate, 0, remaining[alive])
+        unfinished_samples = np.flatnonzero(winner_scores[-1])
+        intersection, union = _intersection_and_union(
+            boxes[unfinished_samples, best[unfinished_samples]], boxes[unfinished_samples]
+        )
+        is_same_class = (
+            classes[unfinished_samples]
+            == classes[unfinished_samples, best[unfinished_samples], None]
+        )
+        is_duplicate = (
+            is_same_class & (intersection > 0) & (intersection > union * union.dtype.type(max_iou))
+        )
+        remaining[unfinished_samples] = np.where(is_duplicate, 0, remaining[unfinished_samples])
         remaining[samples, best] = 0
     selection = (samples[:, None], np.stack(winners, axis=1))
     return Objects(

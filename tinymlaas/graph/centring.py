@@ -77,6 +77,7 @@ def _find_deviation(graph: Graph, inverse: Tensor, x: Tensor) -> _Deviation | No
     if (root := graph.find_producer(inverse, "RSQRT")) is None:
         return None
     corrected, epsilon = _split_constant(graph, root.inputs[0], "ADD")
+    # Keras 3 subtracts a correction from the variance; see the module's docstring.
     difference = graph.find_producer(corrected, "SUB")
     spread = corrected
     correction = None
@@ -86,6 +87,7 @@ def _find_deviation(graph: Graph, inverse: Tensor, x: Tensor) -> _Deviation | No
     squares = graph.find_producer(variance.inputs[0], "SQUARED_DIFFERENCE") if variance else None
     if epsilon is None or variance is None or squares is None or x not in squares.inputs:
         return None
+    # The comparison, as an index, selects the input that is not `x`.
     mean = squares.inputs[squares.inputs[0] is x]
     if _find_averaged(graph, mean, like=variance) is not x or spread.shape != inverse.shape:
         return None
@@ -115,21 +117,23 @@ def _write_centred(
     gain: Tensor | None,
     offset: Tensor | None,
 ) -> list[Operator]:
-    new = Graph([x, mean])
+    replacement = Graph([x, mean])
 
     def copy(operator: Operator, source: Tensor) -> Tensor:
-        return new.add_copy(operator, [source, *operator.inputs[1:]], operator.outputs[0].shape)
+        return replacement.add_copy(
+            operator, [source, *operator.inputs[1:]], operator.outputs[0].shape
+        )
 
-    new.origin = deviation.squares.origin
-    centred = new.add("SUB", x, mean)
-    variance = copy(deviation.variance, new.add("MUL", centred, centred))
+    replacement.origin = deviation.squares.origin
+    centred = replacement.add("SUB", x, mean)
+    variance = copy(deviation.variance, replacement.add("MUL", centred, centred))
     inverse = copy(deviation.root, copy(deviation.addition, variance))
-    new.origin = last.origin
-    result = new.add("MUL", centred, inverse)
+    replacement.origin = last.origin
+    normalised = replacement.add("MUL", centred, inverse)
     for name, operand in (("MUL", gain), ("ADD", offset)):
         if operand is not None:
-            result = new.add(name, result, operand)
-    *operators, final = new.operators
+            normalised = replacement.add(name, normalised, operand)
+    *operators, final = replacement.operators
     return [*operators, replace(final, outputs=last.outputs, options={FUSED: last.option(FUSED)})]
 
 

@@ -33,6 +33,7 @@ _SAMPLE_SUFFIXES = _DATA_SUFFIXES + file_types.list_suffixes(
 _MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
 # Modules and PyTorch's files have these, but so have many projects.
 _ARCHIVE_MEMBERS = ("manifest.json", "data.pkl")
+# Files that come with a model, and are no samples although they have such a suffix.
 _BESIDE_MODEL = re.compile(
     r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
     re.IGNORECASE,
@@ -206,10 +207,12 @@ def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
         for split, folder in open_splits(unpacked, options, notes):
             if not isinstance(folder, PictureFolder):
                 raise UsageError(f"{path}: has pictures in only some of its splits")
-            none = [""] * len(folder.paths)
-            labels, groups = (none if x is None else x for x in (folder.labels, folder.groups))
+            blanks = [""] * len(folder.paths)
+            labels, groups = (blanks if x is None else x for x in (folder.labels, folder.groups))
             pairs = zip(labels, groups, strict=True)
-            shares += (Share(split.name, path_text(str(a)), str(b), 0) for a, b in pairs)
+            shares += (
+                Share(split.name, path_text(str(label)), str(group), 0) for label, group in pairs
+            )
             notes += folder.notes
             if folder.annotations:
                 notes.append(

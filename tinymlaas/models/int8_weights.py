@@ -1,7 +1,8 @@
 """Defines the form of a model with int8 weights and float activations.
 
 It is a float ONNX or TFLite file whose weights are multiples of a scale for each row, so every
-runtime can run it. Its mark allows our compiler to round the inputs of those layers to 16 bits.
+runtime can run it. A mark in the file's description allows our compiler to round the inputs of
+those layers to 16 bits. A "step" is a row's scale: the distance between two rounded weights.
 """
 
 from __future__ import annotations

@@ -72,13 +72,14 @@ class _Wiring:
         if len(readers := self._readers[result]) == 1:
             kind, reads, _ = self._operators[readers[0]]
             if kind.lower() == "add":
+                # The other operand is input 1 if the result is input 0, and otherwise input 0.
                 yield readers[0], int(reads[0] == result)
 
     def is_activated(self, index: int) -> bool:
         """Return whether operator `index` is recurrent, or an activation reads its result."""
         kind, _, writes = self._operators[index]
-        later = " ".join(self._operators[n][0].lower() for n in self._readers[writes[0]])
-        return kind in _RECURRENT or any(activation in later for activation in _ACTIVATIONS)
+        reader_types = " ".join(self._operators[n][0].lower() for n in self._readers[writes[0]])
+        return kind in _RECURRENT or any(activation in reader_types for activation in _ACTIVATIONS)
 
 
 def _shift_onnx(data: bytes, shift: Shift) -> bytes:
@@ -106,6 +107,7 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
         is_recurrent = node.op_type in _RECURRENT
         # The bias is input number `place` of node `owner`: the layer, or an Add after it.
         owner = index
+        # ONNX's recurrent operators have the inputs X, W, R, B. Gemm and Conv have the bias third.
         place = 3 if is_recurrent else 2
         if not input_at(node, place) and not is_recurrent:
             owner, place = next(wiring.list_added_operands(index), (owner, place))
@@ -135,6 +137,7 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
     wiring = _Wiring([(x.name, x.inputs, x.outputs) for x in graph.operators])
     matrices: dict[int, dict[int, Array]] = defaultdict(dict)
     for index, position, weights in tflite_matrices.find_weights(graph, tree):
+        # An LSTM's inputs 1 to 4 are the gates' weights on x. Those on the state follow.
         if position <= _LSTM_GATES:
             matrices[index][position] = weights
     is_changed = False

@@ -1,9 +1,9 @@
 """Fits the int8 weights of a float model to its inputs, with or without samples.
 
-A row of weights has one scale, so the small weights of a loud input get few steps, and that input
-multiplies their errors. The layer therefore multiplies each input by a factor, and its weights are
-divided by that factor before they are rounded. With enough samples, they are also rounded so that
-the errors of correlated inputs cancel.
+A row of weights has one scale. An input with large values has small weights, which thus get few
+int8 levels, and it multiplies their errors. The layer therefore multiplies each input by a factor,
+and its weights are divided by that factor before they are rounded. With enough samples, they are
+also rounded so that the errors of correlated inputs cancel.
 
 Without samples, a layer gets factors if they halve its error on the inputs that `input_units`
 infers. Samples change the factors if that takes a fifth off their error, and hardly harms the
@@ -189,6 +189,7 @@ def _infer_factors(rows: Array, deviations: Array) -> Array:
 def _fit_factors(rows: Array, x: Array, inferred: Array, deviations: Array) -> Array:
     """Return the best factors for the samples `x`; the `inferred` ones if others gain little."""
     sizes = measure_columns(rows)
+    # An input's influence is the size of its weights times the size of its values.
     influence = sizes * np.linalg.norm(x, axis=0)
     influence = influence.clip(_MIN_INFLUENCE * influence.mean())
     max_harm = _MAX_HARM_RATIO * _expect_error(rows, inferred, deviations)
@@ -213,6 +214,10 @@ def _expect_error(rows: Array, factors: Array, deviations: Array) -> float:
 
 
 def _round_with_feedback(rows: Array, x: Array) -> Array | None:
+    """Round column by column, and let the later columns make up for each one's error on `x`.
+
+    Return None if there are too few input vectors, or if plain rounding is as good.
+    """
     if len(x) < _MIN_VECTORS_PER_INPUT * x.shape[1] or not x.any():
         return None
     moments = x.T @ x

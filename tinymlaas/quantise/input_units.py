@@ -46,6 +46,7 @@ def measure_columns(rows: Array) -> Array:
     does not matter.
     """
     squares = np.square(rows, dtype=np.float64)
+    # Balancing normalises the mean squares of the columns and of the rows in turn.
     row_powers = np.ones((len(rows), 1))
     for _ in range(_BALANCING_ROUNDS):
         column_powers = _replace_zeros((squares / row_powers).mean(axis=0))
@@ -59,6 +60,8 @@ def shows_units(rows: Array, layer: BiasedLayer | None = None) -> bool:
     if layer and rms(layer.bias) >= _MAX_ORDINARY_BIAS:
         return True
     sizes = measure_columns(rows)[rows.any(axis=0)]
+    # All of a column's n random weights are below t deviations with a probability of at most t^n.
+    # This solves columns * t^n = _FALSE_ALARM_PROBABILITY for t, as a share of the largest weight.
     by_chance = (_FALSE_ALARM_PROBABILITY / len(sizes)) ** (1 / len(rows)) / _PEAK_DEVIATIONS
     return bool(sizes.min() < by_chance)
 
@@ -93,16 +96,19 @@ def infer_offsets(layer: BiasedLayer, sample_means: Array | None = None) -> Offs
         return None
     effects *= spreads
     # Bayesian linear regression, in which the trained part of the bias is noise of deviation 1.
-    left, values, right = np.linalg.svd(effects, full_matrices=False)
-    solve = (right.T * (values / (values**2 + 1))) @ left.T
-    drawn = np.random.RandomState(0).standard_normal(len(spreads))
+    left, singular_values, right = np.linalg.svd(effects, full_matrices=False)
+    ridge_inverse = (right.T * (singular_values / (singular_values**2 + 1))) @ left.T
+    prior_draw = np.random.RandomState(0).standard_normal(len(spreads))
 
     def to_means(solution: Array) -> Array:
         offsets = solution * spreads
         return np.asarray(start + offsets[:-1] * deviations + offsets[-1])
 
     # The first is the mean of the posterior distribution, and the second a draw from it.
-    return Offsets(to_means(solve @ target), to_means(drawn + solve @ (target - effects @ drawn)))
+    return Offsets(
+        to_means(ridge_inverse @ target),
+        to_means(prior_draw + ridge_inverse @ (target - effects @ prior_draw)),
+    )
 
 
 def _guess_spreads(effects: Array, target: Array) -> tuple[Array, float]:
@@ -111,20 +117,23 @@ def _guess_spreads(effects: Array, target: Array) -> tuple[Array, float]:
     The few are found by orthogonal matching pursuit, and counted by an information criterion.
     The second result is the RMS of the rest.
     """
-    count, columns = effects.shape
+    row_count, columns = effects.shape
     lengths = _replace_zeros(np.linalg.norm(effects, axis=0))
     picked_columns: list[int] = []
-    rests = [target]
-    for _ in range(min(count // 3, _MAX_LONE_OFFSETS)):
-        picked_columns.append(int(np.argmax(np.abs(rests[-1] @ effects) / lengths)))
+    residuals = [target]
+    for _ in range(min(row_count // 3, _MAX_LONE_OFFSETS)):
+        picked_columns.append(int(np.argmax(np.abs(residuals[-1] @ effects) / lengths)))
         part = effects[:, picked_columns] / lengths[picked_columns]
-        rests.append(target - part @ np.linalg.lstsq(part, target, rcond=None)[0])
-    penalty = np.log(count * columns**2)
-    scores = [count * np.log1p(rms(rest) ** 2) + n * penalty for n, rest in enumerate(rests)]
-    lone = picked_columns[: int(np.argmin(scores))]
-    unexplained = rms(rests[len(lone)])
+        residuals.append(target - part @ np.linalg.lstsq(part, target, rcond=None)[0])
+    penalty = np.log(row_count * columns**2)
+    scores = [
+        row_count * np.log1p(rms(residual) ** 2) + n * penalty
+        for n, residual in enumerate(residuals)
+    ]
+    outstanding_columns = picked_columns[: int(np.argmin(scores))]
+    unexplained = rms(residuals[len(outstanding_columns)])
     spreads = np.append(np.full(columns - 1, unexplained), 0.0)
-    spreads[lone] = np.linalg.norm(target) / lengths[lone]
+    spreads[outstanding_columns] = np.linalg.norm(target) / lengths[outstanding_columns]
     return spreads, unexplained
 
 

@@ -28,6 +28,7 @@ from tinymlaas.quantise.left_weights import move_weights_right
 from tinymlaas.quantise.rounded_inputs import add_input_rounding
 from tinymlaas.quantise.source_model import ModelInterface
 
+# If a smaller share of the weights' bytes is rounded, the user gets a warning.
 _MIN_ROUNDED_SHARE = 0.9
 _NO_LAYER = (
     "int8 weights need a dense, recurrent or pointwise float layer with at least "

@@ -31,6 +31,7 @@ _ACTIVATIONS = {
     *("ELU", "GELU", "HARD_SWISH", "LEAKY_RELU", "LOGISTIC", "LOG_SOFTMAX", "PRELU", "SOFTMAX"),
     "TANH",
 }
+# The most tensors before activations, and the most of their values, whose response is observed.
 _MAX_TENSORS = 16
 _MAX_VALUES = 1024
 _MAX_AXIS_LENGTH = 2048  # each index costs a run
@@ -162,8 +163,8 @@ def _infer_ranges(
     jacobian = np.hstack([axis.columns for axis in effects.values()])
     if not np.isfinite(jacobian).all():
         return {}
-    moves = jacobian.any(axis=1)
-    layer = BiasedLayer(jacobian[moves], at_zero[moves], is_activated)
+    is_responsive = jacobian.any(axis=1)
+    layer = BiasedLayer(jacobian[is_responsive], at_zero[is_responsive], is_activated)
 
     def split(values: Array) -> dict[int, Array]:
         ends = np.cumsum([prod(axis.shape) for axis in effects.values()])
@@ -172,7 +173,8 @@ def _infer_ranges(
 
     means = possible_means = split(np.zeros(jacobian.shape[1]))
     offsets = infer_offsets(layer)
-    if offsets and 2 * rms(respond_to(split(offsets.likeliest))[moves]) < rms(layer.bias):
+    # The offsets are accepted only if the real model confirms that they halve its response to zero.
+    if offsets and 2 * rms(respond_to(split(offsets.likeliest))[is_responsive]) < rms(layer.bias):
         means = split(offsets.likeliest)
         possible_means = split(offsets.possible)
     elif not shows_units(layer.rows):
@@ -182,7 +184,7 @@ def _infer_ranges(
     noise = {n: random.standard_normal(inputs[n].shape) * deviations[n] for n in effects}
     at_mean = respond_to(means)
     single, double = (
-        rms((respond_to({n: means[n] + gain * noise[n] for n in effects}) - at_mean)[moves])
+        rms((respond_to({n: means[n] + gain * noise[n] for n in effects}) - at_mean)[is_responsive])
         for gain in (1, 2)
     )
     if not _LINEAR_GAINS[0] * single < double < _LINEAR_GAINS[1] * single:

@@ -261,12 +261,12 @@ def _repeat_step(
         reasons = end.reasons or (f"no {step.kind} model meets the job's limits today",)
         raise (Rejection if end.refused or not end.reasons else Failure)(*reasons)
     digest = step.result if step.result in model_digests else model_digests[0]
-    other = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
+    difference = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
     return BuiltModel(
         tools.store.get(keys.blob(digest)),
         step=step.kind,
         repeated=True,
-        difference=None if digest == step.result else other,
+        difference=None if digest == step.result else difference,
     )
 
 

@@ -86,13 +86,13 @@ def rebuild(
         tools = replace(tools, given={job.calibration: samples})
     _, digest = _run_build_job(job, tools)
     built = tools.store.get(keys.module_archive(digest))
-    again = read_archive(_with_job_facts(built, read_record(archive).job_facts, archive))
+    rebuilt_archive = read_archive(_with_job_facts(built, read_record(archive).job_facts, archive))
     steps = (model.step,) if model.step else ()
     return RebuildReport(
-        identical=again.digest == archive.digest,
+        identical=rebuilt_archive.digest == archive.digest,
         before=archive.digest,
-        now=again.digest,
-        differences=tuple(filter(None, (model.difference, *differences(archive, again)))),
+        now=rebuilt_archive.digest,
+        differences=tuple(filter(None, (model.difference, *differences(archive, rebuilt_archive)))),
         repeated=steps if model.repeated else (),
         not_repeated=() if model.repeated else steps,
     )

@@ -44,6 +44,7 @@ from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.targets import catalog
 
+# The page's Content Security Policy.
 POLICY = (
     "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'; "
     "form-action 'none'"

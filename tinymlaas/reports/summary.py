@@ -135,10 +135,12 @@ def _memory_rows(
     winner: CandidateReport, board: DeviceProfile | None, misfits: Sequence[str]
 ) -> Iterator[tuple[str, str]]:
     if winner.regions and all(region.free >= 0 for region in winner.regions):
-        on = f", on {board.name}" if board else ""
+        board_suffix = f", on {board.name}" if board else ""
         basis = "" if winner.size_level is Level.LINKED else ", going by estimated sizes"
-        misfit = f"not with {' or '.join(misfits)}{on}; the next two lines are for plain C"
-        yield "fits", misfit if misfits else f"yes{on}{basis}"
+        misfit = (
+            f"not with {' or '.join(misfits)}{board_suffix}; the next two lines are for plain C"
+        )
+        yield "fits", misfit if misfits else f"yes{board_suffix}{basis}"
     level = "" if winner.size_level is None else f", {winner.size_level}"
     regions = {region.region: region for region in winner.regions}
     for label, used, external in (
@@ -150,17 +152,19 @@ def _memory_rows(
             yield label, f"{used - external.used:,} B in the chip and {outside}{level}"
         elif used is not None:
             room = regions.get(label.lower())
-            of = "" if room is None else f" of {room.length:,} ({_used_percent(used, room.length)})"
-            yield label, f"{used:,} B{of}{level}"
+            capacity_suffix = (
+                "" if room is None else f" of {room.length:,} ({_used_percent(used, room.length)})"
+            )
+            yield label, f"{used:,} B{capacity_suffix}{level}"
 
 
 def _accelerator_rows(
     result: CompileResult, winner: CandidateReport, board: DeviceProfile | None
 ) -> Iterator[tuple[str, str]]:
     yield from (unused := list(report_text.unused_accelerator(result)))
-    idle = board.capability_class().vendor_chip if board else ""
-    if idle and winner.chip is None and not unused:
-        yield "NPU", f"{idle} is not used; --details says why"
+    vendor_chip = board.capability_class().vendor_chip if board else ""
+    if vendor_chip and winner.chip is None and not unused:
+        yield "NPU", f"{vendor_chip} is not used; --details says why"
     yield from (("chip", used) for used in report_text.accelerator_resource_lines(winner))
 
 

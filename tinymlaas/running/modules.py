@@ -336,7 +336,10 @@ def rerun(checked: CheckedModule) -> Verification:
 
 
 def replay_on_board(checked: CheckedModule, place: str, patience: float) -> Verification:
-    """Run a module's stored test inputs on the board at `place`, and check the outputs."""
+    """Run a module's stored test inputs on a board, and check the outputs.
+
+    `place` is its serial port or TCP address. `patience` is the timeout in seconds.
+    """
     return archive_run.replay_on_board(checked.archive, place, patience)
 
 
@@ -625,7 +628,8 @@ def _per_file_results(
 
     If `judged_outputs` has the evaluated output of each file, the entry has its label and
     predicted class. Of a log with several judged samples, it has the most frequent ones.
-    Samples with a foreign label are not among the `judged_outputs`.
+    Samples with a foreign label, which is no class of the model, are not among the
+    `judged_outputs`.
     """
     loaded = outcome.loaded
     # The outputs of file i are those from edges[i] up to edges[i + 1].
@@ -643,10 +647,10 @@ def _per_file_results(
         )
         classes = [next(pairs) if has_label else None for has_label in is_judged]
     by_file = len(classes) != len(outcome.ran.outputs)  # else each window or hop was judged
-    of_files = iter(classes)
+    remaining_classes = iter(classes)
     for index, file in enumerate(outcome.files):
         count = edges[index + 1] - edges[index]
-        file_pairs = [*filter(None, islice(of_files, min(count, 1) if by_file else count))]
+        file_pairs = [*filter(None, islice(remaining_classes, min(count, 1) if by_file else count))]
         label, predicted_class = (
             map(statistics.mode, zip(*file_pairs, strict=True)) if file_pairs else (None, None)
         )

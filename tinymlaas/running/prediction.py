@@ -68,7 +68,7 @@ def predict(
     """
     tensors = archive_run.get_io_tensors(archive)
     tensors = replace(tensors.with_columns(None, headings), any_labels=True)
-    number = None if output is None else _find_output(tensors.outputs, output)
+    output_index = None if output is None else _find_output(tensors.outputs, output)
     decoder = box_limits and require_decoder(archive)
     is_row = _is_named_row(samples)
     sample_source = samples.to_frame().T.infer_objects() if is_row else samples
@@ -78,31 +78,33 @@ def predict(
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
     pack = partial(pack_samples, name=_SAMPLES, model_headings=tensors.column_order)
-    cuts: Sequence[str] = ()
+    collection_remarks: Sequence[str] = ()
     if is_iterable_source(sample_source):
         shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]
-        sample_source, cuts = collect_samples(sample_source, _SAMPLES, shapes, in_order=True)
+        sample_source, collection_remarks = collect_samples(
+            sample_source, _SAMPLES, shapes, in_order=True
+        )
     file = Path(sample_source) if isinstance(sample_source, str | PathLike) else pack(sample_source)
-    done = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
+    outcome = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
         file, None
     )
-    is_single = len(done.ran.outputs) == 1 and (
+    is_single = len(outcome.ran.outputs) == 1 and (
         is_row or _lacks_batch_axis(sample_source, tensors.inputs[0])
     )
     if decoder and box_limits:
-        box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in done.ran.outputs]
+        box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in outcome.ran.outputs]
         values: list[Any] = [box_lists[0] if is_single else box_lists]
     else:
-        values = list(map(_to_rows, stack_outputs(done.ran.outputs), tensors.outputs))
-        if number is not None:
-            values = [values[number]]
+        values = list(map(_to_rows, stack_outputs(outcome.ran.outputs), tensors.outputs))
+        if output_index is not None:
+            values = [values[output_index]]
         elif (classes := _find_classes(values, tensors, task)) is not None:
             values = [classes]
         if is_single:
             values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
-    remarks = [*cuts, *done.loaded.remarks]
+    remarks = [*collection_remarks, *outcome.loaded.remarks]
     remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
-    if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
+    if not sequence and len(outcome.ran.outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "
             "samples form one sequence"
@@ -157,18 +159,18 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
     """Return each sample's class as the user calls it; None if the module is no classifier."""
     first = tensors.outputs[0]
     names = tensors.classes
-    alone = len(tensors.outputs) == 1
+    is_only_output = len(tensors.outputs) == 1
     if first.name.endswith(class_names.PLACE) and names:
         return np.array(names)[values[0]]
-    if _holds_class(first) and (alone or first.name.endswith(_LABEL)):
+    if _holds_class(first) and (is_only_output or first.name.endswith(_LABEL)):
         if not names or class_names.are_output_numbers(names, tensors.outputs):
             return values[0]
         name_by_number = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
         return np.array([name_by_number[number] for number in values[0].tolist()])
-    if not names or not alone or task not in _ONE_CLASS_TASKS:
+    if not names or not is_only_output or task not in _ONE_CLASS_TASKS:
         return None
     scores = values[0].reshape(len(values[0]), -1)
     if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
-        second = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5
-        return np.array(names)[second.astype(int)]
+        is_second_class = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5
+        return np.array(names)[is_second_class.astype(int)]
     return np.array(names)[scores.argmax(axis=1)] if first.size == len(names) else None

@@ -3,6 +3,9 @@
 Four functions need no handle: they keep the arena in one pointer, the module's only writable global
 (docs/adr/0002). Two more take the arena, for several instances. A module that keeps state also has
 a reset.
+
+The arena is the block of RAM, supplied by the caller, that holds the inputs, outputs and all
+working memory.
 """
 
 from __future__ import annotations

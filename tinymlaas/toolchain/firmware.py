@@ -235,6 +235,7 @@ def link_image(
         ToolchainError: the linker failed in another way.
     """
     target = module.target
+    # No driver is linked here, so its symbols get a placeholder address.
     extra = (*extra, *(f"-Wl,--defsym={symbol}=main" for symbol in module.driver_symbols))
     if family_of(target.core) is CoreFamily.MSP430:
         return _link_with_lld(module, around, folder, script or "", extra)

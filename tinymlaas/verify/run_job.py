@@ -1,7 +1,8 @@
 """Defines a run: a module, its samples, and the places where its code may run.
 
-The methods of `RunJob` run in the sandbox, in the job's folder: they link the harness and start it.
-Its output is interpreted only outside.
+A "place" is a simulated machine or the host. The "harness" is the C program that feeds the samples
+to the module. The methods of `RunFolder` run in the sandbox, in the job's folder: they link the
+harness and start it. Its output is interpreted only outside.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tinymlaas.verify.harness_streams import Array, Commands, Sample
 from tinymlaas.verify.run_progress import make_size_printer
 
 HARNESS_DIR = Path(__file__).parent / "harness"
-# No main that calls it: on the smallest machines every stack frame counts.
+# The harness itself is `main`: on the smallest machines, a wrapper's stack frame would count.
 _ENTRY = "-Wl,--defsym=main=tinymlaas_harness"
 INPUTS = "inputs.bin"
 OUTPUTS = "outputs.bin"

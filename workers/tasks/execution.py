@@ -36,13 +36,15 @@ def execute_task(
     """Run a farm `task` and return its result message, which also reports any errors."""
     store_faults: set[str | None] = set()
     refusals: list[StoreFault] = []
-    watched = ObservedStore(
+    observed_store = ObservedStore(
         tools.store, lambda _, fault, __: store_faults.add(fault), refused=refusals.append
     )
-    tools = replace(tools, store=watched)
+    tools = replace(tools, store=observed_store)
     try:
-        with overlap_requests(task, tools) if is_store_distant else nullcontext(tools) as used:
-            end_fields = run_handler(task, used)
+        with (
+            overlap_requests(task, tools) if is_store_distant else nullcontext(tools) as task_tools
+        ):
+            end_fields = run_handler(task, task_tools)
     except Rejection as error:
         is_unsupported = isinstance(error, UnsupportedModel)
         end_fields = {"refused": True, "unsupported": is_unsupported, "reasons": error.reasons}

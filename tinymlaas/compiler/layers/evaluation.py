@@ -25,37 +25,37 @@ def evaluate(layer: Layer, inputs: Sequence[Array]) -> Array | None:
     is unsupported.
     """
     flat = [data.reshape(-1) for data in inputs]
-    result = None
+    output = None
     match layer:
         case layers.ReshapeLayer():
-            result = flat[0]
+            output = flat[0]
         case layers.LutLayer():
-            result = layer.table[flat[0].view(np.int8).astype(np.int64) + 128]
+            output = layer.table[flat[0].view(np.int8).astype(np.int64) + 128]
         case layers.MoveLayer():
-            result = _evaluate_data_movement(layer, flat)
+            output = _evaluate_data_movement(layer, flat)
         case layers.AddLayer():
-            result = evaluate_pair(layer, *flat).astype(np.int8)
+            output = evaluate_pair(layer, *flat).astype(np.int8)
         case layers.ElementwiseLayer():
             operands = (flat[n][strided_indices(layer.shape, layer.strides[n])] for n in (0, 1))
-            result = evaluate_pair(layer, *operands).astype(flat[0].dtype)
+            output = evaluate_pair(layer, *operands).astype(flat[0].dtype)
         case ActivationF32Layer():
-            result = apply_activation(layer, flat[0])
+            output = apply_activation(layer, flat[0])
         case UnquantisedLayer(kind="cast") if layer.result is DType.FLOAT32:  # which may be weights
-            result = flat[0].astype(np.float32)
+            output = flat[0].astype(np.float32)
         case layers.DequantizeLayer():
-            result = np.float32(layer.scale) * (flat[0].astype(np.float32) - layer.zero_point)
+            output = np.float32(layer.scale) * (flat[0].astype(np.float32) - layer.zero_point)
         case layers.QuantizeLayer():
             rounding = np.rint if layer.halves_to_even else round_half_away
             quantised_values = rounding(flat[0] / np.float32(layer.scale)) + layer.zero_point
-            result = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
+            output = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
         case layers.RequantizeLayer():
             quantised_values = flat[0].astype(np.int64) - layer.input_zero_point
             quantised_values = (
                 requantize(quantised_values, layer.multiplier, layer.shift)
                 + layer.output_zero_point
             )
-            result = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
-    return result
+            output = np.clip(quantised_values, *RANGES[layer.target]).astype(layer.target.value)
+    return output
 
 
 def strided_indices(counts: Sequence[int], strides: Sequence[int]) -> Array:
@@ -84,6 +84,7 @@ def evaluate_pair(
     """Compute a quantised element-wise layer on two arrays as TFLite does, and return int64."""
     a = first.astype(np.int64) - layer.input_zero_points[0]
     b = second.astype(np.int64) - layer.input_zero_points[1]
+    # A sum or a difference has three factors: one for each input, and the last for the output.
     factors = list(zip(layer.multipliers, layer.shifts, strict=True))
     match layer.kind:
         case "minimum":

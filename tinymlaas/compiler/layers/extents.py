@@ -79,7 +79,8 @@ def _biased_matmul(layer: BiasedMatMulLayer) -> Extents:
 
 
 def _loop(layer: LoopLayer) -> Extents:
-    # States come first, and get negative indices. A sequence has one body's tensor for each turn.
+    # The loop's states come first, and get negative indices. A tensor that is read or written row
+    # by row holds one tensor of the body for each turn of the loop.
     body = layer.body
     return [
         prod(body.values[n].shape) * (layer.turns if 0 <= row_index < layer.rows else 1)
@@ -146,8 +147,8 @@ def _lstm(layer: layers.LstmLayer) -> Extents:
 def _recurrent(layer: f32.RecurrentF32Layer) -> Extents:
     depth, state = (layer.batch * weights.shape[1] for weights in layer.weights)
     depth = layer.batch * len(layer.weights[0]) if layer.takes_products else depth
-    first = layer.steps * state if layer.sequence else 1
-    return [layer.steps * depth, state, state], [first, state, state]
+    output_extent = layer.steps * state if layer.sequence else 1
+    return [layer.steps * depth, state, state], [output_extent, state, state]
 
 
 def _by_shapes(layer: Any) -> Extents:

@@ -1,4 +1,8 @@
-"""Packs the numbers and tables of the fast int8 kernels that have no weights."""
+"""Packs the numbers and tables of the fast int8 kernels that have no weights.
+
+A packer computes the constant arrays that a kernel reads from the values of its layer.
+A rescaling factor is a pair of a multiplier and a shift, and means multiplier × 2^(shift − 31).
+"""
 
 from __future__ import annotations
 
@@ -58,9 +62,11 @@ def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
     unit = 1 << layer.left_shift
     scales = [(m, -1, 2 * unit) if (m, s) == (1 << 30, 0) else (m, s, unit) for m, s in inputs]
     general = any(scale[1] >= 0 for scale in (*scales, output))
-    head = layer.activation_min, layer.activation_max, general
-    zeros = *layer.input_zero_points, layer.output_zero_point
-    return {"numbers": np.array([*head, *zeros, *output, *sum(scales, ())], np.int32)}
+    bounds_and_flag = layer.activation_min, layer.activation_max, general
+    zero_points = *layer.input_zero_points, layer.output_zero_point
+    return {
+        "numbers": np.array([*bounds_and_flag, *zero_points, *output, *sum(scales, ())], np.int32)
+    }
 
 
 @packer("sum-s16/1")
@@ -74,12 +80,14 @@ def pack_sum_s16(layer: ElementwiseLayer) -> dict[str, Array]:
     scales = [
         (*((_INT32 - 1, -1) if factor == (1 << 30, 0) else factor), 1 << 15) for factor in inputs
     ]
-    zeros = *layer.input_zero_points, layer.output_zero_point
+    zero_points = *layer.input_zero_points, layer.output_zero_point
     suits_fast_kernel = (
-        layer.left_shift == 15 and not any(zeros) and all(s[1] < 0 for s in (*scales, output))
+        layer.left_shift == 15 and not any(zero_points) and all(s[1] < 0 for s in (*scales, output))
     )
-    head = layer.activation_min, layer.activation_max, not suits_fast_kernel
-    return {"numbers": np.array([*head, *zeros, *output, *sum(scales, ())], np.int32)}
+    bounds_and_flag = layer.activation_min, layer.activation_max, not suits_fast_kernel
+    return {
+        "numbers": np.array([*bounds_and_flag, *zero_points, *output, *sum(scales, ())], np.int32)
+    }
 
 
 def weighted_sum_factors(layer: AddLayer | ElementwiseLayer) -> dict[str, int] | None:
@@ -107,13 +115,14 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     slopes[1] *= -1 if layer.kind == "sub" else 1
     above_min = exact_outputs > layer.activation_min
     below_max = exact_outputs < layer.activation_max
+    # Before rounding and clamping, the output is slopes[0] * x + slopes[1] * y + centre.
     centre = layer.output_zero_point - np.dot(slopes, layer.input_zero_points)
     # The largest shift with which no sum overflows 32 bits.
     shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
     if shift < 1 or not (above_min.any() and below_max.any()):
         return None
-    for steps in product(_NEAR, repeat=2):
-        first, second = (round(a * 2**shift) + b for a, b in zip(slopes, steps, strict=True))
+    for adjustments in product(_NEAR, repeat=2):
+        first, second = (round(a * 2**shift) + b for a, b in zip(slopes, adjustments, strict=True))
         # For each pair of inputs, the smallest offset that gives the wanted output. An output that
         # is clamped to the minimum sets no lower bound, and one at the maximum no upper bound.
         min_offsets = (exact_outputs << shift) - (first * _INT8[:, None] + second * _INT8)

@@ -38,6 +38,7 @@ def drop_idle_operands(program: Program) -> Program:
         is_int8 = {values[source].dtype, values[operand].dtype, result.dtype} == {DType.INT8}
         if operand not in tables or not is_int8 or values[source].nbytes != result.nbytes:
             return step
+        # A row for each int8 of the first operand, and a column for each value of the second.
         results = evaluate_pair(layer, EVERY_INT8[:, None], np.unique(tables[operand]))
         if (results != results[:, :1]).any():
             return step

@@ -45,6 +45,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
 _Binary = ElementwiseLayer | BinaryF32Layer
+# How an operand is broadcast: it has a number for each element, each row, or each column.
 _ALL = "all"
 _ROW = "row"
 _COLUMN = "column"
@@ -61,6 +62,7 @@ def fuse_layer_norms(program: Program, is_faster: Callable[[Layer], bool]) -> Pr
     writers = {number: step for step in program.steps for number in step.outputs}
     reads = Counter(number for step in program.steps for number in step.inputs)
     reads.update(program.outputs)
+    # Maps a step to the fused step that replaces it, or to None if it is dropped.
     replaced = dict[Step, Step | None]()
     for step in reversed(program.steps):  # so that a match takes its gain and offset along
         if step in replaced or not isinstance(step.layer, _Binary | AddLayer):
@@ -70,12 +72,15 @@ def fuse_layer_norms(program: Program, is_faster: Callable[[Layer], bool]) -> Pr
             layer, source = matcher.match(step)
         except _NoMatch:
             continue
-        inside = Counter(number for member in matcher.steps for number in member.inputs)
-        hidden = [member.outputs[0] for member in matcher.steps if member is not step]
-        if all(inside[number] == reads[number] for number in hidden) and is_faster(layer):
+        reads_in_match = Counter(number for member in matcher.steps for number in member.inputs)
+        intermediates = [member.outputs[0] for member in matcher.steps if member is not step]
+        # The intermediate tensors vanish, so nothing outside the match may read them.
+        if all(reads_in_match[number] == reads[number] for number in intermediates) and is_faster(
+            layer
+        ):
             first = min(matcher.steps, key=program.steps.index)
-            same = first.origin == step.origin
-            origin = step.origin if same else f"{first.origin} to {step.origin}"
+            has_same_origin = first.origin == step.origin
+            origin = step.origin if has_same_origin else f"{first.origin} to {step.origin}"
             replaced |= dict.fromkeys(matcher.steps)
             replaced[step] = replace(step, layer=layer, inputs=(source,), origin=origin)
     steps = (replaced.get(step, step) for step in program.steps)
@@ -163,18 +168,22 @@ class _Matcher:
                 raise _NoMatch
             shifting = self._order_operands(step, constants[0], "add", "sub", spans=(_COLUMN, _ALL))
             offsets = np.ravel(np.asarray(self._values[constants[0]].data))
+            # The comparison, as an index, selects the other one of the two inputs.
             mean_product = self._find_writer(step.inputs[step.inputs[0] == constants[0]])
         if factor not in mean_product.inputs:
             raise _NoMatch
         signed_mean = mean_product.inputs[mean_product.inputs[0] == factor]
         mean, signed_means = self._tabulate(signed_mean)
         variance, inverses = self._tabulate(inverse)
-        first = self._find_row_sum(mean)
-        second = self._find_row_sum(variance)
-        squares = self._find_writer(second.inputs[0])
-        if first.inputs[0] != x or self._split_by_rows(squares, "squared_difference") != (x, mean):
+        mean_step = self._find_row_sum(mean)
+        variance_step = self._find_row_sum(variance)
+        squares = self._find_writer(variance_step.inputs[0])
+        if mean_step.inputs[0] != x or self._split_by_rows(squares, "squared_difference") != (
+            x,
+            mean,
+        ):
             raise _NoMatch
-        match first.layer, squares.layer, second.layer:
+        match mean_step.layer, squares.layer, variance_step.layer:
             case (
                 ReduceLayer(dtype=DType.INT8) as averaging,
                 ElementwiseLayer() as squaring,
@@ -214,6 +223,7 @@ class _Matcher:
         if step.inputs[0] != first:
             if layer.kind == "sub":
                 raise _NoMatch
+            # A product has one factor. A sum has one for each input, and one for the output.
             order = (0,) if layer.kind == "mul" else (1, 0, 2)
             layer = replace(
                 layer,
@@ -236,6 +246,7 @@ class _Matcher:
             if len(computed) != 1 or (step_table := self._tabulate_step(step)) is None:
                 break
             self.steps.add(step)
+            # The walk goes backwards, so this step's table is applied before those found so far.
             table = table[step_table.astype(np.int64) + 128]
             (number,) = computed
         return number, table

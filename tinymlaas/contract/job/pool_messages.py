@@ -1,4 +1,9 @@
-"""Defines the messages between the scheduler and worker pools."""
+"""Defines the messages between the scheduler and worker pools.
+
+A pool is a group of workers that take the same tasks. An `action` is the digest that identifies a
+task's result. A "standing" is a report of the current state of a task or a worker.
+An event's `NEWER` lists the fields that were added after its type was released.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +50,7 @@ TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 
 DescriptionSignature = Annotated[str, Field(max_length=200)]
 ExtraNames = Annotated[tuple[Annotated[str, Field(max_length=40)], ...], Field(max_length=20)]
+# Names an unavailable service that a worker waits for.
 Awaited = Annotated[str, Field(max_length=2000)]
 
 PREPARE_POOL = patterns.PREPARE_POOL

@@ -26,7 +26,7 @@ MAX_BYTES = (
     200_000  # see `names_json_bytes`; the names and the rest of an order must fit into a message
 )
 MAX_CLASS_TEXT_CHARS = 1 << 20
-MAX_SEPARATORS = 200_000  # each begins a part that takes memory; this is 48 for each class
+MAX_SEPARATORS = 200_000  # limits the parser's memory; it allows 48 for each of `MAX_CLASSES`
 _SEPARATORS = "\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029\t,;'\"([{"
 _TOO_MANY = f"give up to {MAX_CLASSES:,} names, of {MAX_BYTES:,} bytes in all"
 _MAX_NAMES_SHOWN = 12
@@ -163,15 +163,15 @@ def find_scores_output(outputs: Sequence[TensorSpec], count: int) -> int | None:
 
     One real number is the probability of the second of two classes.
     """
-    real = [
+    real_outputs = [
         (index, spec)
         for index, spec in enumerate(outputs)
         if spec.quantization or "float" in spec.dtype
     ]
     # In order of preference: by the whole size, by the last axis, and a single probability.
-    matches = [index for index, spec in real if spec.size == count]
-    matches += [index for index, spec in real if spec.shape[-1:] == (count,)]
-    matches += [index for index, spec in real if spec.size == 1 and count == 2]
+    matches = [index for index, spec in real_outputs if spec.size == count]
+    matches += [index for index, spec in real_outputs if spec.shape[-1:] == (count,)]
+    matches += [index for index, spec in real_outputs if spec.size == 1 and count == 2]
     return next(iter(matches), None)
 
 
@@ -218,12 +218,14 @@ def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]
     """
     if not names or find_scores_output(outputs, len(names)) is not None:
         return
-    real = [output for output in outputs if output.quantization or "float" in output.dtype]
-    if not real or any(len(names) in output.shape[1:] for output in real):
+    real_outputs = [output for output in outputs if output.quantization or "float" in output.dtype]
+    if not real_outputs or any(len(names) in output.shape[1:] for output in real_outputs):
         return
-    has = " and ".join(f"{output.name[:80]!a} has shape {output.shape}" for output in real[:4])
+    shapes_text = " and ".join(
+        f"{output.name[:80]!a} has shape {output.shape}" for output in real_outputs[:4]
+    )
     name_count = "1 name" if len(names) == 1 else f"{len(names)} names"
     raise UsageError(
-        f"--labels has {name_count}, but output {has}: give one name for each score, "
+        f"--labels has {name_count}, but output {shapes_text}: give one name for each score, "
         "also for a class such as background or unknown"
     )

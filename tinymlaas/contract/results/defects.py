@@ -1,7 +1,8 @@
 """Tells a defect of our own compiler from the other failures of a candidate.
 
-A race hides such a defect, because the next best candidate wins. So a worker marks the reasons of
-a module that does not build or gives wrong numbers, and the scheduler reports those of `native`.
+A job builds several candidates, which hides such a defect: the next best one wins. So a worker
+marks the reasons of a module that does not build or gives wrong numbers. The scheduler reports
+those of `native`, our own compiler.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ _OPTIMISATION = re.compile(
     r"-f((?:no-)?(?:strict-aliasing|wrapv|unroll-loops|tree-[a-z-]+|ivopts|gcse|schedule-insns2?)"
     r"|fp-contract=[a-z]+)"
 )
-# Results may depend on these; the others are for speed.
+# Results may depend on these compiler flags; the others are for speed.
 _NEEDED = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off", ALIGNED_ONLY_FLAG)
 _DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
 
@@ -117,15 +117,18 @@ def make_files(
     core = record_of(manifest.target.core)
     # The core's own flags describe the chip, which the user's compiler knows better.
     flags = [flag for flag in manifest.compiler.cflags if flag not in core.flags]
-    level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
-    needed = [flag for flag in _NEEDED if flag in flags]
+    optimisation_level = next(
+        (flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2"
+    )
+    needed_flags = [flag for flag in _NEEDED if flag in flags]
     symbols = symbols_header(manifest.name)
     calls_esp_nn = system.name in ("esp-idf", "tflm") and any(
         ESP_NN_MACRO.encode() in content for content in sources.values()
     )
-    needs = find_requirements(manifest, sources)
+    requirements = find_requirements(manifest, sources)
     esp32 = esp32_memory.find_board(archive)
     on_esp_idf = system.uses_esp_idf and (esp32 is not None or core.source_only)
+    # The variables of the Jinja templates. A "unit" is a C file: a translation unit.
     facts: dict[str, object] = {
         **names,
         "NAME": manifest.name.upper(),
@@ -156,29 +159,33 @@ def make_files(
         "vector_chip": "ESP32-P4" if manifest.target.cpu == ESP32_P4 else "ESP32-S3",
         "uses_esp_idf": system.uses_esp_idf,
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
-        "level": level,
-        "options": " ".join((f"-{level}", *["-fno-fast-math"] * needs.floats, *needed)),
-        "needs": needs,
+        "level": optimisation_level,
+        "options": " ".join(
+            (f"-{optimisation_level}", *["-fno-fast-math"] * requirements.floats, *needed_flags)
+        ),
+        "needs": requirements,
         "teensy_second_ram": teensy.needs_second_ram(manifest, sources),
         "fast_section": FAST_SECTION,
         "has_library": bool(libraries),
         "source_only": not all_libraries,
         "cmsis_nn": manifest.compiler.calls_users_cmsis_nn,
         "optimisations": [match[1] for match in map(_OPTIMISATION.fullmatch, flags) if match],
-        "needed": needed,
+        "needed": needed_flags,
         "definitions": [match.groups("1") for match in map(_DEFINITION.fullmatch, flags) if match],
         **(more_facts or {}),
     }
     if system is TFLM:
         facts |= interface_facts(archive, sources)
-    rendered = functools.partial(render, facts=facts)
+    render_with_facts = functools.partial(render, facts=facts)
     templates = {"README.md": "README.md", **system.files, **list_sensor_files(archive, system)}
     if esp32 is not None and system in (*SYSTEMS, TFLM):  # the agent's component counts for itself
         copies_inputs = bool(facts.get("keeps_arena"))  # otherwise TFLM's interface can do without
         esp32_memory.require_room(esp32, archive, system, copies_inputs=copies_inputs)
     if facts["app_partition"] and system.partitions:
         templates[system.partitions] = "esp-idf/partitions.csv"
-    files = {path.format(**names): rendered(template) for path, template in templates.items()}
+    files = {
+        path.format(**names): render_with_facts(template) for path, template in templates.items()
+    }
     files |= legal_files(archive, facts)
     if system is TFLM:
         files |= make_common_files() | {NOTICE_PATH: add_micro_notice(files[NOTICE_PATH])}
@@ -189,8 +196,8 @@ def make_files(
     for file, content in sources.items():
         text = content
         if file.endswith(".c"):
-            unit = facts | describe_unit(manifest.name, file, sources)
-            text = render("preamble.c", unit) + content + render("postamble.c", unit)
+            unit_facts = facts | describe_unit(manifest.name, file, sources)
+            text = render("preamble.c", unit_facts) + content + render("postamble.c", unit_facts)
             if system is TFLM and facts["is_updatable"]:
                 text = skip_if_agent_has_unit(text, manifest.name)
         files[f"{system.sources}/{file}"] = text
@@ -229,18 +236,20 @@ def render(template: str, facts: Mapping[str, object]) -> bytes:
 def _check_library(manifest: ModuleManifest, system: BuildSystem) -> None:
     """Raise a UsageError unless `system` can link the library of a module that is not plain C."""
     linked = manifest.footprint.level is not Level.ESTIMATED
-    able = [
+    capable_systems = [
         candidate.name
         for candidate in SYSTEMS
         if linked and manifest.target.core in candidate.links
     ]
-    if system.name not in able:
-        other = f"export it as {', '.join(sorted(able))}, or " if able else ""
+    if system.name not in capable_systems:
+        export_advice = (
+            f"export it as {', '.join(sorted(capable_systems))}, or " if capable_systems else ""
+        )
         is_wrapper = manifest.compiler.name == "tflm" and not linked
         advice = INSTEAD_OF_TFLM if is_wrapper else "compile with --compiler native"
         raise UsageError(
             f"this module of {manifest.compiler.name} is more than C sources, which is all that "
-            f"the export for {system.name} can take: {other}{advice}"
+            f"the export for {system.name} can take: {export_advice}{advice}"
         )
 
 

@@ -1,4 +1,8 @@
-"""Metrics of a scheduler."""
+"""Records a scheduler's events as Prometheus metrics, which `table` defines.
+
+Calling `labels(...)` alone creates a time series at zero. A "finisher" is a standby replica that
+copies files and writes records for the active scheduler.
+"""
 
 from __future__ import annotations
 

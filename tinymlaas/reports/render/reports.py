@@ -93,7 +93,7 @@ def candidates_table(result: CompileResult) -> UncutTable:
     for heading in ("flash B", "RAM B", "instr.", "error", *(["right"] if has_accuracy else [])):
         table.add_column(heading, justify="right", no_wrap=True)
     for index, report in enumerate(result.candidates):
-        right = "–" if report.accuracy is None else f"{report.accuracy:.1%}"
+        accuracy_text = "–" if report.accuracy is None else f"{report.accuracy:.1%}"
         table.add_row(
             Text(report_text.candidate_markers(result, index), style="green"),
             name_of(report),
@@ -102,7 +102,7 @@ def candidates_table(result: CompileResult) -> UncutTable:
             number(report.ram_bytes),
             format_in_millions(report.instructions),
             report_text.format_output_error(report),
-            *([right] if has_accuracy else []),
+            *([accuracy_text] if has_accuracy else []),
         )
     return table
 
@@ -110,9 +110,9 @@ def candidates_table(result: CompileResult) -> UncutTable:
 def timing_tables(result: CompileResult) -> Iterator[UncutTable]:
     """Yield the table of cycles, time and energy, if any candidate has them."""
     timed = [(i, r) for i, r in enumerate(result.candidates) if r.cycles or r.milliseconds]
-    energy = any(report.microjoules is not None for _, report in timed)
+    has_energy = any(report.microjoules is not None for _, report in timed)
     table = _make_empty_table("One inference", "", "candidate")
-    for heading in ("cycles", "ms", *(["µJ"] if energy else [])):
+    for heading in ("cycles", "ms", *(["µJ"] if has_energy else [])):
         table.add_column(heading, justify="right", no_wrap=True)
     on_board = any(report.on_board for _, report in timed)  # then levels and clocks can differ
     if on_board:
@@ -123,7 +123,7 @@ def timing_tables(result: CompileResult) -> Iterator[UncutTable]:
             name_of(report),
             format_in_millions(report.cycles),
             report_text.format_3_digits(report.milliseconds),
-            *([report_text.format_3_digits(report.microjoules)] if energy else []),
+            *([report_text.format_3_digits(report.microjoules)] if has_energy else []),
             *([_level_and_clock(report)] if on_board else []),
         )
     if timed:
@@ -223,7 +223,7 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     """Yield the lines of a quantisation report: sizes, accuracy, errors and metrics."""
     if report.model is not None:
         yield f"model       {report.model}"
-    if not report.int8_weights:  # whose file still has floats
+    if not report.int8_weights:  # with int8 weights, the file still has floats
         yield f"size        {report.quantised_bytes:,} B (float: {report.float_bytes:,} B)"
     samples = f"{report.samples} calibration sample{'' if report.samples == 1 else 's'}"
     if report.float_accuracy is not None and report.quantised_accuracy is not None:
@@ -257,9 +257,8 @@ def verification_table(verification: Verification) -> UncutTable:
     """Return a table of a module's verification: its errors, instructions, stack and time."""
     table = label_value_table("")
     numerics = verification.numerics
-    simulator = verification.simulator.partition(" (")[
-        0
-    ]  # without the distribution's package version
+    # The simulator's name, without the distribution's package version.
+    simulator = verification.simulator.partition(" (")[0]
     # We have only the user's word that it ran on a real board.
     table.add_row("ran on", f"{verification.machine} ({simulator or 'as stated by its user'})")
     reference = report_text.describe_reference(verification.reference)
@@ -340,8 +339,8 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
     table.add_row("ran on", f"{report.machine}, {sample_text} ({report.level})")
     if report.accuracy is not None:
         labelled_count = report.labelled or report.samples
-        right = round(report.accuracy * labelled_count)
-        table.add_row("accuracy", f"{report.accuracy:.2%} ({right} of {labelled_count})")
+        correct_count = round(report.accuracy * labelled_count)
+        table.add_row("accuracy", f"{report.accuracy:.2%} ({correct_count} of {labelled_count})")
     if wrong := [file for file in files if file.label != file.predicted]:
         lines = [
             printable(f"{file.file}: taken for {file.predicted}") for file in wrong[:_WRONG_SHOWN]

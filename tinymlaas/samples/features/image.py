@@ -2,6 +2,9 @@
 
 Each pixel is decoded to 8 bits of red, green and blue, or of grey. These are resized, and a table
 for each channel then applies mean, deviation and quantisation.
+
+A `Span` maps one axis: `read` pixels of the frame, from `first` on, are resized to `filled` pixels
+of the model's input, which follow a `border`. `keys` are the user's settings of the features.
 """
 
 from __future__ import annotations
@@ -76,6 +79,7 @@ class Taps:
         if interpolation == "nearest":
             exact = centres // per_pixel << WEIGHT_BITS
         else:
+            # Subtract half a pixel, and round to the nearest fixed-point position.
             exact = (((centres - span.filled) << WEIGHT_BITS) + span.filled) // per_pixel
         places, weights = np.divmod(exact.clip(0, (span.read - 1) << WEIGHT_BITS), 1 << WEIGHT_BITS)
         return Taps((span.first + places).astype(np.uint16), weights.astype(np.uint16))
@@ -169,6 +173,7 @@ def _decode_frame(keys: ImageFeatures, frame: Array) -> Array:
     if keys.pixel_bytes == 2:
         first = frame[..., 0]
         second = frame[..., 1]
+        # RGB565 has 5 bits of red, 6 of green and 5 of blue, from the highest bit down.
         word = first << 8 | second if keys.format == "rgb565-be" else second << 8 | first
         red = word >> 11
         green = word >> 5 & 63
@@ -188,6 +193,7 @@ def _from_yuv(keys: ImageFeatures, frame: Array) -> Array:
     factors = YuvFactors.for_features(keys)
     luma_byte = 0 if keys.format == "yuyv" else 1
     base = (frame[..., luma_byte] - factors.black) * factors.brightness + _ONE // 2
+    # Two neighbouring pixels share their colour: the first has the byte U, and the second V.
     u, v = (frame[:, first::2, 1 - luma_byte].repeat(2, axis=1) - 128 for first in (0, 1))
     colours = [factors.red_v * v, factors.green_u * u + factors.green_v * v, factors.blue_u * u]
     sums = [base + colour for colour in colours] if keys.depth == 3 else [base]

@@ -1,4 +1,8 @@
-"""Packs a folder of WAV recordings, pictures or sensors' logs into one samples file."""
+"""Packs a folder of WAV recordings, pictures or sensors' logs into one samples file.
+
+A "split" is the part of a data set that is for training or for testing. A "group" is the person,
+machine or recording that a sample comes from.
+"""
 
 from __future__ import annotations
 
@@ -149,6 +153,7 @@ class Folder:
         """
         lengths = np.array([file.frames for file in self.files])
         rates = np.array([file.rate for file in self.files])
+        # Each audio sample takes two bytes.
         if 2 * lengths.sum() > MAX_OUT_BYTES:
             limit_text = f"as 16 bits, and up to {MAX_OUT_BYTES >> 20} MiB are read at once"
             raise UsageError(
@@ -344,7 +349,7 @@ class LogFolder:
     notes: tuple[str, ...] = ()
     periods: Sequence[Sequence[edge_impulse.Period]] = ()
     groups: Array | None = None
-    name_notes: tuple[str, ...] = ()  # those of the notes that labels in the rows make void
+    name_notes: tuple[str, ...] = ()  # notes on file names; void if the rows have labels
 
     @staticmethod
     def from_files(

@@ -31,6 +31,7 @@ _BLOCK = 1 << 17  # products that are computed at once
 
 @lru_cache(maxsize=16)
 def _find_step(rate: float, target_rate: float) -> Fraction:
+    """Return the input samples per output sample."""
     return (Fraction(rate) / Fraction(target_rate)).limit_denominator(1 << 20)
 
 
@@ -71,7 +72,7 @@ class Resampler:
         original = _as_float_array(read(max(start, 0), min(stop, length) - max(start, 0)))
         margins = [(max(-start, 0), max(stop - length, 0)), *[(0, 0)] * (original.ndim - 1)]
         windows = sliding_window_view(np.pad(original, margins, "edge"), taps, axis=0)
-        # A short take may have a rate of its own, and needs few of the filters.
+        # A short recording may have a rate of its own, and needs few of the filters.
         filters = _polyphase_filters(self._step).astype(original.dtype) if count > phases else None
         result = np.empty((count, *original.shape[1:]), original.dtype)
         block = max(_BLOCK // max(windows[0].size, 1), 1)

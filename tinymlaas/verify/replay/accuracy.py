@@ -74,9 +74,14 @@ def measure_archive_accuracy(
     record = read_record(archive)
     threshold = record.anomaly_threshold
     if loaded.answers is not None or threshold is not None:
-        linked = sequence or manifest.is_streaming
+        keeps_state = sequence or manifest.is_streaming
         outputs = run_archive(
-            archive, loaded.samples, cache, sequence=linked, runners=runners, resets=loaded.starts
+            archive,
+            loaded.samples,
+            cache,
+            sequence=keeps_state,
+            runners=runners,
+            resets=loaded.starts,
         ).outputs
         loaded = samples_for_evaluation(tensors, loaded, read)
         evaluation = evaluate_outputs(

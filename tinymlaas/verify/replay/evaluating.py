@@ -1,4 +1,8 @@
-"""Evaluates what a module gave on a user's samples, alone or beside the original's outputs."""
+"""Evaluates a module's outputs on a user's samples, alone or beside the original model's.
+
+A streaming module is called once for each "hop" of new readings. A "clip" is a labelled recording
+that takes several hops.
+"""
 
 from __future__ import annotations
 
@@ -53,9 +57,9 @@ def evaluate_outputs(
     Raises:
         UsageError: one of the stated `meanings` does not suit the module's outputs.
     """
-    clips = loaded.ends if isinstance(loaded, Recording) else None
+    clip_ends = loaded.ends if isinstance(loaded, Recording) else None
     window = window_of(manifest.stream, manifest.front_end)
-    calls = np.array(clips or range(len(outputs)))
+    calls = np.array(clip_ends or range(len(outputs)))
     stated_meanings = dict(meanings or {})
     if threshold is not None:
         stated_meanings.setdefault(tensors.outputs[threshold.output].name, Meaning.RECONSTRUCTION)
@@ -69,7 +73,7 @@ def evaluate_outputs(
         labelled_output=loaded.output,
         classes=tensors.class_names(loaded.output),
         signal=_autoencoder_inputs(manifest, tensors, loaded, calls),
-        overlap=1 if clips or window is None else window.hops,
+        overlap=1 if clip_ends or window is None else window.hops,
         truth=loaded.truth,
         head=tensors.head,
         groups=loaded.groups,
@@ -86,9 +90,8 @@ def evaluate_outputs(
             and labelled_output[0].size > 1
             and labelled_output.dtype.kind != "f"
         ):
-            selected_rows[loaded.output] = labelled_output.astype(
-                np.float64
-            )  # scores, although they are integers
+            # These are scores, although they are integers.
+            selected_rows[loaded.output] = labelled_output.astype(np.float64)
         return selected_rows
 
     actual = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
@@ -98,7 +101,7 @@ def evaluate_outputs(
         actual = [output[is_judged] for output in actual]
         expected = None if expected is None else [output[is_judged] for output in expected]
     inferred_meanings = infer_meanings(actual if expected is None else expected, context)
-    if not clips and manifest.front_end is None and window is None:
+    if not clip_ends and manifest.front_end is None and window is None:
         context = with_estimated_overlap(context, loaded.samples)
     return evaluate(expected, actual, context, limits, inferred_meanings)
 
@@ -112,8 +115,8 @@ def find_peak_hops(
     is taken for a detector if it has one score, or if a class has a name such as silence. For any
     other the result is None. `scores` is the labelled output, with a row for each hop.
     """
-    lasts = loaded.ends if isinstance(loaded, Recording) and loaded.starts else None
-    if not lasts or loaded.labels is None or scores_index(tensors.outputs) != loaded.output:
+    last_hops = loaded.ends if isinstance(loaded, Recording) and loaded.starts else None
+    if not last_hops or loaded.labels is None or scores_index(tensors.outputs) != loaded.output:
         return None
     rows = scores.reshape(len(scores), -1).astype(np.float64)
     names = list(tensors.classes)
@@ -128,11 +131,12 @@ def find_peak_hops(
         return None
     window = window_of(manifest.stream, manifest.front_end)
     lead = np.nan_to_num(lead, nan=-np.inf)
+    # Skip the hops of each clip in which the model's window is not full yet.
     filling = window.hops - 1 if window else 0
-    firsts = np.minimum(np.add(loaded.starts, filling), lasts).tolist()
+    first_hops = np.minimum(np.add(loaded.starts, filling), last_hops).tolist()
     return [
         first + int(lead[first : last + 1].argmax())
-        for first, last in zip(firsts, lasts, strict=True)
+        for first, last in zip(first_hops, last_hops, strict=True)
     ]
 
 

@@ -169,7 +169,7 @@ def compare_on_samples(
     def trace(traced_samples: Sequence[Sample]) -> SampleWork | None:
         return run_archive(archive, traced_samples, cache, trace_all=True).sample_work
 
-    first = read_cycle_counts(archive)
+    golden_work = read_cycle_counts(archive)
     tracer = trace if model.summary.trees else None
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
     return SampleCheck(
@@ -180,7 +180,7 @@ def compare_on_samples(
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark, *comparison.remarks])),
         work=measure_sample_work(
-            first=first.total if first else None,
+            first=golden_work.total if golden_work else None,
             samples=reference.samples,
             costs=simulation.costs,
             tracer=tracer,

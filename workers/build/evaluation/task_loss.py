@@ -1,6 +1,10 @@
 """Measures what a module with its own arithmetic loses in its task, on the user's samples.
 
-It takes the place of `sample_check` and of the accuracy's own run: vendors' simulators are slow.
+Such a module's compiler quantises or rounds in its own way, so its outputs cannot be verified
+against the reference runtime's. It is judged by the metrics of its task instead, such as accuracy.
+
+Other modules are run once for `sample_check`, and once more for their accuracy. Here one run
+replaces both, because vendors' simulators are slow.
 """
 
 from __future__ import annotations
@@ -55,6 +59,8 @@ def plan_task_loss(
         UsageError: the samples do not match the module.
         Failure: the module crashed or computes wrong numbers, or a tool failed.
     """
+    # The cache key. `service` is the version of our build steps, and "all" says that the samples
+    # are not thinned out.
     facts = {"task loss": work.module, "files": [file.digest for file in files], "service": service}
     settings = work.model_dump(mode="json", include={"sequence", "criteria"})
     key = keys.accuracy(tools.pool, digest_of(facts | settings | {"all": _uses_test_samples(work)}))
@@ -77,6 +83,7 @@ def list_seen_samples(
 
 
 def _uses_test_samples(work: JudgeTask) -> bool:
+    """Return whether the task asks for an accuracy too, so that no subset of samples will do."""
     return work.comparing is not None and not work.comparing.only
 
 
@@ -86,7 +93,7 @@ def _measure_task_loss(
     archive = read_archive(tools.store.get(keys.module_archive(work.module)))
     manifest = archive.manifest
     tensors = get_io_tensors(archive)
-    linked = work.sequence or manifest.is_streaming
+    keeps_state = work.sequence or manifest.is_streaming
     loaded = load_samples(manifest, files[0], tensors)
     remarks = list[str]()
     if manifest.front_end is None and not manifest.is_streaming:
@@ -97,15 +104,16 @@ def _measure_task_loss(
                 f"accuracy and the loss, since {job.compiler} has calibrated with them"
             )
         if not _uses_test_samples(work) and len(rows) > MAX_USER_SAMPLES:
+            # Take an evenly spaced subset.
             rows = rows[np.arange(MAX_USER_SAMPLES) * len(rows) // MAX_USER_SAMPLES]
         loaded = _select_samples(loaded, rows)
     if not loaded.samples:
         return SampleCheck(remarks=tuple(remarks))
     model = fetch_model_files(job, tools.store)
     model_outputs = compute_model_outputs(
-        model, loaded.samples, sequence=linked, resets=loaded.starts
+        model, loaded.samples, sequence=keeps_state, resets=loaded.starts
     )
-    module_outputs = _run_module(archive, loaded, tools, linked=linked)
+    module_outputs = _run_module(archive, loaded, tools, linked=keeps_state)
     expected = split_samples(model_outputs, len(module_outputs))
     criteria = work.criteria or Criteria()
     numerics = check_plausible(

@@ -123,7 +123,8 @@ def make_new_weights(
     record = _describe_model(stored, job, files.static)
     _check_header_still_holds(stored, record, files.summary)
     module = with_constants(_with_new_metadata(stored, job, record), constants)
-    # Only a quantised model that is not promised to be bit-exact needs a second build with taps.
+    # Only a quantised model that is not promised to be bit-exact needs a second build, which shows
+    # the results of its inner layers.
     compiler = tools.compilers.get(job.compiler)
     exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
     probe_compiler = compiler if files.quantised and not exact else None
@@ -346,9 +347,8 @@ def _with_results(module: Archive, verdict: PassedVerification, simulation: RunR
     manifest: ModuleManifest = module.manifest
     footprint = manifest.footprint
     if simulation.stack_bytes and simulation.stack_bytes > (footprint.stack_bytes or 0):
-        footprint = with_stack(
-            footprint, simulation.stack_bytes, manifest.target
-        )  # the board's RAM too
+        # This also checks the board's RAM.
+        footprint = with_stack(footprint, simulation.stack_bytes, manifest.target)
     verification = manifest.verification
     if verification is not None:  # a measured tolerance belongs to the golden data
         new_fields = {"numerics": verdict.numerics, "samples": verdict.golden.samples}

@@ -2,6 +2,7 @@
 
 The build, the search for less RAM, the packing of weights and the profile's hints all ask here.
 They differ only in which families they ask for, and with which scratch budget.
+Scratch is the temporary RAM of a kernel. Unless a budget is `final`, a larger one may follow.
 """
 
 from __future__ import annotations
@@ -134,6 +135,7 @@ SPECIALISED = KernelFamily.SPECIALISED
 GENERIC = KernelFamily.GENERIC
 
 _AMPLE_BYTES = 2048  # of scratch: the most that a later budget may add to one that is not final
+# A specialised convolution in groups gets one variant for each of these sizes of scratch.
 _GROUP_SCRATCH_BYTES = (2048, 512, 256)
 _MIN_GROUP_REGISTERS = 8
 _SIMD_TILE_BYTES = 1 << 15  # for a transposed convolution: a first-level cache

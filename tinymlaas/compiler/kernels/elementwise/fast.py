@@ -1,7 +1,7 @@
 """ADD, SUB, MUL, SQUARED_DIFFERENCE, PRELU, MINIMUM and MAXIMUM, with any broadcasting.
 
 A sum or a difference of int8 becomes one weighted sum, if factors are found that give TFLite's
-result for all inputs.
+result for all inputs. That sum is ``(first * x + second * y + offset) >> shift``.
 """
 
 from __future__ import annotations
@@ -108,15 +108,16 @@ def _render(
     units: object = None,
 ) -> KernelCode:
     isa = context.isa
+    # `weighted` has the numbers of the weighted sum by name, or is None if there is no such sum.
     if weighted and _suits_own_sum(layer, context):
         return _render_sum(layer, isa.family, function, weighted)
     values = {"family": isa.family, "weighted": weighted, "units": units}
     code = render_kernel("elementwise/fast_binary.c.j2", layer, function, in_place=True, **values)
     if isa.family is Family.MVE:
         return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
-    pairs = dsp_snippets() if isa.family is Family.DSP else ()
+    dsp_helpers = dsp_snippets() if isa.family is Family.DSP else ()
     saturation = requant.int16_snippets() if layer.dtypes[0] is DType.INT16 else ()
-    return replace(code, snippets=(*pairs, *requant.snippets(True, isa), *saturation))
+    return replace(code, snippets=(*dsp_helpers, *requant.snippets(True, isa), *saturation))
 
 
 def _render_sum(
@@ -134,7 +135,10 @@ def _render_sum(
 def _for_any_scales(
     layer: AddLayer | ElementwiseLayer, function: str, packer: Packer, context: KernelContext
 ) -> KernelCode:
-    """Return the kernel of an updatable module, which leaves odd scales to the generic one."""
+    """Return the kernel of an updatable module, which reads its scales at run time.
+
+    If they do not suit it, the `packer` sets the flag ``general``, and the generic kernel runs.
+    """
     weighted = packer is pack_weighted_sum
     elementwise = as_elementwise_layer(layer)
     names = WEIGHTED_SUM if weighted else PRODUCT

@@ -1,4 +1,7 @@
-"""Layer normalisation row by row: where that is faster, and the kernels for int8."""
+"""Writes the int8 kernels that compute a whole layer normalisation, one row at a time.
+
+It also decides where such a fused kernel is faster than one kernel for each step of the formula.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ from tinymlaas.compiler.packers.int8_elements import weighted_sum_factors
 from tinymlaas.contract.device import Fpu
 
 _RIGHT_SHIFTS = range(1, 23)  # so that the zero point, shifted left, fits beside a product
+# The 32-bit lanes of a vector of Helium (MVE), Arm's vector extension.
 _LANES = 4
 _MIN_HELIUM_SIZE = 3 * _LANES  # so many vectors are under way at once
 
@@ -40,6 +44,7 @@ def is_faster(context: KernelContext, layer: Layer) -> bool:
     if isinstance(layer, KerasLayerNormLayer):
         has_vectors = isa.pie or isa.family is Family.MVE
         return isa.long_multiply and not has_vectors and _has_plain_scales(layer)
+    # Besides the two int8 layers, there is only the one of floats.
     if not isinstance(layer, LayerNormLayer):
         return context.target.fpu is not Fpu.NONE and isa.family is not Family.MVE
     if isa.pie or not isa.long_multiply:
@@ -57,6 +62,7 @@ def _has_plain_scales(layer: KerasLayerNormLayer) -> bool:
     sums = (layer.total,) if layer.shifting is None else (layer.shifting, layer.total)
     bounds = {(step.activation_min, step.activation_max) for step in (*products, *sums[:-1])}
     # The input is halved exactly if the mean has no coarser scale.
+    # The multiplier 2^30 with the shift 0 is the factor 1/2.
     is_halved = (layer.squares.multipliers[0], layer.squares.shifts[0]) == (1 << 30, 0)
     return (
         is_halved
@@ -79,8 +85,10 @@ def int8(layer: LayerNormLayer, function: str, context: KernelContext) -> Kernel
         # Rotated, so that an int8 indexes the table as an unsigned byte.
         squares=np.roll(layer.squares, 128),
     )
-    pairs = dsp_snippets() if family is Family.DSP else ()
-    code = replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
+    dsp_helpers = dsp_snippets() if family is Family.DSP else ()
+    code = replace(
+        code, snippets=(*dsp_helpers, *requant.snippets(True, context.isa), *code.snippets)
+    )
     return replace(code, includes=requant.HELIUM) if family is Family.MVE else code
 
 
@@ -102,5 +110,7 @@ def keras_int8(layer: KerasLayerNormLayer, function: str, context: KernelContext
         shifting=shifting,
         total=weighted_sum_factors(layer.total),
     )
-    pairs = dsp_snippets() if family is Family.DSP else ()
-    return replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
+    dsp_helpers = dsp_snippets() if family is Family.DSP else ()
+    return replace(
+        code, snippets=(*dsp_helpers, *requant.snippets(True, context.isa), *code.snippets)
+    )

@@ -2,6 +2,7 @@
 
 A class is the name of a subfolder, an entry in Edge Impulse's list, or the start of a file's name.
 A pattern of the user's, such as ``{group}/{label}_*``, comes before all of these.
+A group is the person, machine or recording that a file comes from.
 """
 
 from __future__ import annotations
@@ -119,6 +120,7 @@ def label_files(
         UsageError: about half are in a subfolder, or Edge Impulse's list cannot be read.
     """
     loose = [file for file in files if find_subfolder(folder, file) is None]
+    # If over two thirds of the files lie in no subfolder, their names give the classes.
     if len(loose) > 2 * (len(files) - len(loose)):
         if stray_folders := sorted(
             {str(find_subfolder(folder, x)) for x in files if x.parent != folder}
@@ -276,13 +278,21 @@ def label_loose_files(
     labels = {file: _label_by_name(file.stem, spellings) for file in files}
     if are_long:  # no model confirms a name, and a single file would make a class
         labels = {file: "" if _names_no_class(name) else name for file, name in labels.items()}
-    kinds = set(labels.values()) - {""}
+    class_names = set(labels.values()) - {""}
     # Without a model, a prefix must recur unless files are long. With one, it must be a class.
-    likely = are_long or len(kinds) < len(files) if classes is None else kinds.intersection(classes)
-    if len(kinds) < 2 or not likely or not all(re.search(r"[^\W\d_]", kind) for kind in kinds):
+    is_plausible = (
+        are_long or len(class_names) < len(files)
+        if classes is None
+        else class_names.intersection(classes)
+    )
+    if (
+        len(class_names) < 2
+        or not is_plausible
+        or not all(re.search(r"[^\W\d_]", kind) for kind in class_names)
+    ):
         return {}
     first = next(file for file in files if labels[file])
-    if classes is None and (_has_two_fields(kinds) or all(map(_PERSON.search, kinds))):
+    if classes is None and (_has_two_fields(class_names) or all(map(_PERSON.search, class_names))):
         notes.append(
             path_text(
                 f"no labels were read, as a name such as {first.name} may hold both a class and a "

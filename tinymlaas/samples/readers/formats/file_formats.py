@@ -1,4 +1,8 @@
-"""Reads the file formats of samples, each as arrays by name."""
+"""Reads the file formats of samples, each as arrays by name.
+
+A "log" is a table with a row for each reading of a sensor. A "take" is an uninterrupted recording
+within it, such as one gesture. A "group" is the person, machine or recording of a row.
+"""
 
 from __future__ import annotations
 
@@ -538,13 +542,17 @@ def _cut_windows(
     if windows is not None:
         remark = f"{name}: has a take under {length:,} readings, so its last one was repeated"
         return values[windows], rows[windows[:, -1]], remark
-    left = len(values) - len(starts) * length
+    leftover = len(values) - len(starts) * length
     if not len(starts):
-        has = f"{left:,} readings" if left < length else "fewer readings in each group"
-        raise UnfitLog(f"{name}: has {has}, and a window takes {length:,}")
+        readings_text = (
+            f"{leftover:,} readings" if leftover < length else "fewer readings in each group"
+        )
+        raise UnfitLog(f"{name}: has {readings_text}, and a window takes {length:,}")
     remark = f"{name}: {len(values):,} readings were cut into windows of {length:,}"
-    if left:
-        remark += f"; the last {left:,}{'' if groups is None else ' of the groups'} do not fill one"
+    if leftover:
+        remark += (
+            f"; the last {leftover:,}{'' if groups is None else ' of the groups'} do not fill one"
+        )
     return values[starts[:, None] + np.arange(length)], rows[starts + length - 1], remark
 
 

@@ -94,6 +94,8 @@ class Wav:
         file.seek(0)
         if not is_wav(file.read(12)):
             raise UsageError(f"{name}: is not a WAV file")
+        # Chunks follow the 12 bytes of the RIFF header. Each begins with 4 bytes of name and 4 of
+        # length, and is padded to an even length.
         offset = 12
         format_chunk = b""
         rf64_length = 0
@@ -141,16 +143,22 @@ class Wav:
     def read_mono(self, start: int, count: int) -> Array:
         """Return the mean of the channels of `count` frames from `start` on, from −1 to 1."""
         result = np.empty(count, np.float32)
-        block = self.channels * self.width
-        self.file.seek(self.start + start * block)
-        content = self.file.read(count * block)  # each read of an excerpt begins the work again
-        if block == self.width == 2 and not self.unused and len(content) == count * block:
+        frame_bytes = self.channels * self.width
+        self.file.seek(self.start + start * frame_bytes)
+        content = self.file.read(
+            count * frame_bytes
+        )  # each read of an excerpt begins the work again
+        if (
+            frame_bytes == self.width == 2
+            and not self.unused
+            and len(content) == count * frame_bytes
+        ):
             # The usual format, mono with 16 bits, needs no mean and has no NaN.
             np.multiply(np.frombuffer(content, "<i2"), np.float32(2**-15), out=result)
             return result
         for first in range(0, count, _AT_ONCE):
             part = result[first : first + _AT_ONCE]
-            data = content[first * block : (first + _AT_ONCE) * block]
+            data = content[first * frame_bytes : (first + _AT_ONCE) * frame_bytes]
             with np.errstate(all="ignore"):
                 part[:] = self._decode(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
         if not np.isfinite(result).all():
@@ -188,7 +196,9 @@ def open_wav(path: Path, name: str | None = None) -> Iterator[Wav]:
 def _parse_format(
     file: _SeekableFile, name: str, format_chunk: bytes, start: int, length: int
 ) -> Wav:
+    # `block` is the header's BlockAlign: the bytes of one frame.
     codec, channels, rate, byte_rate, block, bits = struct.unpack_from("<HHIIHH", format_chunk)
+    # The extensible format has the real codec in the first two bytes of its SubFormat GUID.
     if codec == _EXTENSIBLE and len(format_chunk) >= 26:
         (codec,) = struct.unpack_from("<H", format_chunk, 24)
     if codec not in _WIDTHS:
@@ -211,9 +221,19 @@ def _parse_format(
         raise UsageError(f"{name}: the WAV file is damaged: its format makes no sense")
     if length < block:
         raise UsageError(f"{name}: the WAV file holds no samples")
-    stored = block // channels
-    unused = stored - width if bits else 0
-    return Wav(file, name, rate, channels, stored, codec == _FLOAT, start, length // block, unused)
+    stored_width = block // channels
+    unused = stored_width - width if bits else 0
+    return Wav(
+        file,
+        name,
+        rate,
+        channels,
+        stored_width,
+        codec == _FLOAT,
+        start,
+        length // block,
+        unused,
+    )
 
 
 def _is_chunk(start: bytes, room: int) -> bool:

@@ -3,6 +3,10 @@
 Columns of text get their roles before the numbers are parsed. A column of numbers that is headed
 ``subject`` or ``activity`` may as well be an input, so it gets its role only if the model does not
 need it. Without a model, `training_sets.role_rules` judges each column on all logs.
+
+A "log" is a table whose rows are a sensor's readings. A "group" is the person, machine or recording
+of a row. `signal` says which columns are wanted, and its `width` is the values in one reading.
+A table's `words` are its labels.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ TARGETS = "targets"
 MIN_ROW_WINDOW = 24
 """So many values in a row are a window, and not the axes of one reading."""
 _MAX_CLASSES = 100
-_NEIGHBOURS = 8
+_NEIGHBOURS = 8  # the adjacent columns from which a column of labels must differ
 _MAX_EXTRA_COLUMNS = 2  # columns beside the axes; three may be another sensor
 _TARGET_HEADINGS = (r"(target|label)s?([ _.-].+|[0-9]+)", r"y[_ ]?[0-9]+")
 
@@ -82,29 +86,39 @@ def find_text_roles(
     """
     requests = {"--label-column": selection.label, "--group-column": selection.group}
     column_of_flag = {flag: _find_named(names, len(first), x) for flag, x in requests.items() if x}
-    has = (
+    headings_text = (
         name_list([heading[:40] for heading in names])
         if names
         else f"{len(first)} without headings"
     )
     problems = tuple(
-        f"has no single column '{str(requests[flag])[:40]}' (it has {has}): give {flag} a heading, "
-        "or a number from 1"
+        f"has no single column '{str(requests[flag])[:40]}' (it has {headings_text}): give "
+        f"{flag} a heading, or a number from 1"
         for flag, column in column_of_flag.items()
         if column is None
     )
     label, group = (column_of_flag.get(flag) for flag in requests)
-    free = [column for column in worded if column not in (label, group)]
+    unassigned_columns = [column for column in worded if column not in (label, group)]
     is_named = label is not None
     if label is None and names:
-        signs = (LABELS.__eq__, is_label, headings.may_be_label)
-        label = next((column for sign in signs for column in free if sign(names[column])), None)
+        label_tests = (LABELS.__eq__, is_label, headings.may_be_label)
+        label = next(
+            (
+                column
+                for label_test in label_tests
+                for column in unassigned_columns
+                if label_test(names[column])
+            ),
+            None,
+        )
     elif label is None and selection.guesses_labels:
-        words = [column for column in free if first[column] and not is_stamp(first[column])]
+        words = [
+            column for column in unassigned_columns if first[column] and not is_stamp(first[column])
+        ]
         label = words[0] if len(words) == 1 else None
     if group is None and names:
-        place = headings.find_group_heading([names[column] for column in free])
-        group = None if place is None else free[place]
+        place = headings.find_group_heading([names[column] for column in unassigned_columns])
+        group = None if place is None else unassigned_columns[place]
     return TextRoles(label, group, is_named, problems)
 
 
@@ -222,11 +236,11 @@ def _find_label_end(values: Array) -> int | None:
 
 def _has_classes(column: Array, neighbours: Array) -> bool:
     """Return whether `column` has a few whole numbers, unlike its `neighbours`."""
-    kinds = len(np.unique(column))
-    if not is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
+    distinct_count = len(np.unique(column))
+    if not is_whole(column) or not 2 <= distinct_count <= min(_MAX_CLASSES, len(column) // 2):
         return False
     return all(
-        not is_whole(neighbour) or len(np.unique(neighbour)) > 3 * kinds
+        not is_whole(neighbour) or len(np.unique(neighbour)) > 3 * distinct_count
         for neighbour in neighbours.T
     )
 
@@ -462,10 +476,14 @@ def _assign_roles(
 
     `width` is the number of inputs expected, if known. `log` says that rows are time steps.
     """
-    left = [column for column in range(len(names)) if column not in times]
-    sure = _has_axis_y(names, log=log) or len(left) == width
-    label = _find_label_column(names, left, sure=sure) if len(left) > 1 else None
-    return ColumnRoles([column for column in left if column != label], label, times)
+    remaining_columns = [column for column in range(len(names)) if column not in times]
+    sure = _has_axis_y(names, log=log) or len(remaining_columns) == width
+    label = (
+        _find_label_column(names, remaining_columns, sure=sure)
+        if len(remaining_columns) > 1
+        else None
+    )
+    return ColumnRoles([column for column in remaining_columns if column != label], label, times)
 
 
 def _has_axis_y(names: Sequence[str], *, log: bool) -> bool:
@@ -550,17 +568,19 @@ def _roles_for_readings(
     if not times and not triples:
         return roles  # the headings say nothing
     columns = "1 column" if len(data) == 1 else f"{len(data)} columns"
-    has = f"has {columns} of readings ({name_list([names[column][:40] for column in data])})"
+    columns_text = (
+        f"has {columns} of readings ({name_list([names[column][:40] for column in data])})"
+    )
     if roles.label is not None:
-        has += f" and labels in '{names[roles.label][:40]}'"
+        columns_text += f" and labels in '{names[roles.label][:40]}'"
     if len(data) < width:
         time_hint = "; a time stamp is used as an input only if --columns names it" if times else ""
-        raise UnfitLog(f"{name}: {has}, but the model takes {width}{time_hint}")
+        raise UnfitLog(f"{name}: {columns_text}, but the model takes {width}{time_hint}")
     example = (
         [column for triple in triples for column in triple] if 3 * len(triples) > width else data
     )
     raise UnfitLog(
-        f"{name}: {has}, but the model takes {width}: choose them, as in --columns "
+        f"{name}: {columns_text}, but the model takes {width}: choose them, as in --columns "
         + quote_argument(write_columns(names[column][:40] for column in example[:width][:12]))
     )
 
@@ -580,14 +600,14 @@ def _find_column(table: Table, heading: str, name: str) -> int:
         )
     if heading.isdecimal() and len(heading) < 10 and int(heading) - 1 in table.places:
         return table.places.index(int(heading) - 1)
-    has = (
+    headings_text = (
         name_list([column_name[:40] for column_name in table.columns])
         if table.columns
         else "no headings"
     )
     raise UnfitLog(
-        f"{name}: has no column of numbers '{heading[:40]}' (it has {has}): give --columns their "
-        "headings, or their numbers from 1"
+        f"{name}: has no column of numbers '{heading[:40]}' (it has {headings_text}): give "
+        "--columns their headings, or their numbers from 1"
     )
 
 

@@ -1,4 +1,8 @@
-"""Recognises time stamps, sensor axes (x, y, z), labels and groups by a table's headings."""
+"""Recognises time stamps, sensor axes (x, y, z), labels and groups by a table's headings.
+
+A "group" is the person, machine or recording of a row. A "take" is an uninterrupted recording
+within a table, such as one gesture.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +25,7 @@ _TIME_WORDS = frozenset(
      "micros", "nanos", "milliseconds", "microseconds", "nanoseconds", "zeit", "zeitstempel",
      "uhrzeit", "horodatage", "tiempo", "tijd", "czas", "время", "时间", "時間")
 )  # fmt: skip
+# Words that may accompany a word for the time, as in "unix time".
 _BESIDE_TIME = frozenset(("stamp", "unix", "utc", "local", "sensor", "system", "date", "in"))
 _SHORT_WORDS = frozenset(("t", "ts", "ms"))  # T may as well be a temperature
 _FIRST_TIME = re.compile(
@@ -124,6 +129,7 @@ def begins_like_time(heading: str) -> bool:
 def has_time_unit(heading: str) -> bool:
     """Return whether the heading ends with a unit of time in brackets, as ``Aika (s)`` does."""
     match = re.search(r"[(\[](\w+)[)\]]$", heading[-_MAX_HEADING_CHARS:].casefold())
+    # The default makes an unknown unit fail the test, as "min" does.
     return match is not None and _UNITS.get(match[1], "min") != "min"
 
 

@@ -1,7 +1,8 @@
 """Finds takes of one length that follow each other in a log with nothing between them.
 
-A sketch prints a fixed count of readings for each gesture, and the script that saves them may drop
-the empty lines. The signal then jumps after each such count.
+A take is one uninterrupted recording, such as a gesture. An Arduino sketch prints a fixed count of
+readings for each, and the script that saves them may drop the empty lines between them. The signal
+then jumps after each such count.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ def find_joined_takes(readings: Array) -> Array:
     jumps = np.zeros(len(readings))
     jumps[2:-1] = sizes[1:-1] / np.maximum(np.maximum(sizes[:-2], sizes[2:]), 1e-9)
     largest = np.argpartition(jumps, -_LARGEST_JUMPS)[-_LARGEST_JUMPS:].tolist()
+    # If three of the largest jumps are borders of takes, the length divides their row numbers.
     multiples = {gcd(*rows) for rows in combinations(largest, 3)}
     lengths = {
         length

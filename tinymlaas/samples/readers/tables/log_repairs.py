@@ -1,7 +1,13 @@
 """Brings a parsed log into the usual form: a row for each reading, and a column of labels.
 
-Loggers also write sensors in turn, a column of marks for each class, and the stamps of packets.
-Each repair is told in a remark.
+Three other forms are repaired, and a remark tells the user of each:
+
+- Each class has a column, with a mark such as "x" or 1 in the rows of that class.
+- Several sensors write their rows in turn.
+- The time stamps tell when a packet of readings arrived, and not when each was measured.
+
+A "burst" looks like a packet, but the sensor really paused after it. It is therefore a "take": an
+uninterrupted recording of its own.
 """
 
 from __future__ import annotations
@@ -65,19 +71,28 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
             marks[name] = table.values[:, column] == 1
     if signal.has_class_folders:  # marks under a heading such as "button" are then only events
         marks = {name: is_marked for name, is_marked in marks.items() if _CLASS_PREFIX.match(name)}
-    is_plain = len(marks) > 1 or any(
+    is_unambiguous = len(marks) > 1 or any(
         x not in table.columns and _CLASS_PREFIX.match(x) for x in marks
     )
     other_columns = [column for column, name in enumerate(table.columns) if name not in marks]
     has_labels = any(is_label(x) and x.casefold() != "y" for x in table.columns)
-    if not is_plain or has_labels or not other_columns or not any(map(np.any, marks.values())):
+    if (
+        not is_unambiguous
+        or has_labels
+        or not other_columns
+        or not any(map(np.any, marks.values()))
+    ):
         return table
     classes = [_CLASS_PREFIX.sub("", name, count=1) for name in marks]
     patterns, numbers = np.unique(np.column_stack([*marks.values()]), axis=0, return_inverse=True)
     names = ["+".join(np.array(classes)[pattern]) for pattern in patterns]
     remarks = [f"the marks in these columns are the labels: {name_list([*marks])}"]
-    if joint := [name for name, pattern in zip(names, patterns, strict=True) if pattern.sum() > 1]:
-        remarks.append(f"rows with several marks have a class of their own, as {joint[0]!r}")
+    if joint_classes := [
+        name for name, pattern in zip(names, patterns, strict=True) if pattern.sum() > 1
+    ]:
+        remarks.append(
+            f"rows with several marks have a class of their own, as {joint_classes[0]!r}"
+        )
     return replace(
         table.keep_columns(other_columns, *remarks),
         words=np.array(names)[numbers.reshape(-1)],
@@ -111,6 +126,7 @@ def _join_sensors(table: Table, read_cells: ReadCells) -> Table:
 
 
 def _may_name_sensors(cells: Sequence[str]) -> bool:
+    # Unknown names count if there are several, which occur three times each on average.
     return is_sensor_name(cells[0]) or 1 < len(set(cells)) <= len(cells) / 3
 
 

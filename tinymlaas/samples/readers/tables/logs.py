@@ -2,6 +2,7 @@
 
 `column_roles` has chosen the columns. Time stamps never reach the model unless the
 user names them: they give the order of the rows, and the rate.
+"Playback" is feeding the readings to a model at an even rate, without the log's gaps.
 """
 
 from __future__ import annotations
@@ -170,9 +171,9 @@ def _to_seconds(clock: TimeColumn, rate: float | None) -> Array:
     finite_seconds = clock.seconds[np.isfinite(clock.seconds)]
     if not clock.may_be_hours or rate is None:
         return clock.seconds
-    too_fast = len(finite_seconds) / max(float(np.ptp(finite_seconds)), 1.0) / rate
+    rate_ratio = len(finite_seconds) / max(float(np.ptp(finite_seconds)), 1.0) / rate
     # The ratio is near 1 for mm:ss and near 60 for hh:mm; √60 is their geometric mean.
-    return clock.seconds * 60 if too_fast > 60**0.5 else clock.seconds
+    return clock.seconds * 60 if rate_ratio > 60**0.5 else clock.seconds
 
 
 def compare_clock(table: Table, roles: ColumnRoles, rate: float) -> LogClock | None:
@@ -189,12 +190,14 @@ def compare_clock(table: Table, roles: ColumnRoles, rate: float) -> LogClock | N
     # Of rows that share a coarse time stamp, only the first was read at that time.
     rows = np.flatnonzero(np.diff(timing.seconds, prepend=-1.0))
     rows = rows[1:] if rows[1] > 1 else rows
-    played = rows / (timing.rate or rate)
-    ahead = timing.seconds[rows] - played
+    playback_seconds = rows / (timing.rate or rate)
+    lead_seconds = timing.seconds[rows] - playback_seconds
     # A long log needs only the points between which the lag changes by a step of time.
-    changes = np.diff(np.rint(ahead * rate), prepend=np.inf, append=np.inf) != 0
-    lags = np.stack([played, ahead - ahead[0]])[:, changes[:-1] | changes[1:]]
-    return LogClock(timing.start + float(ahead[0]), lags)
+    changes = np.diff(np.rint(lead_seconds * rate), prepend=np.inf, append=np.inf) != 0
+    lags = np.stack([playback_seconds, lead_seconds - lead_seconds[0]])[
+        :, changes[:-1] | changes[1:]
+    ]
+    return LogClock(timing.start + float(lead_seconds[0]), lags)
 
 
 def order_and_resample(

@@ -2,6 +2,10 @@
 
 Encoding, separator, header and decimal mark are found from the text itself. A number that could be
 read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
+
+A "log", or "capture", has a line for each reading of a sensor, and may have damaged lines. A "take"
+is an uninterrupted recording within it, such as one gesture. `body` is the lines below the
+headings, and `form` is the table's `Dialect`.
 """
 
 from __future__ import annotations
@@ -526,9 +530,8 @@ def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
     last = next(
         (index for index in reversed(range(len(body))) if not form.is_skipped_line(body[index])), 0
     )
-    labelled = form.roles.label == 0 or (
-        form.columns and is_label(form.columns[0])
-    )  # 'sum' may be a class
+    # In a column of labels, 'sum' may be a class.
+    labelled = form.roles.label == 0 or (form.columns and is_label(form.columns[0]))
     return last if last and not labelled and is_total(form.split(body[last])[0]) else None
 
 
@@ -557,13 +560,13 @@ def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
 
 def _is_truncated_label(word: str, earlier: Sequence[str], form: Dialect) -> bool:
     """Return whether a log's last `word` is a truncated form of an `earlier` line's label."""
-    begins = False
+    is_prefix = False
     for line in _lines(earlier[::-1], form):
         label = "".join(form.split(line)[-1:])
         if label == word:
             return False
-        begins = begins or label.startswith(word)
-    return begins
+        is_prefix = is_prefix or label.startswith(word)
+    return is_prefix
 
 
 def _count_decimals(cell: str) -> tuple[int, bool]:
@@ -664,14 +667,14 @@ def _drop_index_column(table: Table) -> Table:
 
 def _sort_numbered_columns(table: Table) -> Table:
     """Sort columns with numbered names (p0, p1, …) by their numbers."""
-    data = [i for i, name in enumerate(table.columns) if not is_label(name)]
-    parts = [re.fullmatch(r"(.*?)([0-9]{1,9})", table.columns[i]) for i in data]
-    if len(data) < 2 or len({part and part[1] for part in parts}) != 1 or None in parts:
+    input_columns = [i for i, name in enumerate(table.columns) if not is_label(name)]
+    parts = [re.fullmatch(r"(.*?)([0-9]{1,9})", table.columns[i]) for i in input_columns]
+    if len(input_columns) < 2 or len({part and part[1] for part in parts}) != 1 or None in parts:
         return table
     numbers = [int(part[2]) for part in parts if part]
     first = min(numbers)
     if sorted(numbers) != list(range(first, first + len(numbers))) or numbers == sorted(numbers):
         return table
-    order = [column for _, column in sorted(zip(numbers, data, strict=True))]
-    order += [i for i in range(len(table.columns)) if i not in data]
+    order = [column for _, column in sorted(zip(numbers, input_columns, strict=True))]
+    order += [i for i in range(len(table.columns)) if i not in input_columns]
     return table.keep_columns(order, "columns were sorted by the numbers in their names")

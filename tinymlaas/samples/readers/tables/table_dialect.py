@@ -65,7 +65,7 @@ _MESSAGE_SIGN = re.compile(
 _INTEGER = re.compile("-?[0-9]+")
 _DIGITS_AS_ZEROS = str.maketrans("123456789", "0" * 9)
 _ALIKE_ROWS = 3
-_MAX_BOOT_LINES = 1000
+_MAX_BOOT_LINES = 1000  # of the text that a board prints at its start, before any readings
 _USUAL_HEADER_LINES = 5
 
 
@@ -199,9 +199,8 @@ def detect_dialect(
             (i, [] if is_message(row, is_first=not i) else row) for i, row in split_lines
         ]
     if width > 1 and not any(row[-1] for _, row in split_lines if len(row) == width):
-        split_lines = [
-            (i, row[: width - 1]) for i, row in split_lines
-        ]  # each line ends with a separator
+        # Each line ends with a separator.
+        split_lines = [(i, row[: width - 1]) for i, row in split_lines]
         width -= 1
     rows = [(i, row) for i, row in split_lines if len(row) == width]
     # Rows of the commonest width before the first row of data may be headings. The rules below
@@ -215,9 +214,9 @@ def detect_dialect(
     above = [(i + 1, row) for i, row in split_lines if i < begin]
     if log and heading_rows[1:]:
         heading_rows = _find_nearest_headings(above, width)
-    if (
-        log and not heading_rows
-    ):  # opening a port resets the board, after the rest of its last output
+    # Headings may follow some readings: opening a serial port delivers the rest of the board's last
+    # output, and then resets it.
+    if log and not heading_rows:
         heading_rows = [row for _, row in rows if width > 1 and _are_late_headings(row, selection)][
             :1
         ]
@@ -328,23 +327,25 @@ def _with_column_kinds(
         for position, name in enumerate(names)
         if name.casefold() == LABELS or may_be_label(name)
     }
-    worded = [
+    text_columns = [
         column
         for column in range(form.width)
         if not any(is_number(row[column]) for row in rows)
         and (column in labelled or _holds_text([row[column] for row in rows]))
     ]
     group = find_group_heading(names)
-    if group is not None and group not in worded:  # such as 7, 8 and 9b
+    if group is not None and group not in text_columns:  # such as 7, 8 and 9b
         cells = (row[group] for row in rows if row[group].casefold() not in MISSING)
-        worded = worded if all(map(is_number, cells)) else sorted([*worded, group])
-    roles = find_text_roles(names, rows[0], worded, selection)
+        text_columns = (
+            text_columns if all(map(is_number, cells)) else sorted([*text_columns, group])
+        )
+    roles = find_text_roles(names, rows[0], text_columns, selection)
     role_columns = (roles.label, roles.group)
-    used = tuple(sorted(set(range(form.width)).difference(worded, role_columns)))
+    used = tuple(sorted(set(range(form.width)).difference(text_columns, role_columns)))
     if not used:
         raise NotATable("it has no columns of numbers besides its labels and groups")
     unread = tuple(
-        form.name_column(position) for position in worded if position not in role_columns
+        form.name_column(position) for position in text_columns if position not in role_columns
     )
     words = any(cell.casefold() in BOOLEANS for row in rows for cell in row)
     return replace(form, used=used, roles=roles, words=words, unread=unread)

@@ -12,6 +12,7 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader
 MAX_TEXT_BYTES = 256 << 20
 _BLOCK = 1 << 20
 HEAD_LINES = 60  # lines from which separator and header are found
+# Byte order marks. UTF-32 comes before UTF-16, since its little-endian mark begins with that one.
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),

@@ -80,7 +80,7 @@ def number_takes(
 
 
 def _drop_lone_messages(texts: Mapping[int, set[str]]) -> list[int]:
-    """Return the rows that follow `texts`; if most of these recur, only the rows that follow such.
+    """Return the rows of `texts`; if most follow a text that recurs, return only those.
 
     A logger prints the same words before each take, but a warning at any time.
     """
@@ -114,8 +114,10 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
     if not len(starts) or not _are_long_enough(starts, len(stamps)):
         return table
     if (recording_numbers := number_recordings(table.groups, table.takes)) is not None:
-        within = np.count_nonzero(recording_numbers[starts] == recording_numbers[starts - 1])
-        if 2 * within < len(starts):  # the takes are known, so the others are stalls of the link
+        inside_count = np.count_nonzero(recording_numbers[starts] == recording_numbers[starts - 1])
+        if 2 * inside_count < len(
+            starts
+        ):  # the takes are known, so the others are stalls of the link
             starts = starts[:0]
     divided = divide_takes(table, starts, f"where '{heading[:40]}' pauses or starts anew")
     if divided.takes is not None and runs_backwards(stamps):
@@ -157,8 +159,13 @@ def find_numbered_starts(cells: Array, heading: str) -> Array:
         return starts[:0]
     steps = (cells[starts] - cells[starts - 1])[cells[starts] > 1]  # each class may begin anew
     # People delete the takes that went wrong.
-    counts = cells[0] in (0, 1, 2) and (steps > 0).all() and 2 * (steps == 1).sum() > len(steps)
-    return starts if counts and _keep_regular_starts(starts.tolist(), len(cells)) else starts[:0]
+    # So the numbers must rise, but only most of them by 1.
+    is_counting = (
+        cells[0] in (0, 1, 2) and (steps > 0).all() and 2 * (steps == 1).sum() > len(steps)
+    )
+    return (
+        starts if is_counting and _keep_regular_starts(starts.tolist(), len(cells)) else starts[:0]
+    )
 
 
 def _are_long_enough(starts: Array, rows: int) -> bool:
@@ -190,11 +197,11 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     # two.
     usual_length = int(np.bincount(lengths, lengths).argmax())
     is_stray = lengths[:-1] + lengths[1:] == usual_length
-    equal = np.count_nonzero(lengths == usual_length) + is_stray.any()
+    equal_count = np.count_nonzero(lengths == usual_length) + is_stray.any()
     if (
         usual_length >= _MIN_READINGS
-        and equal >= _MIN_EQUAL_TAKES
-        and 2 * equal * usual_length > rows
+        and equal_count >= _MIN_EQUAL_TAKES
+        and 2 * equal_count * usual_length > rows
     ):
         return _drop_strays(starts, is_stray)
     median = float(np.median(lengths))

@@ -1,4 +1,10 @@
-"""Checks the time stamps of a sensor's log: their order, their gaps and their rate."""
+"""Checks the time stamps of a sensor's log: their order, their gaps and their rate.
+
+A "step" is the difference of two successive stamps. A coarse clock repeats its stamps, and a "tick"
+is a step that is not zero. A "packet" is several readings that were stamped when they arrived
+together. A "burst" looks the same, but the sensor really paused after it. A "take" is one
+uninterrupted recording within the log.
+"""
 
 from __future__ import annotations
 
@@ -159,6 +165,7 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     """
     rows = np.flatnonzero(np.isfinite(stamps))
     steps = np.diff(stamps[rows])
+    # A shortcut: no step is long enough to be a pause.
     if len(rows) == len(stamps) > 1 and 0 < steps.max() <= 3 * steps.min():
         return rows[:0]
     steps = -steps if runs_backwards(stamps) else steps
@@ -171,6 +178,7 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     pause = max(3 * usual_step, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
     if rate and period * rate < units_per_second / _MAX_GUESS_RATIO:  # the stamps come in bursts
         pause = np.inf
+    # A counter of 8, 16 or 32 bits that wraps around has made an ordinary step.
     for overflow in (2.0**8, 2.0**16, 2.0**32):
         steps[np.abs(steps + overflow - period) < period / 2] = period
 
@@ -227,8 +235,11 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
         return None
     step = periods[is_whole_period].sum() / np.diff(firsts)[is_whole_period].sum()
     sizes = np.diff(starts, append=len(stamps))
-    even = stamps[starts].repeat(sizes) + (np.arange(len(stamps)) - starts.repeat(sizes)) * step
-    if (measured := measure_rate(even, unit)) is None:
+    # Space the stamps evenly, and begin anew at each gap or restart of the clock.
+    even_stamps = (
+        stamps[starts].repeat(sizes) + (np.arange(len(stamps)) - starts.repeat(sizes)) * step
+    )
+    if (measured := measure_rate(even_stamps, unit)) is None:
         return None
     seconds = period * SECONDS_IN[measured[1]]
     pause_share = float(np.median(steps[is_pause])) / period
@@ -236,6 +247,7 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
     is_slow_link = is_steady and size <= _MAX_PACKET_READINGS and pause_share >= 0.9
     is_packed = is_fast_link or is_slow_link
     are_bursts = False if is_fast_link else None
+    # If `rate` gives a packet's readings in the time without its pause, within 10%, it is a burst.
     if rate and abs(rate * seconds * (1 - pause_share) / max(size - 1, 1) - 1) < 0.1:
         is_packed = is_slow_link and not is_fast_link
         are_bursts = True
@@ -244,7 +256,7 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
         are_bursts = False
     if not is_packed or seconds > _MAX_PACKET_SECONDS:
         return None
-    return Packets(even, firsts, round(size), measured[0], are_bursts)
+    return Packets(even_stamps, firsts, round(size), measured[0], are_bursts)
 
 
 def runs_backwards(stamps: Array) -> bool:

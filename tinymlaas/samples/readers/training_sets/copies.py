@@ -2,6 +2,9 @@
 
 People leave trimmed, combined and shuffled copies beside their raw files. To put all files that
 share readings into one group would not do: a combined file would join every file to every other.
+
+A "run" is a short sequence of readings that is varied enough to be unique; see `shared_runs`. Its
+"owner" is the recording that keeps it. A "take" is one uninterrupted recording, such as a gesture.
 """
 
 from __future__ import annotations
@@ -65,8 +68,11 @@ def remove_copies(data: DataSet) -> DataSet:
     if len({is_for_testing(recording.split) for recording in data.recordings}) > 1:
         strict = _cut_out_repeats(data, runs, across_splits=True)
         files = name_list(sorted(strict.copies_of_test))
-        left = _count_training_readings(strict.kept)
-        if any(2 * left[x] < count for x, count in _count_training_readings(unique.kept).items()):
+        remaining_counts = _count_training_readings(strict.kept)
+        if any(
+            2 * remaining_counts[x] < count
+            for x, count in _count_training_readings(unique.kept).items()
+        ):
             data = replace(data, test_overlap="kept")
             notes.append(Code.TEST_OVERLAPS_TRAINING(files=files))
         elif strict.copies_of_test:
@@ -135,14 +141,14 @@ def _cut_out_repeats(
         recording = recordings[index]
         own_runs = runs[index]
         owner = owners[int(is_test[index] or across_splits)]
-        earlier = owner[own_runs.ids]
-        is_seen = (earlier != _NO_OWNER) & (series[earlier] != series[index])
+        earlier_owners = owner[own_runs.ids]
+        is_seen = (earlier_owners != _NO_OWNER) & (series[earlier_owners] != series[index])
         is_shared = _mark_readings(own_runs, is_seen, len(_get_original(recording)))
         shared_count = np.count_nonzero(is_shared)
         if shared_count < min(_MIN_SHARED_READINGS, _MAJORITY_SHARE * len(is_shared)):
             owner[own_runs.ids[~is_seen]] = index
             continue
-        partners = _sort_distinct(earlier[is_seen])
+        partners = _sort_distinct(earlier_owners[is_seen])
         if is_test[partners].any() and not is_test[index]:
             unique.copies_of_test.add(recording.file)
         else:
@@ -170,10 +176,10 @@ def _drop_remnants(unique: _UniqueReadings) -> None:
 
     A cut line or an aborted take is too short to be recognised. It would make each copy a group.
     """
-    left = Counter[str]()
+    remaining_counts = Counter[str]()
     for recording in unique.kept:
-        left[recording.file] += len(_get_original(recording))
-    remnants = {file for file in unique.copies if left[file] <= _MAX_REMNANT_READINGS}
+        remaining_counts[recording.file] += len(_get_original(recording))
+    remnants = {file for file in unique.copies if remaining_counts[file] <= _MAX_REMNANT_READINGS}
     unique.kept = [part for part in unique.kept if part.file not in remnants]
 
 
@@ -251,6 +257,7 @@ def _rank_owners(
         if len(set(sources)) > 1 or (is_whole_class and is_held.mean() > _MAJORITY_SHARE):
             combined.add(file)
 
+    # First come test files, then labelled ones, those that combine no others, and the larger.
     def rank(index: int) -> tuple[bool, bool, bool, int, int, str, int]:
         candidate = recordings[index]
         return (

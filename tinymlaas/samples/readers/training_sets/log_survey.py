@@ -1,4 +1,8 @@
-"""Infers a data set's axes and sample rate from all its logs, when there is no model."""
+"""Infers a data set's axes and sample rate from all its logs, when there is no model.
+
+A log is a table of a sensor's readings, and its "layout" is its headings and the positions of its
+numeric columns. A "take" is an uninterrupted recording within a log, such as one gesture.
+"""
 
 from __future__ import annotations
 
@@ -186,7 +190,7 @@ def _peek_usual_logs(
 
     `parsed` receives the whole tables that the reader may use.
     """
-    room = 0 if has_samples else _MAX_KEPT_VALUES
+    remaining_values = 0 if has_samples else _MAX_KEPT_VALUES
     layouts = defaultdict[object, list[_PeekedLog]](list)
     guessing = replace(signal, guesses_labels=True)
     count = len(classes)
@@ -195,9 +199,13 @@ def _peek_usual_logs(
         if (table := peek_table(file.data, guessing, gaps=has_samples)) is None:
             continue
         rows, width = table.values.shape
-        if table.is_plain and table.values.size <= room and not file.data.startswith(MAGIC):
+        if (
+            table.is_plain
+            and table.values.size <= remaining_values
+            and not file.data.startswith(MAGIC)
+        ):
             parsed[file.name] = table
-            room -= table.values.size
+            remaining_values -= table.values.size
         if rows > (judged_rows := max(_MAX_VALUES // count // width, _MIN_ROWS)):
             table = table.keep_rows(np.arange(judged_rows))
         layouts[table.columns, table.places].append(
@@ -274,20 +282,20 @@ def _settle_labels(
     is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
     if first.words is not None or roles.label is not None or is_settled:
         return signal
-    marks = [
+    label_candidates = [
         candidate for candidate in spare if rules[candidate] in (SELDOM_CHANGING, COUNTED_TAKES)
     ]
-    marks = [
+    label_candidates = [
         candidate
-        for candidate in marks
+        for candidate in label_candidates
         if rules[candidate] is SELDOM_CHANGING or is_stepwise(first.values[:, candidate])
     ]
     # Where paths give the classes, a flag that changes in a few logs is no rival to them.
-    few = 0 if signal.guesses_labels else len(logs) // 4
+    max_changing_logs = 0 if signal.guesses_labels else len(logs) // 4
     changing = [
         candidate
-        for candidate in marks
-        if sum(np.ptp(x.table.values[:, candidate]) > 0 for x in logs) > few
+        for candidate in label_candidates
+        if sum(np.ptp(x.table.values[:, candidate]) > 0 for x in logs) > max_changing_logs
     ]
     if not changing:
         return signal
@@ -450,4 +458,5 @@ def _measure_rate(
         return signal.rate
     rate, guess = measured[len(measured) // 2]
     notes += [guess] if guess else []
+    # Round to three significant digits; audio needs five, as in 22,050 Hz.
     return float(f"{rate:.5g}" if tables[0].is_sound else f"{rate:.3g}")

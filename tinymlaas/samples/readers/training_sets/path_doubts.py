@@ -1,4 +1,9 @@
-"""Notices paths that mislead: a file for each sensor or channel, or a folder around all classes."""
+"""Warns of a data set whose file paths suggest that it would be read wrongly.
+
+Each file is read as a recording of its own, a "take". That is wrong if there is a file for each
+sensor or channel of one recording. A folder around all classes would likewise be read as one class.
+A "doubt" is the message to the user. "Twins" are files whose paths differ only in such a name.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +21,7 @@ from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.tables.headings import find_xyz_columns
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 
+# An accelerometer, gyroscope or magnetometer. The first letter of group 1 tells which.
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))[a-z]*", re.IGNORECASE)
 # A numbered channel, or an axis that ends a name or stands before its split.
 _CHANNEL = re.compile(

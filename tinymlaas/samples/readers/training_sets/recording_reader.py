@@ -1,6 +1,8 @@
 """Reads a data set's recordings one by one, with labels and groups, without needing a model.
 
 Files are found, labelled and parsed by the same code as for a model's ``--data``.
+A "take" is one uninterrupted recording within a file. The "index" is a table that lists the takes
+with their labels, groups and splits; the user may correct it and give it back.
 """
 
 from __future__ import annotations
@@ -433,11 +435,11 @@ def _number_labels(take: Sequence[Piece], count: int) -> tuple[Array | None, tup
     if all(piece.row.label is None for piece in take):
         return None, ()
     numbers = dict[str, int]()
-    of_pieces = [numbers.setdefault(piece.row.label or "", len(numbers)) for piece in take]
+    piece_labels = [numbers.setdefault(piece.row.label or "", len(numbers)) for piece in take]
     if len(numbers) == 1:
         return np.broadcast_to(np.int32(0), count), tuple(numbers)
     lengths = [piece.end - piece.first for piece in take]
-    return np.array(of_pieces, np.int32).repeat(lengths), tuple(numbers)
+    return np.array(piece_labels, np.int32).repeat(lengths), tuple(numbers)
 
 
 def _read_values(log: Log, pieces: Sequence[Piece]) -> Array:

@@ -1,7 +1,7 @@
 """Hashes runs of readings, so that copies are found wherever they begin and end.
 
-A run is as long as it must be to be unique. A lively signal needs a few readings and a resting
-sensor many; silence, a ramp and a periodic signal give no run at all.
+A run is a sequence of successive readings, as long as it must be to be unique. A lively signal
+needs a few readings and a resting sensor many; silence, a ramp and a periodic signal give no run.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ def hash_rows(readings: Array) -> Array:
     # Adding 0 turns -0.0 into 0.0.
     words = (readings.astype(np.float32, copy=False) + np.float32(0)).view(np.uint32)
     hashes = np.ones(len(words), np.uint64)
+    # A multiply-xorshift hash, into which the bits of each axis are mixed in turn.
     for axis in words.T:
         hashes ^= axis
         hashes *= np.uint64(_BASE)
@@ -117,6 +118,7 @@ class _RunHasher:
         hashes = sums.take(ends, mode="clip")
         hashes -= sums[: len(ends)]
         hashes *= self._inverses[: len(ends)]
+        # Keep only the runs whose hash has an upper half that is a multiple of the stride.
         # NumPy divides by one number, and selects by indices, far faster than with % and a mask.
         upper_halves = (hashes >> np.uint64(32)).astype(np.uint32)
         starts = np.flatnonzero(upper_halves // self._stride * self._stride == upper_halves)
@@ -156,6 +158,7 @@ def _find_run_ends(bits: Array) -> Array:
     order = np.argsort(np.concatenate([goals, totals]), kind="stable")
     ends = np.flatnonzero(order < len(goals))
     ends -= _POSITIONS[: len(goals)]
+    # `bits` begins at the third reading.
     ends += 2
     np.maximum(ends, _POSITIONS[_MIN_RUN_READINGS:][: len(goals)], out=ends)
     return ends

@@ -1,4 +1,8 @@
-"""Reads a whole data set without a model, and cuts it into windows with labels and groups."""
+"""Reads a whole data set without a model, and cuts it into windows with labels and groups.
+
+A "group" is the person, machine or session that a recording comes from. A "take" is one
+uninterrupted recording, such as a gesture. A "split" is the part for training or for testing.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +71,7 @@ UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
 _SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
 _MAX_TAKE_SECONDS = 10
-_USUAL_RATE = 50
+_USUAL_RATE = 50  # in hertz; assumed if the data states none
 # A shorter log or sound is probably one take.
 _MIN_READINGS_OF_TAKES = 200
 _MIN_SECONDS_OF_SOUNDS = 5
@@ -525,15 +529,21 @@ def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
     are_numbers = all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in names)
     classes = tuple(sorted(names, key=int) if are_numbers else sorted(names))
     numbers = {name: number for number, name in enumerate(classes)}
-    result = []
+    numbered_recordings = []
     for original, group in zip(recordings, _choose_groups(recordings), strict=True):
         labels = original.labels
         if labels is not None:
-            table = np.array([numbers.get(name, UNLABELLED) for name in original.classes], np.int32)
-            is_constant = len(table) == 1
-            labels = np.broadcast_to(table, labels.shape) if is_constant else table[labels]
-        result.append(replace(original, labels=labels, classes=classes, group=group))
-    groups = tuple(dict.fromkeys(str(recording.group) for recording in result))
+            class_numbers = np.array(
+                [numbers.get(name, UNLABELLED) for name in original.classes], np.int32
+            )
+            is_constant = len(class_numbers) == 1
+            labels = (
+                np.broadcast_to(class_numbers, labels.shape)
+                if is_constant
+                else class_numbers[labels]
+            )
+        numbered_recordings.append(replace(original, labels=labels, classes=classes, group=group))
+    groups = tuple(dict.fromkeys(str(recording.group) for recording in numbered_recordings))
     unlabelled_files = [
         x.file for x in recordings if classes and (x.labels is None or "" in x.classes)
     ]
@@ -542,7 +552,9 @@ def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
         if unlabelled_files
         else []
     )
-    return DataSet(result, tuple(map(path_text, classes)), groups, None, notes=tuple(notes))
+    return DataSet(
+        numbered_recordings, tuple(map(path_text, classes)), groups, None, notes=tuple(notes)
+    )
 
 
 def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], list[str]]:
