@@ -114,7 +114,8 @@ class RequestIntake:
             return
         delivery, job, files = self._awaiting_record.pop(token)
         with self._shared.current.mark_in_progress(job.key):
-            if record is not None:
+            # An earlier try that is delivered again says nothing about the next one's cancellation.
+            if record is not None and retries_failure(job, record):
                 self._cancellations.drop_if_late(job, record)
             if record is None or job.key in self._shared.jobs or retries_failure(job, record):
                 self._add_or_merge_job(delivery, job, files, has_read_record=True)

@@ -476,6 +476,19 @@ def test_cancellations_of_jobs_that_cannot_end_leave_room_in_the_control_queue(t
     assert [end.data.job_id for end in cancelled] == [name.job_id for name in names[100:]]
 
 
+def test_a_redelivered_failure_leaves_the_retry_its_saved_cancellation() -> None:
+    world = World()
+    failed(world, sent(0))
+    cancel(world, 60)
+    world.settle()
+    world.unacked[0] = Delivery(AckToken("requests", world.epoch, 0), sent(0).to_json(), None)
+    world.kill_scheduler()
+    world.settle()
+    world.submit(sent(30))
+    world.run()
+    assert world.records["a", "1"].data.state is JobState.CANCELLED
+
+
 def test_a_flood_of_cancellations_for_one_job_reads_its_record_a_limited_number_of_times() -> None:
     world = World(pools={"cc": 0})
     world.submit(sent(60))
