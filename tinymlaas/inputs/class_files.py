@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
@@ -10,12 +11,14 @@ from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, decode_class
 from tinymlaas.contract.text import looks_like_cp1252, path_text
 from tinymlaas.system.inputs import read_input
 
+_ONE_NAME = re.compile(r"\w[\w -]*")  # with neither a folder nor a suffix
+
 
 def classes_of(classes: object, encoding: str | None = None) -> tuple[str, ...]:
     """Return the class names that an option gives, directly or as the path of a file.
 
-    A string is a path, unless it looks like a list and no such file exists. `encoding` is for a
-    file that is not Unicode.
+    A string is a path, unless it looks like a list or is one word, and no such file exists.
+    `encoding` is for a file that is not Unicode.
 
     Raises:
         UsageError: the file cannot be read, or its names are not clear.
@@ -24,6 +27,8 @@ def classes_of(classes: object, encoding: str | None = None) -> tuple[str, ...]:
     is_name_list = (
         isinstance(classes, str) and is_list_of_names(classes) and not os.path.exists(classes)
     )
+    if isinstance(classes, str) and _ONE_NAME.fullmatch(classes) and not os.path.exists(classes):
+        classes = [classes]
     try:
         if isinstance(classes, str | os.PathLike) and not is_name_list:
             source_name = os.fspath(classes)

@@ -82,6 +82,7 @@ def test_class_names_are_read_from_common_file_formats(kind, tmp_path):
         ("sensor 7,0\nsensor 9,1", ("sensor 7", "sensor 9")),
         ('"1 cat"\n"2 dog"\n"3 bird"', ("1 cat", "2 dog", "3 bird")),
         ('"6"" pipe"\n"caf\\u00e9"', ('6" pipe', "café")),
+        ("red", ("red",)),
         ("[0.10, 1.50]", ("0.10", "1.50")),
         ("names: [no, yes, 007, 1.10, null]", ("no", "yes", "007", "1.10", "null")),
         ({"7": 1, "9": 0}, ("9", "7")),
