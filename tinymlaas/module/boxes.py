@@ -21,7 +21,8 @@ def require_decoder(archive: Archive) -> BoxDecoder:
     """Return what `find_decoder` does. Raises UsageError if the module has no decoder."""
     if (decoder := find_decoder(archive)) is None:
         raise UsageError(
-            f"the module {archive.manifest.name} gives no boxes: compile its model with --meaning "
-            "boxes, or --meaning heatmap for a grid, and read the note on its layout"
+            f"the module {archive.manifest.name} gives no boxes: a note of its build says why, and "
+            "may ask for --box-layout; if there is none, compile its model with --meaning boxes, "
+            "or --meaning heatmap for a grid"
         )
     return decoder

@@ -41,6 +41,7 @@ from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay import archive_run
 
 _SAMPLES = "samples"
+_PICTURE_SUFFIXES = (".png", ".jpg", ".jpeg")
 # The outputs of a converted estimator for which its `predict` has one number a sample.
 _LABEL = "label"
 _VALUES = "values"
@@ -79,37 +80,56 @@ def predict(
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
     pack = partial(pack_samples, name=_SAMPLES, model_headings=tensors.column_order)
     collection_remarks: Sequence[str] = ()
-    if is_iterable_source(sample_source):
+    paths = _list_paths(sample_source)
+    if sequence and len(paths) > 1 and not archive.manifest.is_streaming:
+        raise UsageError("a list of files is no sequence: put them in a folder, and give its path")
+    if not paths and is_iterable_source(sample_source):
         shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]
         sample_source, collection_remarks = collect_samples(
             sample_source, _SAMPLES, shapes, in_order=True
         )
-    file = Path(sample_source) if isinstance(sample_source, str | PathLike) else pack(sample_source)
-    outcome = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent()).run_on_data(
-        file, None
-    )
-    is_single = len(outcome.ran.outputs) == 1 and (
-        is_row or _lacks_batch_axis(sample_source, tensors.inputs[0])
+    runner = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent())
+    files = paths if paths else [pack(sample_source)]
+    outcomes = [runner.run_on_data(file, None) for file in files]
+    sample_outputs = [outputs for outcome in outcomes for outputs in outcome.ran.outputs]
+    is_single = (
+        len(sample_outputs) == 1
+        and not paths
+        and (is_row or _lacks_batch_axis(sample_source, tensors.inputs[0]))
     )
     if decoder and box_limits:
-        box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in outcome.ran.outputs]
+        box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in sample_outputs]
         values: list[Any] = [box_lists[0] if is_single else box_lists]
     else:
-        values = list(map(_to_rows, stack_outputs(outcome.ran.outputs), tensors.outputs))
+        values = list(map(_to_rows, stack_outputs(sample_outputs), tensors.outputs))
         if output_index is not None:
             values = [values[output_index]]
         elif (classes := _find_classes(values, tensors, task)) is not None:
             values = [classes]
         if is_single:
             values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
-    remarks = [*collection_remarks, *outcome.loaded.remarks]
+    remarks = list(collection_remarks)
+    remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
     remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
-    if not sequence and len(outcome.ran.outputs) > 1 and archive.manifest.stateful:
+    if not sequence and len(sample_outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "
             "samples form one sequence"
         )
     return (values[0] if len(values) == 1 else tuple(values)), remarks
+
+
+def _list_paths(samples: Any) -> list[Path]:
+    """Return the files or folders that `samples` names; none if it holds the samples itself."""
+    if isinstance(samples, str | PathLike):
+        return [Path(samples)]
+    # Other texts in a list are the cells of a row.
+    is_path_list = isinstance(samples, list | tuple) and all(
+        isinstance(sample, PathLike)
+        or (isinstance(sample, str) and sample.lower().endswith(_PICTURE_SUFFIXES))
+        for sample in samples
+    )
+    return list(map(Path, samples)) if is_path_list else []
 
 
 def _find_output(outputs: Sequence[TensorSpec], name_or_number: str | int) -> int:

@@ -89,6 +89,10 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
     )
     predicted = tinymlaas.load(cli.home / "cam-host.zip").predict(frame, boxes=True)
     assert [box.model_dump() for box in predicted] == boxes
+    picture = cli.home / "photos/squares.png"
+    module = tinymlaas.load(cli.home / "cam-host.zip")
+    assert module.predict([str(picture)], boxes=True) == [predicted]
+    assert module.predict([picture, picture], boxes=True) == [predicted, predicted]
 
     page = (cli.home / "report.html").read_text()
     assert '<rect x="8.00" y="16.00" width="32.00" height="32.00"/>' in page
@@ -98,6 +102,7 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
     assert cli("export", "cam-host.zip", "--as", "cmake", "-o", "exported").status == 0
     (header,) = (cli.home / "exported").rglob("cam.h")
     folder = header.parent.parent
+    assert "cam_boxes(cam_output(CAM_BOXES_OUTPUT)" in (folder / "README.md").read_text()
     firmware = run_firmware(folder, frame)
     assert firmware.returncode == 0
     assert np.array_equal(np.array(firmware.stdout.split(), "f4"), np.float32(rows).ravel())
@@ -111,7 +116,7 @@ def test_an_open_layout_gives_no_function_until_an_option_settles_it(cli, frame)
     made = cli(*ORDER, "--meaning", "boxes")
     assert "--box-layout classes or --box-layout objectness" in made.err
     assert b"cam_boxes" not in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")
-    with pytest.raises(UsageError, match="gives no boxes"):
+    with pytest.raises(UsageError, match=r"gives no boxes.*box.layout"):
         tinymlaas.load(cli.home / "cam-host.zip").predict(np.zeros((3, 64, 64)), boxes=True)
     assert cli(*ORDER, "--box-layout", "YOLOv5", "--labels", "a,b").status == 0
     assert b"cam_boxes" in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")

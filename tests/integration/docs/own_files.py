@@ -10,6 +10,8 @@ import onnx
 from onnx import TensorProto, helper, numpy_helper
 from PIL import Image
 
+from tests.support.detectors import colour_detector
+
 CLASSES = 3
 RATE = 16_000
 
@@ -47,8 +49,9 @@ def write_audio_files(folder: Path) -> None:
 
 
 def write_camera_files(folder: Path) -> None:
-    """Write a model of 32 by 32 colour pixels, and a folder with a picture."""
+    """Write a model of 32 by 32 colour pixels, a detector, and a folder with a picture."""
     write_model(folder / "model.onnx", [1, 3, 32, 32])
+    (folder / "yolo.onnx").write_bytes(colour_detector())
     pixels = np.random.default_rng(0).integers(0, 256, (120, 160, 3), dtype=np.uint8)
     (folder / "photos").mkdir()
     Image.fromarray(pixels).save(folder / "photos" / "cat.jpg")
