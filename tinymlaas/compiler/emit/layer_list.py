@@ -21,6 +21,7 @@ def layer_list(
     """
     slow = explain_slow_layers(module, target, switches) if target else {}
     values = module.program.values
+    # For each step, the bytes of the tensors that are alive while it runs.
     in_use = live_bytes(module.program, module.codes, switches)
     return tuple(
         CompiledLayer(
@@ -31,6 +32,8 @@ def layer_list(
             ram_bytes=in_use[index] + code.scratch_bytes,
             why_slow=slow.get(function, ""),
         )
+        # A `StripsLayer` fuses several layers that run a few rows at a time. Each is listed itself,
+        # with the RAM of the whole chain.
         for index, outer_step, code in module.live_steps()
         for step, function in (
             zip(outer_step.layer.steps, outer_step.layer.functions, strict=True)

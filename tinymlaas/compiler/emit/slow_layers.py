@@ -2,6 +2,9 @@
 
 A module does not record why a kernel was declined. So the table of kernels is asked again, with a
 *probe*: a context that has unlimited RAM, and collects the reasons of the kernels that decline.
+
+A kernel's *tier* is its class of speed. A *strip* is the few rows that a fused chain of layers
+computes at a time. PIE is the vector unit of the ESP32-S3 and P4, and MVE is Arm's Helium.
 """
 
 from __future__ import annotations
@@ -47,7 +50,10 @@ _MIN_SCALAR_WORK = 512  # elements or MACs
 
 
 class _Kernel(NamedTuple):
-    """The C `function` of a step. One call computes `part`: a strip of its layer, or all of it."""
+    """The C `function` of a step. One call computes `part`: a strip of its layer, or all of it.
+
+    `vector` says whether it has vector instructions.
+    """
 
     function: str
     step: Step
@@ -90,6 +96,7 @@ def explain_slow_layers(
 
 
 def _list_kernels(module: ModuleSource) -> Iterator[_Kernel]:
+    """Yield each kernel of the module, also those within strips; none that calls esp-nn."""
     for _, step, code in module.live_steps():
         chain = step.layer
         if not isinstance(chain, StripsLayer):

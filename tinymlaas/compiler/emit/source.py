@@ -4,6 +4,11 @@ The *entry* is the C function that runs one inference. *Setup* gives the tensors
 between inferences their first content. An updatable module reads all trained values from one
 *block* of constants, which can be replaced. A *tick* is one of the several calls in which a kernel
 can do its work, so that firmware can pause between them.
+
+The *arena* is the module's working memory. A *value* is a tensor, and is known by its number. Its
+`data` is the content of a constant, `initial` that of a persistent tensor after setup, and `idle`
+the byte that a stream's input is assumed to have had before. It is `uniform` if one byte fills it
+initially.
 """
 
 from __future__ import annotations
@@ -118,6 +123,7 @@ class ModuleSource:
 
     def constants(self) -> list[Constant]:
         """Return every read-only array of the module."""
+        # The tensors that steps read, except the `fetched` constants, which a kernel holds itself.
         input_numbers = dict.fromkeys(
             n for _, s, c in self.live_steps() for i, n in enumerate(s.inputs) if i not in c.fetched
         )
@@ -143,6 +149,7 @@ class ModuleSource:
         return [*stored, *kernel_constants]
 
     def _packed_tensor(self, number: int, field: str) -> Constant:
+        """Return a tensor's `field` as a constant that an update of the weights can recompute."""
         value = self.program.values[number]
         if field == "idle":
             (constant,) = updatable_constants("", pack_scalars, value, paths=[field], dtype="uint8")
@@ -197,6 +204,7 @@ class ModuleSource:
 
 def emit(module: ModuleSource) -> str:
     """Return C11 source that defines ``int32_t entry(uint8_t *arena)``."""
+    # First the includes and the library files that the kernels and the checks need.
     used = [code for _, _, code in module.live_steps()]
     files = [name for code in used for name in code.library]
     input_check = list(_emit_input_check(module))
@@ -209,6 +217,7 @@ def emit(module: ModuleSource) -> str:
         files.insert(0, "nn_msp430.h")
     library, headers = inline_library_files(["nn_compiler.h", *files])
     includes = {"<stdint.h>", "<string.h>", *headers, *(h for code in used for h in code.includes)}
+    # Our own header takes the place of Arm's.
     if _HELIUM in includes:
         includes.remove(_HELIUM)
         library += library_file_paths()["nn_mve.h"].read_text()
@@ -220,6 +229,7 @@ def emit(module: ModuleSource) -> str:
         defines,
         library,
     ]
+    # Then the code that kernels share, the constants, and each layer's function.
     snippets = {s.name: s.text for code in used for s in code.snippets}
     parts += [f"\n{text.rstrip()}\n" for text in snippets.values()]
     parts.append(f'\n#include "{module.weights_file}"\n')
@@ -228,6 +238,7 @@ def emit(module: ModuleSource) -> str:
     if fast := module.layout.fast:
         parts.append(_FAST.format(section=FAST_SECTION, entry=module.entry, size=len(fast)))
     parts += [_emit_layer(module, step, code) for _, step, code in module.live_steps()]
+    # Last the entry and setup.
     functions = [
         _emit_stepwise(module, input_check, state_check)
         if module.in_steps
@@ -308,6 +319,7 @@ def _safe_comment(text: str) -> str:
 
 
 def _c_function(module: ModuleSource, name: str, lines: Iterable[str]) -> str:
+    """Return the exported C function `name`, which runs `lines` on the arena and returns 0."""
     body = "".join(f"  {line}\n" for line in lines)
     if module.updatable:
         return _with_constants(module, name, f"{body}  (void)arena;\n  return 0;\n")
@@ -360,6 +372,10 @@ def _emit_state_check(module: ModuleSource) -> Iterator[str]:
 
 
 def _non_finite_condition(module: ModuleSource, numbers: Iterable[int]) -> str:
+    """Return the C test for a NaN or an infinity in any of the float tensors `numbers`.
+
+    A state that saturates instead of becoming infinite is tested for huge values.
+    """
     values = module.program.values
     saturating = find_saturating_states(module.program)
     tests = {n: "nn_none_huge" if n in saturating else "nn_all_finite" for n in numbers}
@@ -370,6 +386,7 @@ def _non_finite_condition(module: ModuleSource, numbers: Iterable[int]) -> str:
 
 
 def _emit_no_answer(module: ModuleSource) -> Iterator[str]:
+    """Yield the statements that mark the outputs as invalid, and return the error."""
     for number in module.program.outputs:
         value = module.program.values[number]
         if (byte := _NO_ANSWER_BYTES.get(value.dtype)) is not None:

@@ -40,6 +40,8 @@ def type_parameters(code: KernelCode, tensors: Sequence[Value]) -> KernelCode:
             parameters.append(pointer + name)
         elif _is_always_cast(name, statements):
             parameters.append(pointer + name)
+            # Remove casts to the parameter's own type, also through ``void *``, and then the
+            # parentheses that they leave before an index.
             own_cast = rf"\({re.escape(pointer)}\)(?:\((?:const )?void \*\))?{name}\b"
             statements = re.sub(own_cast, name, statements)
             statements = statements.replace(f" ({name})[", f" {name}[")
@@ -54,5 +56,6 @@ def type_parameters(code: KernelCode, tensors: Sequence[Value]) -> KernelCode:
 def _is_always_cast(name: str, statements: str) -> bool:
     """Return whether the type of the pointer `name` does not matter to the `statements`."""
     statements = re.sub(r"/\*.*?\*/", "", statements, flags=re.DOTALL)
+    # Indexing and incrementing bind tighter than a cast, so they still depend on the type.
     cast_use = rf"(?:{_POINTER_CAST}|\(void\)){name}\b(?!\[|\+\+|--)"
     return not re.search(rf"\b{name}\b", re.sub(cast_use, "", statements))

@@ -3,6 +3,8 @@
 A model may have had its weights as int8 or float16, or without the zeros that pruning left. They
 reach the kernels as float32, so these forms are recognised by the values. The product reads them
 where they lie, so none needs RAM.
+
+A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
         row = rows[channel].astype(np.float64)
         peak = row[np.abs(row).argmax()]
         # A few weights rule out nearly all steps, and usually all of them.
+        # Element 2 of the result says which of the candidates reproduce those weights.
         possible = _try_steps(row[row != 0][:_FIRST_TRIED], peak, _PEAK_STEPS)[2]
         for step in _PEAK_STEPS[possible]:
             row_steps, scale, exact = _try_steps(row, peak, step)
@@ -75,6 +78,7 @@ def encode_sparse(rows: Array, itemsize: int) -> tuple[Array, Array] | None:
     """
 
     def pays(count: int) -> bool:
+        """Return whether `count` weights, with a byte for each gap and row end, are smaller."""
         return count * (itemsize + 1) + len(rows) + _CODE_BYTES < rows.size * itemsize
 
     if not pays(int(np.count_nonzero(rows))):

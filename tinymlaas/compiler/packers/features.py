@@ -21,9 +21,10 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
     """
     from tinymlaas.samples.features.conversion import for_frames  # few modules need it
 
-    end = layer.front_end
+    # The front end computes the features, and its `feeds` describes the network's input.
+    front_end = layer.front_end
     count = len(units)
-    conversion = for_frames(end.features.definition, tuple(units), end.feeds)
+    conversion = for_frames(front_end.features.definition, tuple(units), front_end.feeds)
     # `types` has the dtypes of the factors, the addends and the limits.
     if conversion.shift is None:
         conversion = replace(conversion, shift=0)

@@ -80,6 +80,7 @@ def count_first_rows(layer: RecurrentF32Layer) -> int:
 
     That is all rows, except in a GRU that applies its reset gate before the multiplication.
     """
+    # Element 1 is the recurrent weights. A GRU's two gates have `size` rows each.
     rows, size = layer.weights[1].shape
     return int(rows if layer.kind == "lstm" or layer.reset_after else 2 * size)
 
@@ -98,6 +99,7 @@ def gate_matrices(layer: RecurrentF32Layer, *, joined: bool) -> dict[str, tuple[
     if joined and layer.kind == "lstm" and not any(layer.int16_inputs):
         return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
     if joined and layer.kind == "gru":
+        # That layout has the rows of the GRU's candidate state first, before those of its gates.
         inputs = np.roll(inputs, size, axis=0)
         input_bias = np.roll(input_bias, size)
     matrices = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
@@ -113,6 +115,7 @@ def _reorder_gates(layer: RecurrentF32Layer) -> RecurrentF32Layer:
     """
     if layer.kind != "lstm":
         return layer
+    # Exchange the first two of the four gates.
     order = np.arange(len(layer.biases[0])).reshape(4, -1)[[1, 0, 2, 3]].ravel()
     inputs, recurrent, input_bias, bias = (array[order] for array in layer.weights + layer.biases)
     return replace(layer, weights=(inputs, recurrent), biases=(input_bias, bias))

@@ -2,6 +2,9 @@
 
 To pack a layer is to arrange its trained values in the order that a kernel reads. A `short` scaling
 has the multipliers and shifts of an int8 layer; any other has multipliers of 15 bits.
+
+For a module that can take new weights, the flag ``general`` selects a slower kernel that suits any
+values. A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ def rows_of(layer: ConvolutionS16) -> Int8:
 def sums_fit_int32(layer: ConvolutionS16) -> bool:
     """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums."""
     scaling = layer.scaling
+    # An int16 input has a magnitude of at most 2^15.
     max_abs_products = np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
     fits = bool(np.all(max_abs_products + np.abs(scaling.bias) < 1 << 31))
     return fits and not scaling.short and bool(np.all(scaling.shifts >= _MIN_SHIFT_BITS))
@@ -80,6 +84,7 @@ def _lay_out_vectors(layer: ConvolutionS16, *, wide: bool) -> Arrays:
 
 
 def _depthwise_rows(layer: ConvolutionS16, turned: bool) -> Int8:
+    """Return each channel's window as a row; column by column if `turned`."""
     weights: Int8 = layer.weights[0].transpose((2, 1, 0) if turned else (2, 0, 1))
     return weights.reshape(len(weights), -1)
 
@@ -110,6 +115,7 @@ def pack_scaling(layer: ConvolutionS16) -> Arrays:
     scaling = layer.scaling
     if scaling.short:
         return {"b": scaling.bias.astype(np.int32), "m": scaling.multipliers, "s": scaling.shifts}
+    # A multiplier of 15 bits shares its word with the shift.
     return {"b": scaling.bias, "m": scaling.multipliers + (scaling.shifts << 16)}
 
 

@@ -2,6 +2,10 @@
 
 A fast kernel is exact only for usual scales and weights. For others, the same arrays hold the
 layer in its general form, and the module calls a slower routine (``nn_any_weights.h``) instead.
+
+A *packer* is a function that arranges a layer's trained values as the arrays that a kernel reads. A
+*folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
+shifts are small enough for the short form of requantisation.
 """
 
 from __future__ import annotations
@@ -80,12 +84,15 @@ def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
     """
     folded = fold_bias(rows_of(layer), layer.bias, layer.quant)
     bias = folded.bias.astype(np.int64)
+    # A channel is constant if its smallest and its largest sum give the same result, and no sum
+    # between them overflows. `spread` is how far a sum can lie from the bias.
     spread = folded.spread
     least, greatest = folded.requantise(np.stack([bias - spread, bias + spread]))
     constant = (least == greatest) & folded.is_monotonic
     quant = replace(
         layer.quant, input_zero_point=0, multipliers=folded.multipliers, shifts=-folded.right
     )
+    # Fold again with zero weights for those channels. The zero point is in the bias already.
     refolded = fold_bias(folded.weights * ~constant[:, None], folded.bias, quant)
     return replace(refolded, input_zero=folded.input_zero)
 
@@ -96,6 +103,7 @@ def _store_general_form(folded: FoldedLayer, room: Arrays) -> Arrays:
     ``params`` gets each channel's bias, multiplier and shift. If `room` has no such array, these
     numbers are put before the weights.
     """
+    # Without `narrow`, `params` gives the shifts in TFLite's own form.
     params = replace(folded, narrow=False).params().astype("<i4").tobytes()
     contents = {"weights": folded.weights.tobytes(), "params": params}
     if "params" not in room:

@@ -19,6 +19,7 @@ def merge_groups(weights: Array, groups: int, merged: int) -> Array:
     channels, *window, depth = weights.shape
     wide = np.zeros((channels, *window, merged, depth), np.int8)
     outputs = np.arange(channels)
+    # Each output channel has its weights at the place of its own group within the merged one.
     wide[outputs, :, :, outputs // (channels // groups) % merged] = weights
     return wide.reshape(channels, *window, -1)
 

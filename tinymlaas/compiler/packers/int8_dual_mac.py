@@ -7,6 +7,10 @@ functions.
 The dual MAC adds two products of int16 in one instruction. The numbers 8 and 2 that are passed to
 `fit_scale` say that a kernel's sums are 2^8 or 2^2 times the accumulator. Its result, `scale`
 below, is a pair: the biases, and each channel's multiplier, offset and shift.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias. A *tap* is one input of a weighted
+sum, or its weight.
 """
 
 from __future__ import annotations
@@ -72,7 +76,9 @@ def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:
     """
     channels = len(weights)
     taps = weights.reshape(channels, 3, 3, -1).astype(np.int64)
+    # G × filter × Gᵀ, for each output channel o and input channel c.
     transformed = np.einsum("ay,oyxc,bx->oabc", _TWICE_G, taps, _TWICE_G)
+    # Of every four input channels, the two even ones share a word, and so do the two odd ones.
     even_then_odd = transformed.reshape(channels, -1, 4)[:, :, [0, 2, 1, 3]]
     words = as_words(even_then_odd.reshape(channels, -1, 2), "<i2")
     return interleave(2, words, as_words(np.column_stack([4 * bias, numbers]))[:, None])

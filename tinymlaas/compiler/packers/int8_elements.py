@@ -39,10 +39,12 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
     If no such sum is exact and fits 32 bits, a flag selects the general kernel.
     """
     # Without exact factors, placeholders that are too large select the general kernel.
+    # `WEIGHTED_SUM[3:]` names the two factors, the offset and the shift.
     sum_numbers = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
     max_abs_sum = 128 * (abs(sum_numbers["first"]) + abs(sum_numbers["second"])) + abs(
         sum_numbers["offset"]
     )
+    # The sum must fit 32 bits even with the half that a rounding shift adds.
     general = sum_numbers["shift"] > 30 or max_abs_sum + (1 << sum_numbers["shift"] - 1) >= _INT32
     factors = (0 if general else sum_numbers[name] for name in WEIGHTED_SUM[3:])
     numbers = layer.activation_min, layer.activation_max, general, *factors
@@ -148,6 +150,10 @@ def pack_softmax_table(layer: SoftmaxLayer) -> dict[str, Array]:
 
 @lru_cache(maxsize=64)
 def _build_exp_table(multiplier: int, shift: int, least: int) -> tuple[int, ...]:
+    """Return TFLite's fixed-point exp() of the differences −255 to 0; 0 below `least`.
+
+    The scaled differences have 5 integer bits.
+    """
     return tuple(
         exp_negative(doubling_high_mul(step << shift, multiplier), 5) if step >= least else 0
         for step in range(-255, 1)
@@ -158,6 +164,7 @@ def _build_exp_table(multiplier: int, shift: int, least: int) -> tuple[int, ...]
 def pack_svdf_sums(layer: SvdfLayer) -> dict[str, Array]:
     """Pack the initial accumulators of an SVDF's features and units, with zero points folded in."""
     input_zero, state_zero, _ = layer.zero_points
+    # `features` are the weights for the input, and `times` those for the remembered state.
     starts = -input_zero * layer.features.sum(1, dtype=np.int64)
     biases = layer.bias - state_zero * layer.times.reshape(len(layer.bias), -1).sum(1, np.int64)
     return {"s": starts.astype(np.int32), "b": biases.astype(np.int32)}

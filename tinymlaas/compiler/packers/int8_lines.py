@@ -67,6 +67,7 @@ def pack_lines(layer: ElementwiseLayer, *, fixed: int) -> dict[str, Array]:
 
 
 def _find_sum(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
+    """Return the numbers of an ADD or SUB by name; none if it is no exact weighted sum."""
     sum_numbers = weighted_sum_factors(layer)
     if sum_numbers is None:
         return {}
@@ -85,6 +86,7 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
     prelu = layer.kind == "prelu"
     zero = layer.input_zero_points[1 - fixed]
     other_zero = layer.input_zero_points[fixed]
+    # All values of both operands, less their zero points: x in rows, and b in columns.
     x = _INT8[:, None] - zero
     b = _INT8 - other_zero
     real_scales = [
@@ -96,16 +98,20 @@ def _find_product(layer: ElementwiseLayer, fixed: int) -> dict[str, int]:
     if shift < _MIN_SHIFT:
         return {}
     exact_outputs = evaluate_pair(layer, _INT8[:, None], _INT8)
+    # The table of exact outputs is transposed, if needed, so that b is in its columns.
     fit = _OffsetFit(exact_outputs if fixed else exact_outputs.T, layer.output_zero_point, shift)
     numbers = {"shift": shift, "zero": zero, "other_zero": other_zero}
     is_below_zero = x < 0
     if prelu:
+        # Search for the upper line, near its real slope.
         slopes = (round(real_scales[0] * 2**shift) + step for step in _NEAR_SLOPES)
         lines = ((slope, fit.find_offset(x * slope, ~is_below_zero)) for slope in slopes)
         slope, offset = next((line for line in lines if line[1] is not None), (0, None))
         if offset is None:
             return {}
         numbers |= {"slope": slope, "offset": offset}
+    # Search for the product's factor, near the real one. `multiplied` marks the pairs to which the
+    # product applies, and `negative` those for which it is below zero.
     multiplied = is_below_zero | (not prelu)
     negative = is_below_zero == (b > 0)
     for step in _NEAR_FRACTIONS:
@@ -128,6 +134,7 @@ class _OffsetFit:
         infinity = 1 << 40  # a saturated result bounds its sum on one side only
         self._least = np.where(exact_outputs > -128, exact_outputs << shift, -infinity)
         self._beyond = np.where(exact_outputs < 127, exact_outputs + 1 << shift, infinity)
+        # A product of 0 must always give the output's zero point.
         self._least_of_zero = zero_point << shift
         self._beyond_of_zero = zero_point + 1 << shift
 

@@ -1,4 +1,9 @@
-"""Packs an int8 LSTM for its specialised kernels, in the order in which they read."""
+"""Packs an int8 LSTM for its specialised kernels, in the order in which they read.
+
+The cell state has the scale 2^`cell_power`. A *factor* is a multiplier and a shift, which is
+negative if it is to the right. ``pairs`` stores two weights in one int16, where a weight of −128
+may need a *correction* at run time. A *tap* is one input of a weighted sum, or its weight.
+"""
 
 from __future__ import annotations
 
@@ -84,6 +89,7 @@ def has_usual_scales(layer: LstmLayer) -> bool:
     is_in_range = layer.cell_power in _CELL_POWERS and layer.output_factor[1] < 0
     if not is_in_range or not all(shift in _SHIFTS for shift in shifts.ravel().tolist()):
         return False
+    # A sum must leave room for its gate's left shift, and one more bit for being doubled.
     return all(map(GateWeights.has_spare_bits, sides, 1 + np.maximum(shifts, 0)))
 
 
@@ -148,6 +154,7 @@ def pack_lstm(layer: LstmLayer, *, form: Form) -> dict[str, Array]:
     if suits:
         numbers[:] = _list_numbers(layer, sides, form)
     else:
+        # The flag ``general``.
         numbers[0] = 1
         content = b"".join(field_at(layer, path).tobytes() for path in GENERAL_FORM)
     return {"numbers": numbers, "weights": np.frombuffer(content.ljust(size, b"\0"), "<u4")}
@@ -158,10 +165,13 @@ def _list_numbers(layer: LstmLayer, sides: list[GateWeights], form: Form) -> lis
 
     In the layout ``pairs``, the rescaling allows for accumulators that are 256 times as large.
     """
+    # The bits by which the cell state is shifted left to the scale 2^−12 of tanh's input.
     excess = 12 + layer.cell_power
     bounds = (-layer.clip, layer.clip) if layer.clip > 0 else (-32768, 32767)
     # The numbers ``tanh_factor``, ``tanh_half`` and ``tanh_shift``. Below, ~shift is −shift − 1.
     tanh = (3 << excess, 0, 0) if excess >= 0 else (3, 1 << -excess - 1, -excess)
+    # In the order of `NUMBERS`. The 0 is the flag ``general``, and the output's offset is 2z + 1
+    # for its zero point z.
     numbers = [0, 30 + layer.cell_power, 1 + (1 << 29 + layer.cell_power), *bounds, *tanh]
     numbers += layer.output_factor[0], ~layer.output_factor[1], 2 * layer.output_zero_point + 1
     for multiplier, shift in (factor for side in sides for factor in side.factors):

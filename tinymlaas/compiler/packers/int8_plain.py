@@ -1,4 +1,8 @@
-"""Packs int8 layers for the kernels that multiply their weights as they are."""
+"""Packs int8 layers for the kernels that multiply their weights as they are.
+
+A channel's *parameters* are its bias, its multiplier and its shift. A *folded* layer has its
+input's zero point included in the bias.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +55,9 @@ def pack_compact(
         weights = pack_in_runs(weights, run)
     elif order == "blocks":
         weights = pack_blocks(np.pad(weights, ((0, -len(weights) % 4), (0, 0))), 4)
+    # ``rows`` has each channel's parameters together, and ``columns`` all biases, then all
+    # multipliers, then all shifts. ``packed`` puts bias and shift in one word. ``bias`` has no
+    # scales.
     if params in ("rows", "columns"):
         numbers = folded.params() if params == "rows" else folded.params().T
     else:
@@ -69,6 +76,7 @@ def pack_1x4(folded: FoldedLayer) -> Arrays:
     """Pack each channel's parameters and weights for a kernel that uses unsigned bytes (+128)."""
     params = folded.params().astype(np.int64)
     wide = pad_taps(folded.weights, 4).astype(np.int64)
+    # Column 0 is the bias, which takes off what the inputs' 128 add to the sum.
     params[:, 0] -= 128 * wide.sum(axis=1)
     return {"weights": np.hstack([as_words(params), as_words(wide + 128, "u1")])}
 

@@ -1,4 +1,7 @@
-"""Lays out the int8 weights of float layers that round their inputs to 16 bits."""
+"""Lays out the int8 weights of float layers that round their inputs to 16 bits.
+
+A *tap* is one input of a weighted sum, or its weight.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Lays out a layer's constants as one stream of words, in the order in which they are read."""
+"""Lays out a layer's constants as one stream of words, in the order in which they are read.
+
+A *tap* is one input of a weighted sum, or its weight.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +27,7 @@ def interleave(size: int, *parts: Words) -> Words:
     block, all channels of one step follow each other.
     """
     channels = len(parts[0])
+    # The channels of each block. The last block begins early enough to be full.
     rows = np.minimum(np.arange(0, channels, size), channels - size)[:, None] + np.arange(size)
     return np.hstack([part[rows].swapaxes(1, 2).reshape(len(rows), -1) for part in parts])
 

@@ -7,6 +7,8 @@ most 255. After each group the halves are added to sums of 32 bits.
 
 Trained weights seldom exceed that limit. Where a group does, its largest weight is changed by 127,
 and a correction adds the missing products.
+
+A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations
@@ -61,6 +63,7 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
         block_corrections = (
             taps_from_end << 3 | (channel[in_block] - first) << 1 | negative[in_block]
         )
+        # Word 2 is the shift of the block's first channel.
         head[2] |= len(block_corrections) << 16
         parts += (
             head,
@@ -68,6 +71,7 @@ def pack_weights(folded: FoldedLayer, *, corrections: int | None) -> Arrays | No
             as_words(np.pad(block_corrections, (0, len(block_corrections) % 2)), "<u2"),
         )
     stream: Words | None = np.concatenate(parts)
+    # A word holds two corrections, and each block may leave half a word unused.
     if corrections is not None:
         stream = fill_up(
             np.concatenate(parts), heads.size + rows.size + (corrections + len(rows)) // 2

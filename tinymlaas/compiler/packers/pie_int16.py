@@ -54,6 +54,7 @@ def pack_conv_s16(layer: ConvS16Layer, *, column: int, spare: int) -> dict[str, 
     )
     block_params = np.hstack([field.view(np.int8) for field in fields])
     numbers = [-HALF_DIGIT, -1, scaling.activation_min, scaling.activation_max]
+    # Each of these shared numbers fills one vector.
     layer_header = np.repeat(np.array(numbers, "<i2"), LANES).view(np.int8)
     rows = pad_taps(weights, column)
     blocks = (rows[start : start + LANES] for start in range(0, len(rows), LANES))

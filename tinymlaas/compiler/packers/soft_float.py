@@ -61,6 +61,8 @@ def encode(rows: Array) -> tuple[Array, Array]:
     channels, followed by those of the taps.
     """
     magnitudes = np.abs(rows.astype(np.float64))
+    # A tap's exponent brings its largest weight below 1. A channel's exponent then does the same
+    # for the channel, and also keeps its sums within `_MAX_WEIGHT_SUM`.
     of_taps = _ceil_exponents(magnitudes.max(axis=0))
     scaled = np.ldexp(magnitudes, -of_taps)
     of_channels = _ceil_exponents(
@@ -68,6 +70,7 @@ def encode(rows: Array) -> tuple[Array, Array]:
     )
     fractions, exponents = np.frexp(magnitudes)
     shifts = of_channels[:, None] + of_taps - exponents
+    # A float32 has 24 significant bits, so the low bits of the word are free for the shift.
     words = np.ldexp(np.copysign(fractions, rows), 31).astype(np.int64) + shifts
     tiny = shifts >= _TINY_SHIFT
     words[tiny] = _encode_tiny_weights(rows[tiny])
@@ -93,6 +96,7 @@ def _max_sums(scaled: Array) -> Array:
 
 
 def _encode_tiny_weights(weights: Array) -> Array:
+    """Return the words of weights that are zero in fixed point, as the module describes them."""
     fractions, exponents = np.frexp(np.abs(weights.astype(np.float64)))
     significands = np.rint(np.ldexp(fractions, _TINY_BITS)).astype(np.int64)
     # A significand that was rounded up to a power of two carries into the exponent.

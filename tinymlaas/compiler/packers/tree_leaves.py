@@ -8,6 +8,9 @@ A leaf is one or more entries of an array, in one of three kinds:
   score's column, plus 1 if another vote follows.
 
 A forest's class probabilities may be rounded to 16 bits, and are then added as integers.
+
+A *column* is the index of a score. An ensemble `counts_absence` if it treats a missing vote
+differently from a vote of 0. A layer is `labelled` if it is a classifier.
 """
 
 from __future__ import annotations
@@ -73,10 +76,12 @@ def choose_leaf_coding(layer: TreesLayer, *, soft_float: bool, rounds: bool) -> 
     """Return the coding of leaves that a core adds up fastest; it may round votes if `rounds`."""
     ensemble = layer.ensemble
     leaves = list(dict.fromkeys(layer.ensemble.leaves))
+    # If each tree votes for one column, a leaf has a single vote: a pair of column and weight.
     if ensemble.tree_columns is not None:
         weights = {leaf: [[ensemble.leaf_votes(leaf)[0][1]]] for leaf in leaves}
         return LeafCoding("weight", weights, "f4")
     votes = sum(len(leaf.votes) for leaf in ensemble.leaves)
+    # Whether adding a whole row is no slower than adding an average leaf's list of votes.
     dense = ensemble.columns <= min(MAX_ROW, _VOTE_COST * votes / len(ensemble.leaves))
     # With an FPU, leaves of a single class are as small and fast if they stay exact.
     gains = soft_float or votes > len(ensemble.leaves)
@@ -136,6 +141,8 @@ def _round_votes(
         columns = [column for column, _ in leaf.votes]
         if dense:
             row = np.bincount(columns, units, ensemble.columns).astype(int).tolist()
+            # Two weights share a word. An odd last one is left out, since it follows from the
+            # total.
             entries[leaf] = [[a | b << 16 for a, b in zip(row[::2], row[1::2], strict=False)]]
         else:
             pairs = zip(units.tolist(), _to_links(columns), strict=True)
@@ -154,4 +161,5 @@ def _to_rows(leaves: Sequence[VotingLeaf], columns: int) -> Array:
 
 
 def _to_links(columns: Sequence[int]) -> list[int]:
+    """Return the link of each vote: twice its column, plus 1 if another vote follows."""
     return [2 * column + (position < len(columns)) for position, column in enumerate(columns, 1)]

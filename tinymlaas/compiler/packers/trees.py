@@ -10,6 +10,8 @@ Thresholds are integer keys that are ordered as the floats are. A set becomes a 
 
 A large ensemble converts each feature to its key beforehand, as ``nn_order`` does: once if all
 branches send NaN the same way, else twice. In a small one, the feature's top bit is the way of NaN.
+
+A *vote* is the weight that a leaf adds to a score, and a *column* the index of a score.
 """
 
 from __future__ import annotations
@@ -133,6 +135,7 @@ def pack_trees(
     trees = [_list_tests(tree, ensemble) for tree in ensemble.trees]
     coding = choose_leaf_coding(layer, soft_float=soft_float, rounds=rounds)
     wide = _count_child_bits(trees, coding) > link_fields(layer.features)[1]
+    # Single weights for several scores are used only for sums with narrow branches.
     if coding.kind == "weight" and ensemble.columns > 1 and (wide or ensemble.aggregate != "sum"):
         coding = code_as_lists(ensemble)
         wide = _count_child_bits(trees, coding) > link_fields(layer.features)[1]
@@ -143,11 +146,13 @@ def pack_trees(
         )
     nan_sides = {test.missing_left for tree in trees for test in tree}
     keys = layer.features * len(nan_sides)
+    # An estimate of the branches that one inference visits, as if the trees were balanced.
     visits = sum(len(tree).bit_length() for tree in trees)
     converts_in_advance = keys <= key_room and keys * _VISITS_PER_KEY <= visits
     writer = _TreeWriter(coding, layer.features, wide, len(nan_sides) if converts_in_advance else 0)
     columns = ensemble.tree_columns or [0] * len(trees)
     words, first_origin = writer.write(trees, columns)
+    # For averaging in integers: the ``divisor`` is the number of trees, scaled to 12 bits.
     shift = (len(trees) - 1).bit_length()
     facts = {
         "trees": len(trees),
@@ -206,6 +211,10 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
 def _convert_branch(
     branch: Branch, left: _Test | VotingLeaf, right: _Test | VotingLeaf
 ) -> _Test | VotingLeaf:
+    """Return a branch as one test, or a test for a set as a binary search by such tests.
+
+    `left` and `right` are its converted children.
+    """
     if branch.members is None:
         (key,) = order_keys([branch.threshold + 0.0])  # the greater of the two zeros
         return _Test(branch.feature, key, branch.missing_left, left, right, branch.size)
@@ -213,6 +222,8 @@ def _convert_branch(
     keys = order_keys(sorted(member + 0.0 for member in branch.members))
     # A member 0 also covers -0, whose key is -1.
     edges = [edge for key in keys for edge in (key - 1 - (key == 0), key)]
+    # `sides` has the child for the even ranges and that for the odd ones. If minus infinity is a
+    # member, no range lies below it.
     if not edges or edges[0] < _LEAST_KEY:
         edges = edges[1:] or [_LEAST_KEY - 1]
         sides = (left, right)
@@ -222,6 +233,7 @@ def _convert_branch(
     of_nan = sides.index(left) if branch.missing_left else len(edges)
 
     def search(low: int, high: int) -> _Test | VotingLeaf:
+        """Return the tests that tell the ranges from `low` to `high` apart."""
         if low == high:
             return sides[low % 2]
         middle = (low + high) // 2
@@ -247,6 +259,7 @@ def _list_leaves(tree: Sequence[_Test]) -> list[VotingLeaf]:
 
 
 def _count_child_bits(trees: Sequence[Sequence[_Test]], coding: LeafCoding) -> int:
+    """Return the bits, with a sign, that the number of any child in any of the `trees` needs."""
     entries = (sum(len(coding.entries[leaf]) for leaf in _list_leaves(tree)) for tree in trees)
     return 1 + max(*map(len, trees), max(entries) - 1).bit_length()
 
@@ -297,6 +310,7 @@ class _TreeWriter:
         return np.array(words, np.int64).astype(np.int32), origins[0]
 
     def _write_branch(self, test: _Test, left: int, right: int) -> list[int]:
+        """Return the words of a branch whose children have the numbers `left` and `right`."""
         feature_bits, child_bits = link_fields(self.features)
         key = test.key
         feature = test.feature

@@ -1,4 +1,10 @@
-"""Lookup tables of int8 on the ESP32-S3's vector unit, which loads one entry an instruction."""
+"""Lookup tables of int8 on the ESP32-S3's vector unit, which loads one entry an instruction.
+
+PIE is Espressif's name for that unit. Its instructions begin with ``ee.``, and q0 to q7 are its
+registers of 16 bytes. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
+`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
+limit. An *updatable* module can be given retrained weights later, so its C must not depend on them.
+"""
 
 from __future__ import annotations
 
@@ -71,5 +77,6 @@ def _look_up_snippet() -> Snippet:
     vector.append("ee.vst.128.ip q2, a3, 16")
     lines = [*_FIND_BASE, *repeat("a11", spread), *repeat("a4", vector)]
     registers = {"a2": "in", "a3": "out", "a4": "vectors", "a5": "table", "a6": "words"}
+    # a8 and a9 are the two steps of an unaligned load, which together advance by 16 bytes.
     statement = write_statement(lines, **registers, a8=15, a9=1, a10=0, a11=16)
     return render_shared("activation/fast_pie_table.c.j2", "tk_pie_look_up", statement=statement)

@@ -2,6 +2,11 @@
 
 In a banded matrix, each row is zero outside one run of columns, its *band*. Only the bands are
 stored. A *tap* is one weight of a band.
+
+A *folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
+shifts are small enough for the short form of requantisation. A *far* constant stays in an AVR's
+flash, instead of being copied to RAM; `traits.flash` is set only on AVR. MVE is Helium, Arm's
+vector extension.
 """
 
 from __future__ import annotations
@@ -33,21 +38,26 @@ def banded_f32(layer: BandedF32Layer, function: str, context: KernelContext) -> 
         flash=context.traits.flash,
         unrolled=_has_long_bands(layer, context) and not context.traits.soft_float,
     )
+    # A residual is added in place, but the output must not overlap input 0, the vectors.
     return _keep_in_flash(replace(code, preserved=(0,)), context)
 
 
 def filter_bank(layer: FilterBankLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel of a spectrum's filter bank. A bad reading has spoilt all of its bins."""
     rows, depth = layer.input_shape
+    # The arguments are the counts of the loops over vectors, their strides in the input and in the
+    # output, and a vector's length. A single vector needs no loop.
     vectors = Vectors((), (), (), depth)
     if rows > 1:
         vectors = Vectors((rows,), (depth,), (layer.output_shape[1],), depth)
+    # A NaN among the samples is in every bin of the spectrum already, so it need not be spread.
     return banded_f32(BandedF32Layer(vectors, layer.bands, spreads_nan=False), function, context)
 
 
 def banded_s8(layer: BandedLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the kernel of a banded product of int8."""
     folded = _fold_bias(layer)
+    # Folding clears the weights of channels whose output is constant. The bands get the same zeros.
     depends_on_input = np.repeat(folded.weights.any(axis=1), layer.bands.counts)
     family = choose_family(layer, context)
     code = render_kernel(
@@ -82,6 +92,7 @@ def _has_long_bands(layer: BandedProduct, context: KernelContext) -> bool:
 
 
 def _fold_bias(layer: BandedLayer) -> FoldedLayer:
+    """Return the layer's folded bias and scales. Its weights serve only for their sums."""
     bands = layer.bands
     rows = np.zeros((layer.channels, int(bands.counts.max())), np.int16)
     rows[np.arange(rows.shape[1]) < bands.counts[:, None]] = bands.weights

@@ -1,6 +1,10 @@
 """Runs a chain of int8 layers row by row, so that no intermediate image is stored whole.
 
 Each layer keeps only the rows that its window spans, in a ring. Nothing is computed twice.
+
+A *ring* is a circular buffer of rows. `g` is a layer's geometry: the sizes of its images and of its
+window. A *tap* is one position of that window. A *far* constant stays in an AVR's flash, instead of
+being copied to RAM; `traits.flash` is set only on AVR.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from tinymlaas.compiler.packers.small_cores import encode_filters
 from tinymlaas.contract.tensors import DType
 
 _MAX_CHAIN_LAYERS = 32  # layers in a chain
+# A program's steps, each with its kernel.
 Pairs = list[tuple[Step, KernelCode]]
 
 
@@ -35,9 +40,11 @@ class _Stage:
     the chain.
     """
 
+    # "conv", "depthwise", the kind of a pool, or "total".
     kind: str
     layer: Layer
     g: Geometry
+    # Whether the layer reads the chain's own input.
     first: bool = False
 
     @property
@@ -62,6 +69,7 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) 
     for end, (last, code) in enumerate(pairs, 1):
         sizes = [program.values[n].nbytes for n in (*last.inputs[:1], last.outputs[0])]
         needs = {end - 1: (max if code.in_place else sum)(sizes) + code.scratch_bytes}
+        # Extend the chain backwards while each step's output is read by the next step alone.
         for start in reversed(range(max(0, end - _MAX_CHAIN_LAYERS), end - 1)):
             step = pairs[start][0]
             next_step = pairs[start + 1][0]
@@ -87,6 +95,11 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) 
 
 
 def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
+    """Return `step` as a stage of a chain, or None if it cannot run row by row.
+
+    It must read one int8 image. Convolutions in groups, and those whose filters exceed the largest
+    C array of a 16-bit core, are left out.
+    """
     layer = step.layer
     source = program.values[step.inputs[0]] if step.inputs else None
     if source is None or source.dtype is not DType.INT8 or source.shape[:-3] != (1,):
@@ -97,9 +110,11 @@ def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
         "total", layer, Geometry(1, height, width, depth, height, 1, depth, 1, 1, 1, 1, 1, 1, 0, 0)
     )
     if isinstance(layer, ReduceLayer):
+        # `reduced` has a count and a stride for each axis: here, all rows and all columns.
         return total if layer.reduced == ((height, width * depth), (width, depth)) else None
     if isinstance(layer, PoolLayer):
         g = window_geometry(layer, layer.window)
+        # An average whose single window covers the whole image is a global sum too.
         return total if g.whole and layer.kind == "average" else _Stage(layer.kind, layer, g)
     depthwise = isinstance(layer, DepthwiseLayer)
     if isinstance(layer, ConvLayer | DepthwiseLayer) and (
@@ -125,6 +140,7 @@ def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
 def _fuse_chain(
     pairs: Pairs, stages: list[_Stage], *, in_far_flash: bool
 ) -> tuple[Step, KernelCode]:
+    """Return the one step, and its kernel, that replace the steps `pairs` with these `stages`."""
     (first, code) = pairs[0]
     (last, _) = pairs[-1]
     name = code.function

@@ -2,6 +2,9 @@
 
 A strip is a few rows of an image. The tensors within the chain are never stored whole, which saves
 RAM. A tick is one time step of the schedule; `timetable` explains it.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations
@@ -35,6 +38,8 @@ def fuse_strip_chain(
 
     `names` are the C functions of all steps; a final global sum has no entry in `kernels`. The C
     function runs the whole timetable in one call, or with `by_tick` one tick in each call.
+
+    With `in_place`, the result may overwrite the chain's input.
     """
     indices = [stage.index for stage in table.stages if stage.index is not None]
     steps = tuple(program.steps[index] for index in indices)
@@ -43,6 +48,8 @@ def fuse_strip_chain(
     first = steps[0]
     last = steps[-1]
     slide = render_shared("chain/slide.c.j2", "tk_slide")
+    # `table.total` says that the chain ends in a global sum, which the template writes itself. In
+    # an updatable module it gets the sum's trained numbers as C expressions that read constants.
     sum_layer, sum_constants = (
         mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())
     )
@@ -50,6 +57,7 @@ def fuse_strip_chain(
 
     def fill_byte(fill: Fill) -> object:
         """Return the byte that fills padding rows, or the C that reads it from a new constant."""
+        # A `TrainedFill` names a field of a layer, whose value may change with an update.
         if not isinstance(fill, TrainedFill):
             return fill or 0
         prefix = f"{names[program.steps.index(fill.step)]}_fill"
@@ -89,6 +97,7 @@ def fuse_strip_chain(
         ),
         ticks=table.ticks if by_tick else 0,
     )
+    # The fused layer records its parts for the profile. A tier is a kernel's class of speed.
     functions = tuple(names[index] for index in indices)
     tiers = tuple(kernels[index].tier if index in kernels else None for index in indices)
     output_bytes = table.output_buffer_bytes(in_place=in_place)

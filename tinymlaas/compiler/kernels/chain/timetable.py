@@ -78,6 +78,7 @@ class StripSchedule:
     def output_buffer_bytes(self, *, in_place: bool) -> int:
         """Return the size in bytes of the output buffer that the chain of layers needs."""
         source = self.stages[0]
+        # In place, the buffer must also hold the input, which begins `lead` bytes into it.
         moved = self.lead + round_up(source.height * source.line, 4 if self.lead else 1)
         return max(self.extent, moved if in_place else 0)
 
@@ -89,8 +90,12 @@ def plan_strip_schedule(
 
     The steps are the keys of `windows`, and read only `source` and each other. Returns None if
     branches meet with different strides, or pad one tensor differently.
+
+    Each step has a `Window` for each input: output row y reads `span` rows from y × `stride` −
+    `top` on, and rows outside of the tensor consist of the byte `fill`.
     """
 
+    # Makes the stage of the tensor `number`, which the step `index` computes.
     def new(index: int | None, number: int) -> Stage:
         value = program.values[number]
         return Stage(index, num_rows(value), value.nbytes // num_rows(value))
@@ -106,9 +111,11 @@ def plan_strip_schedule(
         reads = []
         for number, w in zip(step.inputs, windows[index], strict=True):
             stage, around = stage_of_value[number]
+            # A buffer's padding rows can hold only one byte value.
             if len(fills := {w.fill, around.fill} - {None}) > 1:
                 return None
             reads.append((stage, replace(w, top=w.top + around.top, fill=next(iter(fills), None))))
+        # A view computes nothing, so its readers use the buffer of its input.
         if isinstance(step.layer, VIEWS):
             stage_of_value[step.outputs[0]] = reads[0]
             continue
@@ -118,6 +125,7 @@ def plan_strip_schedule(
     if not _assign_stage_timing(stages, inputs, rows):
         return None
     result_bytes = program.values[last.outputs[0]].nbytes
+    # A final global sum keeps an int32 for each result at the start of the scratch.
     _assign_scratch_offsets(stages, rows, 4 * result_bytes if total else 0)
     extent = result_bytes if total else round_up(stages[-1].height, rows) * stages[-1].line
     lead = 0 if total else _output_lead_bytes(stages[0], stages[-1], rows)
@@ -142,12 +150,14 @@ def _assign_stage_timing(
             read.period = period
             read.start = min(read.start, stage.start - ahead * period)
             read.fill = read.fill if w.fill is None else w.fill
+    # With all starts known, find how many rows each buffer must hold for its readers.
     for stage in stages[1:]:
         for read, w in inputs[stage]:
             # The window begins this many rows before the end of the input's newest strip.
             back = ((stage.start - read.start) // read.period + 1) * rows + w.top
             stage.reads.append((read, back))
             read.held = max(read.held, back)
+    # Make the tick as long as possible, and let the input's first strip come at tick 0.
     tick = gcd(*(stage.period for stage in stages))
     begin = stages[0].start
     for stage in stages:

@@ -1,4 +1,10 @@
-"""Adapts functions that write kernels to the `Writer` signature, which `table` expects."""
+"""Adapts functions that write kernels to the `Writer` signature, which `table` expects.
+
+A `Writer` takes a layer, the name of its C function and the context. It returns the kernel, or None
+if the layer is unsuited. A *specialised* kernel has its layer's shapes as constants. An *updatable*
+module can be given retrained weights later, so its C must not depend on them. A *packer* is a
+function that arranges a layer's trained values as the arrays that a kernel reads.
+"""
 
 from __future__ import annotations
 
@@ -92,6 +98,7 @@ def specialised_convolution(
         layer, prefix if g.batch == 1 else f"{prefix}_image", context, g
     )
     kernels: Iterable[KernelCode]
+    # If one window covers the `whole` input, a convolution is a dense layer with one row.
     if isinstance(layer, layers.DepthwiseLayer):
         kernels = depthwise.kernels(draft, g)
     else:
@@ -102,6 +109,7 @@ def specialised_convolution(
         )
     if g.batch == 1:
         return iter(kernels)
+    # The kernel for one image becomes a helper, which the layer's function calls for each image.
     loop = batch_loop(
         g.batch,
         in_size=prod(layer.input_shape[1:]),

@@ -4,6 +4,9 @@ A row's band is the run of columns outside which its weights are zero.
 
 A band is summed by a simple loop, while a full matrix has tiles or vectors. So the faster a core's
 dense kernels are, the narrower the bands must be.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
+Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -38,18 +41,21 @@ class _Cycles(NamedTuple):
 _CODE_BYTES = 384  # of a banded kernel, which no other layer shares
 _WAIT_CYCLES = 2  # the least for a byte from serial flash
 # The full kernels are given their best cycles, so that in a doubtful case the matrix stays full.
+# The keys are the core's instructions: plain C, Arm's DSP extension, or Helium.
 _INT8_BANDS = {Family.PLAIN: _Cycles(6, 45), Family.DSP: _Cycles(4, 45), Family.MVE: _Cycles(1, 45)}
 _INT8_FULL = {
     Family.PLAIN: _Cycles(1.6, 20),
     Family.DSP: _Cycles(1.0, 8),
     Family.MVE: _Cycles(0.18, 2),
 }
+# A full int8 matrix times a single vector.
 _HELIUM_ONE_ROW = _Cycles(0.23, 15)
 _INT8_VECTORS = _Cycles(0.06, 6)  # of the ESP32-S3, and SIMD units
 _INT8_P4_VECTORS = _Cycles(0.07, 20)  # it rescales with scalar code
 _FLOAT_BANDS = _Cycles(7, 22, 5)
 _FLOAT_FULL = _Cycles(1.8, 3)
 _FLOAT_VECTORS = _Cycles(0.45, 1)
+# Without an FPU: bands in software floats, and a full matrix in integer arithmetic.
 _SOFT_FLOAT_BANDS = _Cycles(90, 20, 8)
 _FLOAT_IN_INTEGERS = _Cycles(7, 90, 20)
 
@@ -59,6 +65,7 @@ def with_banded_layers(program: Program, context: KernelContext) -> Program:
     if context.updatable or not context.switches.is_on("special-cases"):
         return program
     weight_bytes = sum(_count_matrix_bytes(program, step) for step in program.steps)
+    # If the weights outgrow the flash's cache, each byte saved also saves the wait for it.
     waits_for_flash = context.switches.outgrows_flash_cache(weight_bytes)
 
     def choose(step: Step) -> Step:
@@ -91,9 +98,14 @@ def _count_full_bytes(program: Program, step: Step, context: KernelContext) -> i
 
 
 def _count_saved_cycles(step: Step, layer: BandedProduct, context: KernelContext) -> float:
+    """Estimate the cycles that the banded `layer` saves over the full matrix of `step`.
+
+    The result is negative if the bands are slower.
+    """
     traits = context.traits
     has_simd = KernelFamily.SIMD.runs_on(context)
     int8_full = _INT8_VECTORS if has_simd or traits.pie else _INT8_FULL[context.isa.family]
+    # `pie` and `p4_pie` are the vector units of the ESP32-S3 and of the ESP32-P4.
     if context.isa.p4_pie:
         int8_full = _INT8_P4_VECTORS
     if context.isa.family is Family.MVE and not layer.vectors.counts:
@@ -108,6 +120,7 @@ def _count_saved_cycles(step: Step, layer: BandedProduct, context: KernelContext
     else:
         bands = _FLOAT_BANDS
         full = _FLOAT_VECTORS if has_simd or traits.helium else _FLOAT_FULL
+    # Such a float layer rounds its inputs to 16 bits, and multiplies in integers.
     if isinstance(step.layer, ConvF32Layer) and step.layer.int16_inputs:
         full = int8_full
     all_macs = layer.channels * layer.vectors.depth

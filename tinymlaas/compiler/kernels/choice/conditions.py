@@ -1,6 +1,12 @@
 """The conditions in the table of kernels. Each takes a layer and the context.
 
 A condition that only one kernel has belongs in that kernel's writer.
+
+A layer is summed *pairwise* if partial sums are added in a tree, for precision. One that is
+`in_order` must add its terms one by one, as TFLite does. `MAX_TAPS` is the most products that a
+soft-float kernel adds as integers before it rounds. A *tap* is one input of a weighted sum, or its
+weight. An *updatable* module can be given retrained weights later, so its C must not depend on
+them.
 """
 
 from __future__ import annotations
@@ -123,6 +129,8 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
     """Return the work of a layer that is no convolution, dense layer or pool.
 
     It is 0 if the generic kernel is as fast as any other.
+
+    Otherwise it is the number of elements, or of multiplications, that the fast kernel handles.
     """
     count = 0
     match layer:
@@ -133,6 +141,7 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
         case layers.LutLayer() if context.updatable or (layer.table != _FLIPPED_SIGNS).any():
             count = layer.size
         case layers.MoveLayer() if layer.regions:
+            # A move counts only if its elements lie apart, or our loops beat memcpy.
             count = layer.size * (
                 movement.is_strided(layer) or movement.has_own_copy(layer, context.isa)
             )
@@ -140,6 +149,7 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
             layer
         ):
             count = layer.size
+        # `kept` and `reduced` have a count and a stride for each axis.
         case layers.ReduceLayer(dtype=DType.INT8) if any(n > 1 for n, _ in layer.reduced):
             count = prod(n for n, _ in (*layer.kept, *layer.reduced))
         case layers.SoftmaxLayer():
@@ -165,12 +175,14 @@ def has_soft_float_kernel(layer: Layer, context: KernelContext) -> TypeGuard[Mul
         return not (layer.in_order or layer.pairwise)
     if isinstance(layer, RecurrentF32Layer):
         taps = max(weights.shape[1] for weights in layer.weights)
+        # With `int16_inputs`, a matrix has int8 weights and its own integer kernel.
         suits = taps <= MAX_TAPS and not any(layer.int16_inputs)
         return suits and _are_all_finite(*layer.weights, *layer.biases)
     if not isinstance(layer, ConvF32Layer | DepthwiseF32Layer):
         return isinstance(layer, StoredPoints) and classical.has_kernel(layer)
     long = layer.weights[0].size > _MAX_MEAN_TAPS
     long_mean = long and isinstance(layer, ConvF32Layer) and sums_pairwise(layer, context)
+    # Only a dynamic-range layer, whose weights are int8, has `scales`.
     has_int8_weights = layer.scales is not None or layer.int8_weights
     return not (layer.in_order or has_int8_weights or long_mean) and _are_all_finite(
         layer.weights, layer.bias

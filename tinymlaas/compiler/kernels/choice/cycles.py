@@ -33,12 +33,15 @@ class _Costs:
     copy: float
 
 
+# The keys are the core's instructions: Arm's DSP extension, Helium (MVE), or plain C.
 _INT8 = {
     Family.DSP: _Costs(1.15, 1.3, 9, 3),
     Family.MVE: _Costs(0.25, 1.0, 4, 0.5),
     Family.PLAIN: _Costs(3.2, 5.0, 16, 4),
 }
+# For int8 on a core without a 64-bit multiplication, such as the Cortex-M0.
 _THUMB1 = _Costs(4.5, 7.0, 35, 6)
+# For floats: with an FPU, in the C library's software, and in our own integer arithmetic.
 _FLOAT = _Costs(4, 6, 6, 0)
 _SOFT_FLOAT = _Costs(80, 80, 60, 0)
 _FLOAT_IN_INTEGERS = _Costs(7, 45, 90, 0)
@@ -51,6 +54,7 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     """Estimate the cycles of the fastest kernel of `layer`; `elements` is its largest tensor's
     size.
     """
+    # A loop in the model runs the steps of its body `turns` times.
     if isinstance(layer, LoopLayer):
         sizes = {number: prod(value.shape) for number, value in layer.body.values.items()}
         steps = (step for step in layer.body.steps if step.outputs)
@@ -59,6 +63,7 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     target = context.target
     prices = _INT8[isa.family] if isa.long_multiply else _THUMB1
     if isinstance(layer, f32.FloatLayer):
+        # A `hosted` core runs an operating system, and is taken to have an FPU.
         prices = _SOFT_FLOAT if target.fpu is Fpu.NONE and not target.core.hosted else _FLOAT
     if has_soft_float_kernel(layer, context):
         prices = _FLOAT_IN_INTEGERS if isa.long_multiply else _THUMB1_FLOAT_IN_INTEGERS
@@ -68,6 +73,7 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
             layer.weights
         )
         return _CALL + _FLASH * layer.weights.size + layer.batch * pixel_cycles
+    # A banded product stores only one run of nonzero weights for each output channel.
     if isinstance(layer, BandedProduct):
         results = layer.channels * prod(layer.vectors.counts)
         return _CALL + max(prices.product, _BAND_MAC) * layer.macs + _BAND * results
@@ -79,6 +85,8 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     if isinstance(layer, _DEPTHWISE):  # a channel at a time, from a copy
         pixel_cycles = prices.depthwise * weights + prices.result * channels
         return _CALL * channels + pixels * pixel_cycles + prices.copy * prod(layer.input_shape)
+    # A pixel takes its MACs, its results, and a copy of its window, counted as two inputs at a
+    # time.
     pixel_cycles = (
         prices.product * weights + prices.result * channels + prices.copy * weights / channels / 2
     )

@@ -3,6 +3,10 @@
 The build, the search for less RAM, the packing of weights and the profile's hints all ask here.
 They differ only in which families they ask for, and with which scratch budget.
 Scratch is the temporary RAM of a kernel. Unless a budget is `final`, a larger one may follow.
+
+The *tier* of a kernel is its class of speed. A *writer* is the function that generates a kernel's
+C. `masked` wraps one so that it sees no trained values. An *updatable* module can be given
+retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -249,6 +253,7 @@ def _write_generic_kernel(layer: Layer, function: str, context: KernelContext) -
 
 
 def _with_esp_nn(layer: Layer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the generic kernel with a call of Espressif's esp-nn; None if that is unsuited."""
     if not convolution_esp_nn.is_supported(layer):
         return None
     return convolution_esp_nn.with_esp_nn(layer, generic_kernel(layer, function, context))
@@ -261,6 +266,7 @@ def _fast_groups(layer: Grouped, function: str, context: KernelContext) -> Kerne
 def _specialised_groups(
     layer: Grouped, function: str, context: KernelContext
 ) -> Iterator[KernelCode]:
+    """Yield the kernels of a convolution in groups, for each of `_GROUP_SCRATCH_BYTES`."""
     if context.isa.registers < _MIN_GROUP_REGISTERS:
         return
     write_part = partial(_compact_part, context)

@@ -3,6 +3,10 @@
 Sizes are counted in multiply-accumulates (MACs) or in elements. A *turn* is one iteration of a loop
 in the model, such as a time step of an LSTM. A product *leaves* its loop if it is computed for all
 turns at once, before the loop. A *tile* is the rows that a fast kernel computes together.
+
+`isa.pie` and `isa.p4_pie` are the vector units of the ESP32-S3 and of the ESP32-P4. The bare
+numbers in comparisons below are the fewest MACs, or results, at which a fast kernel pays. MVE is
+Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -84,6 +88,7 @@ def is_worth_fast_kernel(layer: Layer, context: KernelContext, times: int = 1) -
     if isinstance(layer, transposed.Transposed):
         dual_mac = family is Family.DSP or context.isa.mac16
         simd = family is Family.MVE or (dual_mac and isinstance(layer, TransposeConvLayer))
+        # On a tiny image the fast kernel mostly multiplies padding, which only SIMD makes up for.
         wasteful = not simd and transposed.is_mostly_border(layer)
         return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not wasteful
     if isinstance(layer, DenseLayer):
@@ -112,6 +117,7 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
         return not is_worth_fast_kernel(layer, layer_context, turns)
 
     small_macs = sum(map(_count_macs, filter(is_small, candidates)))
+    # They dominate if they have a third of all MACs and, except on Helium, many in total.
     small_layers_dominate = (
         turns * small_macs >= (1 if helium else _MIN_SMALL_MACS) and 3 * small_macs >= total_macs
     )
@@ -125,6 +131,7 @@ def _count_macs(layer: Layer) -> int:
 
 
 def _is_large_convolution(layer: _Image, family: Family, times: int) -> bool:
+    """Return whether a convolution of `times` its size repays a fast kernel on this `family`."""
     macs = times * _count_macs(layer)
     results = times * prod(layer.output_shape)
     if family is Family.MVE:  # its kernels are shorter, and gain more
@@ -165,6 +172,7 @@ def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContex
     traits = context.traits
     turns = loop.steps if isinstance(loop, RecurrentF32Layer) else loop.turns
     macs = turns * macs_of(product)
+    # `traits.small` is a core with 16-bit pointers.
     is_allowed = traits.for_speed and switches.is_on("special-cases") and not traits.small
     if not is_allowed or turns < _MIN_TURNS or macs < _MIN_LOOP_MACS:
         return False
@@ -179,6 +187,7 @@ def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContex
     if isinstance(loop, RecurrentF32Layer) or turns < _MIN_TURNS_WITHOUT_WAITS:
         return False
     if is_float:
+        # `scalar_arm` is a Cortex-M with an FPU but without vectors of floats.
         return has_large_share and traits.scalar_arm
     return _has_faster_integer_tiles(macs // product.weights.size, context)
 

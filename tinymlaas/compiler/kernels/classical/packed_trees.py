@@ -68,6 +68,7 @@ def exp_golomb_code(value: int, order: int) -> Bits:
     zeros = ((value >> order) + 1).bit_length() - 1
     if zeros + order > MAX_FIELD_BITS:
         raise UnsupportedModel("one tree takes more than 8 MB: train it with a smaller max_depth")
+    # The code is `zeros` zero bits, a one, and then the rest in `zeros + order` bits.
     rest = value - ((1 << zeros) - 1 << order)
     return concat(Bits(1 << zeros, zeros + 1), Bits(rest, zeros + order))
 
@@ -114,6 +115,7 @@ class WordDictionary:
             count = len(np.unique(entries(low)))
             return count * 32 + words.size * (_index_bits(count) + low)
 
+        # Try every number of literal bits. The cost is the bits of the entries and of all codes.
         low = min(range(32 - shift + 1), key=cost)
         table, indices = np.unique(entries(low), return_inverse=True)
         codes = {
@@ -154,6 +156,7 @@ class _LeafEncoding:
 
 def _encode_by_weight(ensemble: Ensemble) -> _LeafEncoding:
     """Encode the leaves by their float weights, using a `WordDictionary` as the dictionary."""
+    # Whether each tree votes for only one column, so that a leaf is just a weight.
     single = ensemble.tree_columns is not None
     weights = [weight for leaf in ensemble.leaves for _, weight in ensemble.leaf_votes(leaf)]
     pool, value = _make_encoder(weights, to_bits(weights))
@@ -180,6 +183,7 @@ def _encode_leaves_by_count(ensemble: Ensemble, traits: CoreTraits) -> _LeafEnco
     weights, such as the first class of a binary classifier. Returns None if any leaf's weights
     cannot be reproduced this way.
     """
+    # Counts cannot tell a missing vote from a vote of 0, which such an ensemble must.
     if ensemble.counts_absence:
         return None
     counts = {}
@@ -202,6 +206,7 @@ def _encode_leaves_by_count(ensemble: Ensemble, traits: CoreTraits) -> _LeafEnco
         division = _DIVISION_BYTES if traits.soft_float else 0
         return _LeafEncoding(codes, values | {"order": order, "divisor": trees}, {}, division)
 
+    # Take the order of the Golomb code, from 0 to 4, that makes the leaves smallest.
     return min(map(coded, range(5)), key=lambda leaves: leaves.nbytes(ensemble))
 
 
@@ -220,6 +225,7 @@ def _leaf_counts(leaf: VotingLeaf, ensemble: Ensemble) -> list[int] | None:
     if not ((weights > 0) & (weights <= 1)).all():
         return None
     for span in _SAMPLE_COUNTS:
+        # Keep the sample totals for which some count, divided in float32, gives each weight.
         totals = np.arange(*span)
         for weight in weights:
             divisors = (totals * trees).astype(np.float32)
@@ -242,9 +248,12 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
         UnsupportedModel: one tree is too large for the stream's length field (8 MB).
     """
     ensemble = layer.ensemble
+    # The sides to which branches send NaN. If both occur, each branch stores its own.
     sides = nan_directions(layer.ensemble)
-    ways = filter(None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, traits)))
-    leaves = min(ways, key=lambda encoding: encoding.nbytes(ensemble))
+    leaf_encodings = filter(
+        None, (_encode_by_weight(ensemble), _encode_leaves_by_count(ensemble, traits))
+    )
+    leaves = min(leaf_encodings, key=lambda encoding: encoding.nbytes(ensemble))
     compared = [value for branch in ensemble.branches for value in _compared_values(branch)]
     thresholds, value = _make_encoder(compared, sort_keys(compared))
     has_sets = any(branch.members is not None for branch in ensemble.branches)
@@ -269,6 +278,7 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
         left, right = subtree(node.left), subtree(node.right)
         if not shape:
             parts.append(exp_golomb_code(left.length, LENGTH_ORDER))
+        # If only the right child is a leaf, it comes first.
         return concat(*parts, *((right, left) if shape == 2 else (left, right)))
 
     def whole(index: int, tree: Tree) -> Bits:
@@ -291,11 +301,13 @@ def build_packed_ensemble(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
         "feature_width": feature_width,
         "column_width": _index_bits(ensemble.columns),
         "tree_counts": [len(part) for part in parts],
+        # The most bits that one read takes; a wider field is read in pieces.
         "widest": MAX_FIELD_BITS,
         "length_order": LENGTH_ORDER,
     }
     arrays = {"thresholds": thresholds.entries, **leaves.arrays, **streams}
     code_bytes = leaves.code_bytes + (_SMALL_CODE_BYTES if traits.small else _CODE_BYTES)
+    # The 0 says that this form needs no scratch.
     return TreeCode("classical/packed_trees.c.j2", values, arrays, 0, code_bytes)
 
 

@@ -82,7 +82,9 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
         body,
         # A branch's two words are loaded together, so the trees are aligned for such pairs.
         tuple(replace(array, paired=array.name.endswith("_trees")) for array in stored.constants),
+        # Each key is an int32.
         scratch_bytes=4 * count_keys(stored.capacity),
+        # A classifier outputs its class as an int64.
         alignment=8 if layer.labelled else 4,
         library=("nn_tree_block.h",),
         code_bytes=_CODE_BYTES + has_several_scores * _MORE_BYTES,

@@ -8,6 +8,9 @@ tree; otherwise its complement is a leaf (see `tree_leaves`).
 If some branches send NaN left and others right, the feature is doubled, plus 1 if NaN goes left.
 A branch that tests for membership in a set has all bits of the feature set. Its threshold is then
 an offset into the array of sets, which holds the feature, the number of members, and their keys.
+
+A *vote* is the weight that a leaf adds to one output column. `traits.small` is a core with 16-bit
+pointers.
 """
 
 from __future__ import annotations
@@ -40,8 +43,8 @@ def build_ensemble_table(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
     """Return the ensemble as a table, with the numbering of leaves that takes the least flash."""
     coding = choose_leaf_coding(layer, soft_float=traits.soft_float, rounds=traits.rounds_votes)
     trees = [_list_branches(tree) for tree in layer.ensemble.trees]
-    ways = (_build_table(layer, traits, trees, coding, shared=shared) for shared in (True, False))
-    return min(ways, key=lambda table: table.nbytes)
+    tables = (_build_table(layer, traits, trees, coding, shared=shared) for shared in (True, False))
+    return min(tables, key=lambda table: table.nbytes)
 
 
 def _build_table(
@@ -52,11 +55,15 @@ def _build_table(
     *,
     shared: bool,
 ) -> TreeCode:
-    """Return the table. If leaves are not `shared` between trees, their numbers need fewer bits."""
+    """Return the table. If leaves are not `shared` between trees, their numbers need fewer bits.
+
+    `trees` has each tree's branches, and `coding` says how the votes of leaves are stored.
+    """
     ensemble = layer.ensemble
     nan_sides = nan_directions(layer.ensemble)
     numbered, votes, counts = _number_leaves(trees, coding, shared=shared)
     has_sets = any(branch.members is not None for tree in trees for branch in tree)
+    # With sets, the field needs one more value: all bits set.
     feature_bits = (layer.features * len(nan_sides) - 1 + has_sets).bit_length()
     # A child's field must hold the index of any branch or leaf, and a sign bit.
     max_nodes = max(
@@ -70,6 +77,7 @@ def _build_table(
     keys = list[int]()
     links = list[int]()
     sets = list[int]()
+    # Encode each branch as its key and its link.
     for tree, leaves in zip(trees, numbered, strict=True):
         branch_indices = {branch: index for index, branch in enumerate(tree)}
         thresholds = order_keys(node.threshold + 0.0 for node in tree)  # 0 for both zeros
@@ -80,6 +88,7 @@ def _build_table(
             offset = offsets_keys * (NANS_PER_SIGN if branch.missing_left else -NANS_PER_SIGN)
             keys.append(key + offset if branch.members is None else len(sets))
             if branch.members is not None:
+                # The two zeros have different keys, so a member 0 is stored as both.
                 zeros = (0.0, -0.0) if 0 in branch.members else ()
                 members = order_keys((*filter(None, branch.members), *zeros))
                 sets += (feature, len(members), *(member + offset for member in members))
@@ -104,6 +113,7 @@ def _build_table(
     }
     # An estimate of the branches that one inference visits, as if the trees were balanced.
     visits = sum(len(tree).bit_length() for tree in trees)
+    # Features are converted to keys in advance, in scratch, only if enough branches read them.
     key_count = layer.features * len(nan_sides)
     key_count = 0 if traits.small or key_count * _VISITS_PER_KEY > visits else key_count
     values = {
@@ -118,6 +128,7 @@ def _build_table(
         "adds_in_integers": adds_in_integers(ensemble, traits) and has_ordinary_votes(ensemble),
         **{"coding": coding, "traits": traits, "arrays": arrays},
     }
+    # A word for each key, and with rows of votes one for each tree.
     scratch = 4 * (key_count + (len(trees) if coding.kind == "row" else 0))
     code_bytes = _SMALL_CODE_BYTES if traits.small else _CODE_BYTES
     return TreeCode(
@@ -133,6 +144,7 @@ def adds_in_integers(ensemble: Ensemble, traits: CoreTraits) -> bool:
 def _list_branches(tree: Tree) -> list[Branch]:
     """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
     if isinstance(tree, VotingLeaf):
+        # A dummy test of feature 0, with the leaf on both sides. Its size and its depth are 1.
         return [Branch(0, 0.0, None, False, tree, tree, 1, 1)]
     branches = dict[Branch, None]()
     pending = list[Tree]([tree])
@@ -164,6 +176,7 @@ def _number_leaves(
 
 
 def _branch_arrays(keys: Sequence[int], links: Sequence[int], bits: int) -> dict[str, Array]:
+    """Return the C arrays of the branches' keys and of their links, which have `bits` each."""
     thresholds = np.array(keys, np.int32)
     linked = np.array(links, f"u{bits // 8}")
     if bits == 32:  # side by side, they are one read of the flash

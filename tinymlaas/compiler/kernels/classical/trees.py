@@ -4,6 +4,10 @@
 * `packed_trees` is a bit stream: exact and smaller still, but many times slower. It is used for the
   objective ``flash``, and when the table would be too large.
 * `tree_block` is the table of an updatable module, whose code takes any trees that fit.
+
+A *vote* is the weight that a leaf adds to a score. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. A *far* constant stays in an AVR's flash, instead
+of being copied to RAM; `traits.flash` is set only on AVR.
 """
 
 from __future__ import annotations
@@ -49,6 +53,7 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
             for key, data in form.arrays.items()
         ),
         scratch_bytes=form.scratch_bytes,
+        # A classifier outputs its class as an int64.
         alignment=8 if layer.labelled else 4,
         library=("nn_trees.h",),
         code_bytes=form.code_bytes,
@@ -57,6 +62,8 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, context: KernelContext)
 
 
 def _choose_representation(layer: TreesLayer, traits: CoreTraits) -> TreeCode:
+    """Return the table if it fits the board, and otherwise the bit stream."""
+    # `tiled` is off if the objective is flash. A `small` core has 16-bit pointers.
     if traits.tiled:
         table = tree_table.build_ensemble_table(layer, traits)
         largest = max(array.nbytes for array in table.arrays.values())

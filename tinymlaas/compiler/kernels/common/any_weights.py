@@ -6,6 +6,10 @@ flag. The kernel checks that flag first, and then calls a slower, general routin
 
 A packer is the function that arranges a layer's trained values for a kernel. Its array ``numbers``
 holds the input's and the output's zero point, the activation's two bounds, and that flag.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias. MVE is Helium, Arm's vector
+extension.
 """
 
 from __future__ import annotations
@@ -45,6 +49,7 @@ from tinymlaas.compiler.packers.int8 import NUMBERS, Int8Packer, Weighted, blank
 from tinymlaas.compiler.packers.registry import Packer, name_of
 
 # Helium's kernels saturate. They get `low` to choose a loop that need not round negative results.
+# For each family of instructions, these are the run-time numbers that a shared kernel is passed.
 _OUTPUT_ARGUMENTS = {
     Family.PLAIN: ("output_zero", "low", "high"),
     Family.DSP: ("output_zero",),
@@ -279,6 +284,8 @@ def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
     if isinstance(folded.layer, DepthwiseLayer):
         delay = _count_delayed_results(g) if code.in_place else 0
         return f"nn_any_depthwise_s8({shared}, (int8_t *)scratch, {delay});", delay
+    # The last argument is a buffer for one window. It is not needed if each window is contiguous in
+    # the input, and no result overwrites it.
     if g.whole or (g.pointwise and not code.in_place):
         return f"nn_any_conv_s8({shared}, 0);", 0
     return f"nn_any_conv_s8({shared}, (int8_t *)scratch);", taps

@@ -1,4 +1,9 @@
-"""Writes calls of the CMSIS-NN API, so that Arm's own sources can take the place of ours."""
+"""Writes calls of the CMSIS-NN API, so that Arm's own sources can take the place of ours.
+
+A layer's constants are named by suffixes: ``w`` weights, ``b`` biases, ``m`` multipliers and ``s``
+shifts. An *updatable* module can be given retrained weights later, so its C must not depend on
+them.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +24,10 @@ class CmsisCall:
 
     Arm's own sources may need a buffer. Its size depends on `params` and `dims`, which declare
     structs that hold only numbers.
+
+    `function` is the name of the layer's own C function, and `call` the statement that calls the
+    kernel. `quant` has the statements that declare the scales, and `arrays` the constants by
+    suffix.
     """
 
     function: str
@@ -61,6 +70,7 @@ def weighted_call(
     """Return the CMSIS-NN call of a layer with weights; `shapes` are input, filter and output."""
     quant = channel_quant_params(prefix)
     arrays = channel_constants(layer.quant, len(layer.bias))
+    # This kernel has one scale for all channels: literals, or constants that an update replaces.
     if call == "arm_fully_connected_s8":
         if updatable:
             factors = f"{{*{prefix}_m, *{prefix}_s}}"

@@ -1,4 +1,9 @@
-"""The C text of one layer (`KernelCode`), and the pieces that it is written with."""
+"""The C text of one layer (`KernelCode`), and the pieces that it is written with.
+
+Such constants of an updatable module as were trained lie in one replaceable *block*. An *updatable*
+module can be given retrained weights later, so its C must not depend on them. A *packer* is a
+function that arranges a layer's trained values as the arrays that a kernel reads.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +19,7 @@ _INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64
 C_TYPES = {"bool": "uint8_t", "float32": "float", "float64": "double"}
 C_TYPES |= {name: f"{name}_t" for name in _INTEGERS}
 _PER_LINE = 20  # values in a line of a C array; a third as many if they have 32 bits or more
+# The last parameter of a C function that reads the block of constants.
 BLOCK_PARAMETER = ", const uint8_t *restrict constants"
 
 
@@ -176,6 +182,7 @@ def define_c_array(array: Constant, alignment: int = 4) -> str:
 
 
 def _literals(data: Array) -> list[str]:
+    """Return the C literal of each element of the flat array `data`."""
     if data.dtype.kind == "f":
         return [float_literal(value, "f" if data.itemsize == 4 else "") for value in data.tolist()]
     if data.itemsize < 4:

@@ -25,16 +25,19 @@ class CoreTraits:
     flash: str  # the C qualifier of a pointer to weights: "NN_FLASH " on AVR, otherwise empty
     helium: bool = False  # vectors of floats
     scalar_arm: bool = False  # a Cortex-M with an FPU but without Helium float vectors
+    # The core can start two instructions in one cycle.
     dual_issue: bool = False
     may_fuse: bool = True  # the user has not forbidden fused multiply-adds
     # Which multiply-add is written in assembly. If empty, it is plain C and compiler flags decide.
     multiply_add: Literal["fused", "unfused", ""] = ""
     small: bool = False  # has 16-bit pointers
+    # The flash and the RAM of the board.
     memory: Sequence[MemoryRegion] = ()
     rounds_votes: bool = False  # a forest's probabilities may be added as integers
     for_speed: bool = False  # a kernel may take more flash and stack to save time
     integer_helium: bool = False  # has Helium, with or without vectors of floats
     xtensa_fpu: bool = False  # set only if this machine can verify its assembly
+    # The module runs under an operating system, and not on a microcontroller.
     hosted: bool = False
     pie: bool = False  # may use the ESP32-S3's vector unit
 

@@ -2,6 +2,10 @@
 
 A *folded* layer has its input's zero point added into the bias. It is *narrow* if its sums and
 shifts allow the short requantisation. It *saturates* if its activation's bounds are those of int8.
+
+`self.folded` is a `StandIn` in an updatable module: a placeholder that hides the trained values. An
+*updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
+Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -74,6 +78,7 @@ class KernelBuilder:
 
         If `uniform`, they include the one multiplier and shift that all channels share.
         """
+        # A row of `params()` has a channel's bias, multiplier and shift.
         scale = ", {}, {}".format(*self.folded.params()[0, 1:]) if uniform else ""
         return f"{self.function}_weights, {self.function}_params{scale}"
 
@@ -82,6 +87,7 @@ class KernelBuilder:
         folded = self.folded
         if self.family is Family.MVE:
             return ", ".join((*output, f"{folded.output_zero}, {folded.low}, {folded.high}"))
+        # Scalar kernels take the zero point first, and in a narrow layer as 2z + 1.
         return ", ".join((str(folded.zero), *output)) + (
             "" if folded.saturates else f", {folded.low}, {folded.high}"
         )

@@ -5,6 +5,9 @@ that do not suit that.
 
 A layer's scaling is `short` if it follows the rule of int8 layers, as TFLite does for a bias of
 int32. Otherwise its multipliers have 15 bits, and are applied to a sum of 64 bits.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations
@@ -151,11 +154,13 @@ def _call_wide_kernel(
     call, shape = _describe_wide_kernel(layer)
     scaling = layer.scaling
     (bias, *scales) = packed_constants(prefix, packers.pack_scaling, layer, context)
+    # Biases that fit int32 are stored in half the flash.
     if not context.updatable and (bias.data.astype(np.int32) == scaling.bias).all():
         bias = replace(bias, data=bias.data.astype(np.int32))
     # The C struct has one pointer for biases of int32, and one for biases of int64.
     biases = f"{bias.name}, 0" if bias.data.dtype == np.int32 else f"0, {bias.name}"
     factors = f"{prefix}_m, {f'{prefix}_s' if scaling.short else 0}"
+    # The fields of ``nn_scaling_s16``. Only a short scaling has its own array of shifts.
     numbers = braces(biases, factors, scaling.activation_min, scaling.activation_max)
     body = [
         f"static const {call}_shape shape = {braces(*shape)};",

@@ -2,6 +2,9 @@
 
 That code gets a layer whose trained numbers are C expressions, which read the module's constants,
 and whose trained arrays have only a shape and a type. So no value can end up in the C.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from tinymlaas.compiler.packers.registry import Packer
 
 _Layer = TypeVar("_Layer", bound=Layer)
 _Code = TypeVar("_Code", KernelCode, KernelCode | None)
+# Trained scalars are gathered in one C array for each type, whose name has this suffix.
 _SUFFIXES = {"int32": "ints", "float32": "floats"}
 
 
@@ -43,6 +47,7 @@ class _Masked:
 
 
 def _operator(form: str) -> Callable[..., RuntimeNumber]:
+    """Return an operator method that puts its operands into the C expression `form`."""
     return lambda *operands: RuntimeNumber(form.format(*operands))
 
 
@@ -130,6 +135,7 @@ def with_masked_fields(
     """
     hidden, numbers = mask_fields(layer, prefix, context)
     code = write(hidden, prefix, context)
+    # If the layer was masked already, the caller that masked it stores its arrays.
     if code is None or not context.updatable or unmasked(layer) is not layer:
         return code
     return _store_arrays(code, layer, numbers, context)

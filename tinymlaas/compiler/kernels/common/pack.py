@@ -23,6 +23,7 @@ def batch_loop(batch: int, in_size: int, out_size: int, call: str) -> Body:
 
 def channel_blocks(channels: int) -> dict[int, str]:
     """Return C expressions for how many channels are computed by fours, and how many singly."""
+    # The keys are the sizes of the blocks, and ``channels`` is a variable of the C kernel.
     if channels % 4 and channels > 4:
         return {4: "channels & ~3", 1: "channels & 3"}
     return {1 if channels % 4 else 4: "channels"}
@@ -30,9 +31,11 @@ def channel_blocks(channels: int) -> dict[int, str]:
 
 def copy_unroll_factor(width: int) -> int:
     """Return the number of elements that the loop which copies a row handles at a time."""
+    # The largest divisor up to 12, so that no element is left over.
     return max(n for n in range(1, 13) if width % n == 0)
 
 
 def unroll_factor(steps: int, max_factor: int) -> int:
     """Return the smallest unroll factor that covers `steps` in as few turns as `max_factor`."""
+    # Both divisions round up. The inner one counts the turns of the loop.
     return -(-steps // -(-steps // max_factor))

@@ -123,6 +123,7 @@ def from_template(template: str, /, **values: Any) -> GenericWriter:
 def load() -> None:
     """Compile the kernels' Jinja templates in advance, since that is slower than rendering them."""
     for name in _environment().list_templates(extensions=["j2"]):
+        # The stamp exists once `precompile` has cached the templates, and all then load quickly.
         rare = Path(name).name.startswith(("fast_", "winograd_", "vector_"))  # a module needs few
         rare |= name.startswith(_RARE_FOLDERS)
         if not rare or _cache_stamp_path().exists():
@@ -141,12 +142,14 @@ def precompile() -> None:
 
 @cache
 def _cache_stamp_path() -> Path:
+    """Return the marker file for this Python version and the newest change of any template."""
     newest = max(path.stat().st_mtime_ns for path in (Path(__file__), *FOLDER.rglob("*.j2")))
     return _COMPILED / f"{sys.implementation.cache_tag}-{newest}"
 
 
 @cache
 def _environment() -> Environment:
+    """Return the Jinja environment with the filters and helpers that all templates may use."""
     import jinja2
 
     from tinymlaas.system.template_cache import TemplateCache

@@ -7,6 +7,11 @@ extreme scales take a third form, which sums in assembly and rescales in C.
 The dual MAC adds two products of int16 in one instruction. Two weights are stored in one int16, so
 its sums are 2^8 times too large. A weight of −128 may *wrap* there, and then needs a *correction*
 at run time; see `packers.weight_pairs`.
+
+A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. A *folded* layer has its input's zero point
+included in the bias. It is *narrow* if its sums and shifts are small enough for the short form of
+requantisation.
 """
 
 from __future__ import annotations
@@ -55,10 +60,13 @@ def write_product(
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
         return None
+    # The one-step rescaling of sums that are 2^8 times too large; None if they could overflow.
     scale = scale_of(folded, 8)
     corrected = bool(wrapped.any())
+    # The second form is possible if the sums without their bias fit the 24 bits that are left.
     late_bias = folded.narrow and pairs.sums_fit_24_bits(weights)
     if len(weights) <= _MAX_CHANNELS and (scale or late_bias):
+        # That form doubles a sum before it multiplies, so the bias is doubled too.
         late_bias_numbers = np.column_stack([folded.multipliers, 2 * folded.bias, folded.right - 1])
         bias, numbers = (
             (folded.bias, scale.numbers) if scale else (0 * folded.bias, late_bias_numbers)
@@ -78,8 +86,10 @@ def _write_for_any_weights(
 ) -> Product:
     """Return the product for an updatable module, whose form depends only on the layer's sizes."""
     (channels, taps) = folded.weights.shape
+    # The number of corrections that later weights may need.
     room = pairs.room_for_corrections(folded.weights)
     if channels <= _MAX_CHANNELS and taps <= pairs.MAX_WHOLE_TAPS:
+        # With `signed=None`, the kernel learns at run time whether a ReLU follows.
         scale = any_scale(8, signed=None)
         snippets = _write_in_assembly(folded, scale, isa, corrected=True, brief=brief)
         return store(function, pack_conv, folded, run=run, corrections=room), snippets, ()
@@ -120,6 +130,7 @@ def _write_in_assembly(
         corrected=corrected,
         paired=isa.dual_issue,
     )
+    # A late bias is used only in a narrow layer, hence the True.
     return *dsp_snippets(), *(() if scale else requant.snippets(True, isa)), code
 
 

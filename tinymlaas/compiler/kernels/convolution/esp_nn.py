@@ -35,6 +35,8 @@ def is_supported(layer: Layer) -> TypeGuard[ConvLayer | DepthwiseLayer]:
     grouped = isinstance(layer, ConvLayer) and layer.weights.shape[3] != g.channels
     if grouped or g.batch != 1 or layer.dilation != (1, 1):
         return False
+    # Whether the output size and the padding are those of TFLite's SAME, along both axes. `reach`
+    # is the rows or columns that the windows cover, padding included.
     same = all(
         out == -(-size // step) and before == max(0, reach - size) // 2
         for size, out, step, before, reach in (
@@ -62,6 +64,7 @@ def _is_faulty_depthwise(g: Geometry) -> bool:
 
     The first case is espressif/esp-nn#30; all follow from esp_nn_depthwise_conv_s8_esp32s3.c.
     """
+    # The faults below need a multiple of eight channels, and no depth multiplier.
     if g.channels != g.out_channels or g.channels % 8:
         return False
     taps = g.window_height * g.window_width
@@ -91,6 +94,7 @@ def with_esp_nn(layer: ConvLayer | DepthwiseLayer, generic: KernelCode) -> Kerne
     return replace(
         generic,
         body=replace(generic.body, statements=call + generic.body.statements),
+        # A `lined` constant begins at a cache line.
         constants=tuple(replace(constant, lined=True) for constant in generic.constants),
         snippets=(
             *generic.snippets,

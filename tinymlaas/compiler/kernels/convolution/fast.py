@@ -4,6 +4,13 @@ This is im2col, for one *tile* of output pixels at a time. A *tap* is one input 
 *column* is a pixel's window in scratch. The columns' layout depends on the core: ``pairs`` for
 Arm's dual MAC, ``vectors`` for Helium, ``halves`` for cores without fast signed loads, ``bytes``
 for those with many registers, and ``packed``, with two pixels in a word, for RV32.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
+shifts are small enough for the short form of requantisation. `store` packs a layer's weights as C
+constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do not
+suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
+not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations
@@ -54,6 +61,7 @@ _BRIEF = 4096  # a layer with fewer weights may get a product with a shorter loo
 # A last, partial quad writes its results to spare scratch. With more output channels than this,
 # `_overlaps_last_quad` tries to save that scratch.
 _MAX_SPARE_CHANNELS = 512
+# The most inputs of one result.
 _MAX_TAPS = 1 << 16
 _MANY_REGISTERS = 24  # what the product of four channels by four pixels needs
 # Cycles on RV32 for one MAC in each layout, and for fetching one weight from serial flash. Each
@@ -107,6 +115,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     brief = rows.size < _BRIEF and context.budget.bytes_to_use(_WORTH_RAM) < 3 * 8 * rows.shape[1]
     if context.isa.family is Family.MVE and not folded.narrow:
         return context.decline(EXTREME_SCALE)
+    # On RV32 the packed product competes with the ordinary one, and the lower estimate wins.
     matmul = _choose_matmul(folded, g, function, context, brief=brief)
     if matmul is None:
         return None
@@ -150,6 +159,7 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
         return None
     if reason := _find_unsuited_shape(g, context.isa):
         return context.decline(reason)
+    # For int16, narrow means that sums fit 32 bits. A `short` scaling follows the rule of int8.
     narrow = is_narrow(layer, context)
     vectors = pad_taps(rows, 8).reshape(len(rows), -1, 8)
     bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
@@ -163,6 +173,7 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
         narrow=narrow,
     )
     constants = store_s16(function, layer, "vectors", context, wide=not narrow)
+    # Four windows of int16 take two words for each tap. The first constant has the weights.
     matmul = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
     matmul = _lengthen_tiles(matmul) if context.budget.long_tiles else matmul
     # The code that copies windows counts bytes, so each int16 channel counts as two.
@@ -192,6 +203,7 @@ def _choose_tile(matmul: _Matmul, g: Geometry, context: KernelContext) -> tuple[
     extra_bytes = round_up(taps, 4) if g.padded else 4 * context.isa.dual_issue
     if matmul.layout == "packed":
         return _packed_tile(matmul, g, room, context.budget.free_bytes, extra_bytes)
+    # As many quads as fit the scratch, the image, and the product's limit.
     quads = max(1, min((room - extra_bytes) // quad_bytes, g.pixels // 4, matmul.max_quads))
     if quads > _MAX_QUADS:  # as many tiles, in less RAM
         quads = ceil(g.pixels // 4 / ceil(g.pixels // 4 / quads))
@@ -371,6 +383,10 @@ def _leftover_window_elements(g: Geometry) -> list[list[tuple[int, int, int]]]:
 def _dsp_matmul_2x4(
     folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
 ) -> _Matmul | None:
+    """Return the product of two channels by four pixels for Arm's dual MAC.
+
+    The result is None if too many weights are −128, which that product must correct at run time.
+    """
     run = _contiguous_window_elements(g)
     matmul = dual_mac.write_product(folded, run, function, context, brief=brief)
     if matmul is None:
@@ -383,6 +399,7 @@ def _dsp_matmul_2x4(
 
 
 def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelContext) -> _Matmul:
+    """Return the product of one channel by four pixels, for tiles of up to `quads` quads."""
     taps = folded.weights.shape[1]
     constants = store(function, pack_1x4, folded)
     unroll = unroll_factor(taps, 12)  # as far as a conditional branch reaches
@@ -398,6 +415,7 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
 
 
 def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
+    """Return the product of four channels by four pixels, for cores with many registers."""
     taps = folded.weights.shape[1]
     constants = store(function, pack_4x4, folded)
     unroll = next(n for n in (4, 3, 2, 1) if taps % n == 0)
@@ -413,6 +431,8 @@ def _packed_pixels_matmul(
     folded: FoldedLayer, function: str, context: KernelContext
 ) -> _Matmul | None:
     """Return the RV32 product with two pixels in a word; None if the layer does not suit it."""
+    # Four products must sum within 16 bits. Where they might not, a weight is stored smaller, and a
+    # *correction* adds the rest at run time.
     channels, taps = pad_taps(folded.weights, packed_pixels.GROUP).shape
     if taps > packed_pixels.MAX_TAPS:
         return None
@@ -433,11 +453,13 @@ def _packed_pixels_matmul(
     )
     arguments = taps, channels, folded.output_zero, folded.low, folded.high
     snippets = (types_snippet(), code)
+    # A correction takes two bytes, and three quarters of their room count as unused.
     spare_bytes = 3 * (max_corrections or 0) // 2
     return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare_bytes)
 
 
 def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
+    """Return Helium's product, whose rows are padded to whole vectors of 16 taps."""
     taps = round_up(folded.weights.shape[1], 16)
     constants = store(function, pack_vectors, folded)
     code = _matmul_snippet("vectors", folded, context, vectors=taps // 16)
@@ -447,6 +469,7 @@ def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -
 def _matmul_snippet(
     tile: str, folded: FoldedLayer, context: KernelContext, **values: int
 ) -> Snippet:
+    """Return the C function of the product named `tile`; `values` go to its template."""
     channels, taps = folded.weights.shape
     ending = name_outputs(folded) + ("" if folded.narrow else "_wide")
     return render_shared(

@@ -3,6 +3,12 @@
 A *tile* is the pixels and channels whose sums are in registers together, and a *tap* is one input
 of a window. A *direct* product reads its windows where they lie. A *pairwise* one adds partial sums
 in a tree, which loses less precision in a long sum.
+
+An *indirect* product reads them through a pointer to each pixel. A layer that is `in_order` must
+add its terms one by one, as TFLite does. `traits.scalar_arm` is a Cortex-M with an FPU but without
+vectors of floats. An *updatable* module can be given retrained weights later, so its C must not
+depend on them. `traits.tiled` says that loops may be tiled and unrolled; it is off if the objective
+is flash.
 """
 
 from __future__ import annotations
@@ -83,6 +89,7 @@ def _has_adjacent_windows(layer: ConvF32Layer | GroupedConvF32Layer) -> bool:
 
 
 def _list_headers(tile: Matmul, traits: CoreTraits) -> tuple[str, ...]:
+    """Return the headers of the kernel library that the product `tile` needs."""
     library = traits.library_headers
     if tile.half:
         library += (compact.HALF_LIBRARY,)
@@ -115,10 +122,12 @@ def conv_f32(
     # A layer with scales is a dynamic-range layer, which sums integers.
     integer = layer.scales is not None
     direct = groups == 1 and _has_adjacent_windows(layer)
+    # Such a layer has int8 weights, and may round its inputs to 16 bits and sum in integers.
     if direct and layer.int16_inputs:
         return dense_kernel(layer, prefix, context)
     images = layer.output_shape[0]
     pixels = prod(layer.output_shape[1:3])
+    # Adjacent windows continue across images, so the whole batch is one run of pixels.
     if direct and not integer:
         images, pixels = 1, images * pixels
     depth = layer.weights.shape[3]
@@ -136,9 +145,11 @@ def conv_f32(
     sparse = (
         compact.encode_sparse(rows, itemsize) if compacts and groups == 1 and not pairwise else None
     )
+    # Choose how windows are read, and the size and the options of the product.
     indirect = _suits_pointers(layer, groups) and not (direct or integer or sparse or pairwise)
     tile = choose_tile(context.traits, pixels, depth if indirect else taps, integer=integer)
     if pairwise:
+        # One pixel, and one tap in each turn of the loop with none left over.
         tile = Matmul(1, min(tile.channels, _MAX_PAIRWISE_CHANNELS), 1, 0, pairwise_taps=taps)
     tile = replace(
         tile,
@@ -150,8 +161,10 @@ def conv_f32(
         in_order=layer.in_order and context.traits.multiply_add == "fused" and not integer,
         sparse=sparse is not None,
         zero_points=layer.zero_points is not None,
+        # With `in_turn`, a sum is multiplied by its channel's scale and then by the input's.
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
     )
+    # Adapt the product to the core: Helium's vectors, or assembly for Xtensa or Arm.
     sums_plain_floats = not (integer or int8_factors or pairwise or layer.in_order)
     if context.traits.helium and context.traits.may_fuse and sums_plain_floats and channels >= 4:
         run = depth if indirect else taps
@@ -166,6 +179,7 @@ def conv_f32(
         tiles = _split_into_assembly_tiles(tile, pixels, taps, channels)
     else:
         tiles = _split_into_tiles(tile, pixels)
+    # Each run is a range of pixels, with the products that cover its channels.
     runs = [
         (start, end, split_channels(range_tile, channels))
         for start, end, range_tile in tiles
@@ -181,6 +195,7 @@ def conv_f32(
     }
     packer_options = {"block": tile.channels, "groups": groups, "int8": int8_factors is not None}
     weights, bias = weight_arrays(prefix, pack_conv, layer, context, **packer_options)
+    # `sparse` has the nonzero weights, and then the gaps between their positions.
     weights = replace(weights, data=sparse[0]) if sparse else weights
     constants = [as_float16(weights) if stores_float16 else weights, bias]
     if sparse:
@@ -198,9 +213,11 @@ def conv_f32(
             **template_values,
         ),
         tuple(constants),
+        # Otherwise a tile's windows are copied, as int16 or as floats.
         scratch_bytes=0 if direct or indirect else tile.pixels * taps * (2 if integer else 4),
         snippets=snippets_of([part for _, _, parts in runs for part in parts], context.traits),
         in_place=layer.residual,
+        # A residual is added in place, but the output must not overlap input 0, the image.
         preserved=(0,),
         library=_list_headers(tile, context.traits),
     )

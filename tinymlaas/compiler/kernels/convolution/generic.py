@@ -1,4 +1,7 @@
-"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library."""
+"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,15 @@ def conv_s16(layer: layers.ConvolutionS16, prefix: str, context: KernelContext) 
     sizes = (*layer.input_shape, *layer.output_shape[1:], *layer.weights.shape[1:3])
     steps = (*layer.stride, *layer.dilation, *layer.padding[:2])
     depth = layer.weights.shape[3]
+    # Groups, and sums that may need more than 32 bits, take the kernel with 64-bit accumulators.
     if depth != layer.input_shape[3] or not is_narrow(layer, context):
         return acc64_call(layer, prefix, context)
     taps = round_up(layer.weights.size // len(layer.weights), 4)
+    # A 1×1 window is read directly from the input, if its channels are a multiple of four.
     same = layer.input_shape[:3] == layer.output_shape[:3]
     direct = same and taps == depth and not any(layer.padding)
     code = acc32_call(layer, prefix, "gemm", (*sizes, *steps, int(direct)), context)
+    # Otherwise windows are copied to scratch, which takes four bytes for each input of a window.
     return replace(code, scratch_bytes=0 if direct else 4 * taps)
 
 

@@ -2,6 +2,12 @@
 
 Tile by tile, a group's channels are copied into a padded patch, convolved, and copied out. The
 groups share one C function, which gets their constants as arguments.
+
+A *tile* is a rectangle of output pixels, and its *patch* the input pixels that it reads. `inner`
+writes the kernel of one plain convolution, given the layer, a name and the most scratch bytes; it
+returns None if none fits. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
+`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
+limit.
 """
 
 from __future__ import annotations
@@ -65,6 +71,7 @@ def kernel(
     If the objective is flash, it spends none on merging groups.
     """
     original_layer = layer
+    # With Arm's DSP extension or Helium, a fast kernel repays the zeros of merged groups.
     if context.isa.family is not Family.PLAIN and not context.saves_flash:
         layer = _with_narrow_groups_merged(layer)
     g = geometry_of(layer)
@@ -81,6 +88,7 @@ def kernel(
     def cost(tile: Pair) -> float:
         """Estimate a group's work with tiles of this size: multiplications and copying."""
         count = -(-g.out_height // tile[0]) * -(-g.out_width // tile[1])
+        # Pixels are computed four at a time. One more stands for the overhead of a tile.
         products = (round_up(prod(tile), 4) + 1) * channels * prod(layer.weights.shape[1:])
         return float(count * (products + 2 * sizes(tile)[0]))
 
@@ -98,8 +106,10 @@ def kernel(
             parts = list(_split_into_groups(layer, tile))
             if left >= 0 and (runs := _write_groups(parts, function, inner, left)):
                 join = partial(_join_groups, layer, context.isa, function, runs, tile, sizes(tile))
+                # This passes `join` its last argument: the input's zero point, for the padding.
                 code = with_input_zero(join, original_layer, context)
                 groups = count_groups(layer)
+                # Record how an update of the weights recomputes the groups' stacked constants.
                 stacked = {constant.name for run in runs for constant in run.constants}
                 constants = (
                     as_part_of(c, original_layer, pack_groups, groups=groups)
@@ -168,6 +178,7 @@ def _write_groups(
 
 
 def _code_without_data(code: KernelCode) -> object:
+    """Return what two kernels must have in common to share one C function."""
     return code.body, [constant.ctype for constant in code.constants]
 
 

@@ -3,6 +3,14 @@
 The unit takes 16-bit operands, so both are widened into scratch: the inputs of a tile of pixels
 once, and then one channel's weights at a time. Weights stay int8 in flash, read once a tile.
 Masking is the cheapest way to widen a word of four bytes. It gives x + 128 and 256 × w.
+
+A *column* is the window of one pixel in scratch. A *tap* is one input of a weighted sum, or its
+weight. An *updatable* module can be given retrained weights later, so its C must not depend on
+them. A *folded* layer has its input's zero point included in the bias. `store` packs a layer's
+weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights
+that do not suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
+`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
+limit.
 """
 
 from __future__ import annotations
@@ -69,6 +77,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         product=product.name,
         outputs=output_arguments(folded),
         suffix=suffix,
+        # `flip` is a mask that is XORed into inputs as they are copied; none is needed here.
         flip=0,
         zero=folded.input_zero if context.updatable else folded.input_zero & 0xFF,
     )
@@ -76,6 +85,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         function,
         source,
         store(function, pack_mac16, folded),
+        # The tile's columns and one row of weights, as int16, and the word that is read beyond.
         scratch_bytes=2 * taps * (tile + 1) + 4,
         snippets=(
             types_snippet(),
@@ -92,9 +102,11 @@ def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> 
     """Return the function that multiplies and rescales, or why the layer does not suit it."""
     render = partial(render_shared, "convolution/fast_mac16_product.c.j2", taps=taps)
     if context.updatable:
+        # Later weights are unknown, so assume the largest: 128 each, with inputs of 255.
         long_sums = 255 * 128 * taps >= _MAX_ACCUMULATOR
         has_relu_loop = taps < _LONG_TAPS
         return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=has_relu_loop)
+    # The rescaling by one multiplication, of sums that are shifted left by `BITS`.
     if (scale := scale_of(folded, BITS)) is None:
         return UNSUITED_SCALE
     weights = folded.weights.astype(np.int64)

@@ -2,6 +2,11 @@
 
 Windows are copied into columns as for the ESP32-S3. Here each lane sums one output channel: an
 instruction multiplies one input with its 16 weights, and loads later weights straight from flash.
+
+A *column* is one pixel's window in scratch, and a *tile* the pixels that are computed at a time.
+QACC is the accumulator that has a sum for each lane. A *tap* is one input of a weighted sum, or its
+weight. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
+not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations
@@ -28,6 +33,7 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 # Idle lanes take flash and time as if they were channels.
 _MIN_CHANNELS = 3
 _FEW_CHANNELS = LANES // 2
+# A layer with more taps than this needs at least `_FEW_CHANNELS` output channels.
 _MAX_TAPS_OF_FEW_CHANNELS = 512
 
 
@@ -56,6 +62,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         column=column,
         taps=taps,
         lanes=LANES,
+        # The bytes of one channel's weights, which are not padded here.
         stored=taps,
         dot=dots[-1].name,
         rescale=rescale[-1].name,
@@ -78,6 +85,8 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
 def _dot_snippets(taps: int) -> tuple[Snippet, ...]:
     """Return the C that sums `taps` products for 16 channels. The last is the function to call."""
     vectors, rest = divmod(taps, VECTOR_BYTES)
+    # For each pixel, a4 walks through the weights, whose first two vectors are loaded ahead. t0
+    # counts the column's whole vectors, and a5 is the step of 16 bytes.
     pixel = [
         "mv a4, a1",
         "esp.vld.128.xp q0, a4, a5",

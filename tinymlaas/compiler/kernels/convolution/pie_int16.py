@@ -2,6 +2,9 @@
 
 Each window is split into its high and its low bytes, and both pass through the dot products of
 int8. So the weights are read from flash as they are, and a sum may have more than 32 bits.
+
+A *tile* is the pixels that are computed at a time. The scratch has their sums, and then their
+windows. A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations
@@ -39,6 +42,8 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
         return context.decline(reason)
     g = geometry_of(layer)
     taps = layer.weights[0].size
+    # In bytes: a channel's padded weights; a window of int16; and a pixel's sums of eight channels,
+    # for the high and for the low bytes.
     row_bytes = pad_column(taps)
     window_bytes = 2 * row_bytes
     sum_bytes = 2 * SUM_BYTES
@@ -53,7 +58,9 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
         context.budget.free_bytes - fixed_bytes,
         context.budget.max_bytes - fixed_bytes,
     )
+    # The sums end in the place of the first window, which the split leaves free.
     windows_at = max(0, tile * sum_bytes - window_bytes)
+    # The code that copies windows counts bytes, so each int16 channel counts as two.
     in_bytes = replace(g, channels=2 * g.channels)
     copies, gather = plan_gather(in_bytes, copy_snippet())
     dots = dot_snippets(row_bytes)
@@ -67,6 +74,7 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
         windows_at=windows_at,
         dot=dots[-1].name,
         zero=0,
+        # A `short` scaling follows the rule of int8 layers, as TFLite does for an int32 bias.
         short_sums=layer.scaling.short,
         **gather,
     )
@@ -96,6 +104,7 @@ def _split_snippet() -> Snippet:
         "ee.vst.128.ip q1, a3, 16",
         "ee.vst.128.ip q0, a4, 16",
     ]
+    # The windows are split from the last to the first, each into the place of the next.
     window = ["add a4, a3, a8", *repeat("a6", split_vector), "sub a3, a2, a9", "sub a2, a3, a9"]
     statement = write_statement(
         ["ee.vld.128.ip q2, a3, 0", *repeat("a5", window)],

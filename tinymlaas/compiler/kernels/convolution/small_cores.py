@@ -1,4 +1,10 @@
-"""Compact int8 kernels for 8- and 16-bit cores; on AVR the weights stay in flash."""
+"""Compact int8 kernels for 8- and 16-bit cores; on AVR the weights stay in flash.
+
+A *filter* is one output channel's weights, with its bias and scale. A *tap* is one input of a
+weighted sum, or its weight. An *updatable* module can be given retrained weights later, so its C
+must not depend on them. A *far* constant stays in an AVR's flash, instead of being copied to RAM;
+`traits.flash` is set only on AVR.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +38,8 @@ def weighted_kernel(
 ) -> KernelCode | None:
     """Return the kernel of an int8 layer with weights; None for a convolution in groups."""
     is_far = bool(context.traits.flash)
+    # In an updatable module, `masked` has C expressions that read its trained scalars from
+    # `numbers`.
     masked, numbers = mask_fields(layer, prefix, context)
     if isinstance(layer, DenseLayer):  # each row of inputs is an image of one pixel
         channels, depth = layer.weights.shape
@@ -49,6 +57,7 @@ def weighted_kernel(
     taps = layer.weights.size // g.out_channels
     if not depthwise and layer.weights.shape[-1] != g.channels:
         return None  # grouped
+    # If one window covers the whole input, it is read there and not copied.
     direct = g.whole and not depthwise
     # The number of filters in one C array, which must not exceed `MAX_OBJECT_BYTES`.
     filters_per_array = (
@@ -60,6 +69,7 @@ def weighted_kernel(
         prefix,
         render_body("convolution/small_conv_s8.c.j2", name=prefix, layer=masked, g=g, **facts),
         (*(replace(part, far=is_far) for part in parts), *numbers),
+        # Scratch holds one window, and for a depthwise layer also one channel of the image.
         scratch_bytes=0 if direct else taps + (g.height * g.width if depthwise else 0),
         in_place=g.output_fits if depthwise else g.pointwise and not direct,
         library=("nn_filters_s8.c",),
@@ -74,6 +84,7 @@ def stored_points_kernel(
         return None
     if isinstance(layer, SvmLayer):
         code = replace(
+            # With `grows`, room would be reserved for the support vectors of later models.
             render_kernel("classical/svm.c.j2", layer, prefix, grows=False),
             scratch_bytes=layer.scratch_bytes,
         )

@@ -3,6 +3,11 @@
 Tiles follow one another in row-major order, each for all channels at once. If the last tile of a
 layer with a window would be short, it begins earlier and computes some pixels twice. Pointwise
 layers work in place, since a tile's columns hold all its inputs. So they end in single pixels.
+
+A `draft` is the `KernelBuilder` of a layer, which writes its constants and its requantisation. A
+*tap* is one input of a weighted sum, or its weight. A *folded* layer has its input's zero point
+included in the bias. An *updatable* module can be given retrained weights later, so its C must not
+depend on them. MVE is Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -20,12 +25,15 @@ from tinymlaas.compiler.kernels.product import plain
 from tinymlaas.compiler.packers.layouts import pad_taps
 
 _MAX_UNROLL_FACTOR = 8
+# The 32-bit lanes of a Helium vector, and so the pixels of its tile.
 _LANES = 4
 
 
 def kernels(draft: KernelBuilder, g: Geometry, *, small: bool) -> Iterator[KernelCode]:
     """Yield the specialised int8 convolution kernels for one image, from the fastest to the
     smallest.
+
+    `small` asks for the least flash.
     """
     if draft.isa.family is Family.MVE and g.pixels >= _LANES:
         yield _byte_im2col_kernel(replace(draft, family=Family.MVE), g, _LANES)
@@ -46,6 +54,7 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
     taps = draft.folded.weights.shape[1]
     # XOR with 0x80 turns an int8 x into the unsigned byte x + 128.
     flip = 0 if draft.isa.signed_loads else 0x80
+    # The bytes from one column to the next.
     step = taps if g.pointwise else round_up(taps, 4)
     layout: dict[str, object] = {}
     if draft.family is Family.MVE:
@@ -57,11 +66,13 @@ def _byte_im2col_kernel(draft: KernelBuilder, g: Geometry, pixels: int) -> Kerne
         scratch = pixels * step
         suffix = "" if g.channels % 4 else "_words"
         layout = plain.choose_layout(draft, unsigned_input=bool(flip))
+    # Each tile size has a product and its call. ``to`` and ``out`` name the C pointer to results.
     tiles = {
         n: product(draft, n, step, "to" if g.pointwise else "out") for n in _tile_sizes(g, pixels)
     }
     calls = {n: call for n, (_, call) in tiles.items()}
     zero = draft.folded.input_zero
+    # The byte that fills the padding. An updatable module knows it only at run time.
     zero = zero if draft.updatable else zero & 0xFF ^ flip
     source = _loop(draft, g, calls, pairs=False, suffix=suffix, flip=flip, zero=zero, step=step)
     copy = render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix)
@@ -73,6 +84,8 @@ def _helium_matmul(draft: KernelBuilder, pixels: int, step: int, to: str) -> tup
     """Return the Helium matrix product of a convolution, and the C statement that calls it.
 
     Four pixels share each load of sixteen weights.
+
+    `step` is the bytes from one column to the next, and `to` the C pointer to the results.
     """
     (channels, taps) = draft.folded.weights.shape
     # This variant takes the number of pixels as an argument, for a tile that is not full.
@@ -112,6 +125,7 @@ def _dsp_kernel(draft: KernelBuilder, g: Geometry, pixels: int, small: bool) -> 
         calls[n] = f"{product.name}(columns, {draft.operands()}, {numbers});"
     # Rows of a window that are not whole words are first collected in a buffer of bytes.
     run_bytes = g.channels * (1 if g.padded or g.dilation_x > 1 else g.window_width)
+    # Four taps of a pixel take eight bytes as int16.
     column_bytes = pixels * groups * 8
     buffer_bytes = 4 * groups if not g.pointwise and run_bytes % 4 else 0
     source = _loop(

@@ -4,6 +4,11 @@ With stride s, output row s × i + p meets only the taps p, p + s, … of the wi
 p of both axes are further channels of a convolution with a smaller window, whose outputs are then
 copied to their places. Phases with one tap fewer have a convolution of their own. It all works on
 small tiles. A step is one value of i: it gives an output for each phase.
+
+A *tap* is one position of the window. A *tile* is a rectangle of steps, and its *patch* the input
+pixels that it reads. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
+`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
+limit.
 """
 
 from __future__ import annotations
@@ -51,6 +56,8 @@ class Phases:
 
     The range starts at phase `first`. Steps `begin` to `end` give outputs that padding does not
     cut.
+
+    Each of these phases has a window of `taps` positions.
     """
 
     first: int
@@ -85,12 +92,14 @@ def kernel(
     layer: Transposed, function: str, inner: Inner, context: KernelContext
 ) -> KernelCode | None:
     """Return a transposed convolution's kernel, built from plain convolutions; None if none fit."""
+    # Phases with fewer taps get their own convolution only if it has enough channels to be fast.
     apart = len(layer.weights) >= _MIN_FAST_CHANNELS
     rows = _stride_phases(layer, 0, apart=apart)
     columns = _stride_phases(layer, 1, apart=apart and layer.weights.size >= _WORTH_CODE)
     helium = context.isa.family is Family.MVE
     parts = []
     for number, phases in enumerate(product(rows, columns)):
+        # Try the preferred amount of scratch, and then all that the budget allows.
         rooms = dict.fromkeys((context.budget.bytes_to_use(_WORTH_RAM), context.budget.max_bytes))
         candidates = (
             _phase_conv(layer, phases, f"{function}_part{number}", inner, n) for n in rooms
@@ -104,6 +113,7 @@ def kernel(
 def _join_parts(
     layer: Transposed, function: str, parts: list[SubConvolution], helium: bool, zero: object
 ) -> KernelCode:
+    """Return the layer's kernel, which runs all `parts`; `zero` fills the input's padding."""
     codes = [part.code for part in parts]
     wide = isinstance(layer, TransposeConvS16Layer)
     values = {"layer": layer, "parts": parts, "zero": zero, "itemsize": 1 + wide, "helium": helium}
@@ -111,6 +121,7 @@ def _join_parts(
         function,
         render_body("convolution/fast_transposed.c.j2", function=function, **values),
         tuple(
+            # This records how an update of the weights recomputes the constant.
             as_part_of(
                 constant, layer, pack_phases, rows=p.rows.of_window, columns=p.columns.of_window
             )
@@ -171,15 +182,18 @@ def _phase_conv(
     steps = rows.end - rows.begin, columns.end - columns.begin
 
     def shapes(tile: tuple[int, int]) -> tuple[tuple[int, int, int, int], ...]:
+        """Return the shapes of a tile's input patch and of its results."""
         patch = 1, tile[0] + rows.taps - 1, tile[1] + columns.taps - 1, weights.shape[3]
         return patch, (1, *tile, len(weights))
 
     def sizes(tile: tuple[int, int]) -> list[int]:
+        """Return the scratch bytes of a tile's input patch and of its results."""
         return [round_up(itemsize * h * w * c, 16) for _, h, w, c in shapes(tile)]
 
     def cost(tile: tuple[int, int]) -> float:
         """Estimate the work of all tiles: multiplying, four pixels at a time, and copying."""
         count = -(-steps[0] // tile[0]) * -(-steps[1] // tile[1])
+        # Half a pixel stands for the overhead of a tile.
         return count * ((round_up(tile[0] * tile[1], 4) + 0.5) * weights.size + sizes(tile)[0])
 
     fitting = (t for t in _TILES if t[0] * t[1] >= 4 and sum(sizes(t)) <= room // 2)

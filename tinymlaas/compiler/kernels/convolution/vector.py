@@ -2,6 +2,12 @@
 
 The input is copied into a plane with its padding, so that no kernel knows about borders; int8
 becomes int16 on the way. Float sums keep the order of TFLite's reference kernels.
+
+A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. A *folded* layer has its input's zero point
+included in the bias. It is *narrow* if its sums and shifts are small enough for the short form of
+requantisation. `store` packs a layer's weights as C constants. `finish` adds to an updatable
+module's kernel a slower fallback, for weights that do not suit it.
 """
 
 from __future__ import annotations
@@ -38,6 +44,9 @@ class ConvKernel:
 
     With `dots` it requantises as the dot-product kernels do, and if `wide` it has an AVX-512 path
     too.
+
+    It computes a tile of `pixels` by `channels`. `numbers` is the kind of arithmetic, and
+    `parameters` counts a channel's bias and scaling numbers.
     """
 
     depthwise: bool
@@ -57,7 +66,11 @@ class ConvKernel:
 
 @dataclass(frozen=True)
 class _Scaling:
-    """How a SIMD layer turns its sums into results. The `bounds` are C."""
+    """How a SIMD layer turns its sums into results. The `bounds` are C.
+
+    With `residual`, another tensor is added to the results. With `in_turn`, a dynamic-range sum is
+    multiplied by its channel's scale and then by the input's, and not by their product.
+    """
 
     numbers: Numbers
     bounds: tuple[str, ...]
@@ -69,7 +82,10 @@ class _Scaling:
 
 @dataclass(frozen=True)
 class _PaddedInput:
-    """The padded copy of a layer's input: its size, row stride, and first unpadded element."""
+    """The padded copy of a layer's input: its size, row stride, and first unpadded element.
+
+    All three count elements. If `copied` is false, the input is read where it lies.
+    """
 
     copied: bool
     size: int
@@ -93,6 +109,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         -1
     ] != g.channels:
         return None
+    # A tile has `pixels` by `width` channels.
     pixels, width = vectors.tile(g.pixels, g.out_channels)
     # Whether sums and scales are small enough for `simd_requantisation`. In an updatable module the
     # packer checks that, and otherwise selects the general routine.
@@ -124,6 +141,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         "g": g,
         "k": kernel,
     }
+    # The pixels that one thread computes at a time.
     template_values["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
     shared = render(
         "convolution/vector_windows.c.j2", k=kernel, lanes=vectors.lanes, fused=context.fused_simd
@@ -143,9 +161,12 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
             **template_values,
         ),
         (*constants, Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True)),
+        # The plane holds int16 or floats.
         scratch_bytes=plane.size * (2 if integer else 4) + ALIGNING if plane.copied else 0,
         snippets=(Snippet(f"vec_{kernel.name}", shared),),
         in_place=plane.copied,
+        # The output may overwrite the copied input, but not input 1: the residual, or the rows'
+        # scales.
         preserved=(1,) if scaling.residual or scaling.numbers == "scaled" else (),
         library=vectors.integer_library if dots else vectors.library,
     )
@@ -201,6 +222,7 @@ def vector_geometry(layer: Weighted) -> Geometry:
 
 
 def _describe_scaling(layer: Weighted, folded: FoldedLayer | None) -> _Scaling | None:
+    """Return how sums become results, or None if the SIMD kernel cannot compute that."""
     if isinstance(layer, ConvolutionF32):
         bounds = write_bounds(*layer.bounds)
         if layer.scales is None:

@@ -2,6 +2,13 @@
 
 A module has a kernel for each tier of processor, and they all read the same weights: blocks of
 sixteen channels, in which four taps of each channel follow each other.
+
+A *tier* is one level of SIMD support, such as AVX2 or AVX-512 VNNI. A *quad* is four adjacent taps,
+and the *plane* the padded copy of the input in scratch. A *tap* is one input of a weighted sum, or
+its weight. A *folded* layer has its input's zero point included in the bias. `store` packs a
+layer's weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for
+weights that do not suit it. An *updatable* module can be given retrained weights later, so its C
+must not depend on them.
 """
 
 from __future__ import annotations
@@ -54,8 +61,11 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
     """Choose the tile of a dot-product convolution that needs the fewest multiplications
     and loads.
     """
+    # The scalar tier computes one pixel, and one whole block of channels.
     if tier.lanes == 1:
         return DotProductKernel(tier, 1, QUAD_BLOCK)
+    # A width counts vectors of channels. The registers hold `tier.sums` vectors of sums and
+    # `tier.weights` of weights. Loading a vector of weights takes `tier.load` instructions.
     widths = [n for n in (1, 2, 4) if round_up(channels, QUAD_BLOCK) % (n * tier.lanes) == 0]
     tiles = [(min(tier.sums // n, _MAX_TILE_PIXELS), n) for n in widths if n <= tier.weights]
     tiles += [(1, n) for n in widths]
@@ -83,12 +93,14 @@ def kernel(
         or (folded := fold_for_simd(layer, g, context)) is None
     ):
         return None
+    # A window is read in runs of `depth` adjacent inputs: its rows, or if dilated its pixels.
     parts = g.window_width if g.dilation_x > 1 else 1
     runs = g.window_height * parts
     if not (stored := store(function, pack_quads, folded, runs=runs, offset=dots.offset)):
         return None
     depth = folded.weights.shape[1] // runs
     plane = padded_input_layout(g, -depth % 4, copied=True)  # the rest is read, but unused
+    # Where each quad of a window begins in the plane.
     offsets = [
         y * g.dilation_y * plane.step + x * g.dilation_x * g.channels + quad_start
         for y in range(g.window_height)
@@ -96,21 +108,30 @@ def kernel(
         for quad_start in range(0, depth, 4)
     ]
     kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in dots.tiers]
-    facts = {"g": g, "plane": plane, "folded": folded, "quads": len(offsets), "flip": dots.offset}
-    facts |= {"kernels": kernels, "bounds": write_bounds(folded.low, folded.high)}
-    facts["share"] = pixels_per_thread_chunk(g, folded.weights.size, _WHOLE_TILES)
+    # ``flip`` is added to inputs that stay bytes, to make them unsigned.
+    template_values = {
+        "g": g,
+        "plane": plane,
+        "folded": folded,
+        "quads": len(offsets),
+        "flip": dots.offset,
+    }
+    template_values |= {"kernels": kernels, "bounds": write_bounds(folded.low, folded.high)}
+    template_values["share"] = pixels_per_thread_chunk(g, folded.weights.size, _WHOLE_TILES)
     code = KernelCode(
         function,
         render_body(
             "convolution/vector_quads_layer.c.j2",
             name=function,
             updatable=context.updatable,
-            **facts,
+            **template_values,
         ),
         (
+            # A `lined` array begins at a cache line.
             *(replace(array, lined=array.name.endswith("_weights")) for array in stored),
             Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True),
         ),
+        # The plane as int16, and the bytes that may be skipped to align it.
         scratch_bytes=2 * plane.size + ALIGNING,
         snippets=tuple(
             render_shared("convolution/vector_quads.c.j2", k.name, k=k) for k in kernels

@@ -3,6 +3,12 @@
 With twice the usual matrix G all numbers are integers, and the result is exactly four times the
 accumulator. Nine int8 weights become sixteen int16. A tile of 2×2 results is computed from 4×4
 inputs, with 16 multiplications instead of 36. The kernel works on four tiles at a time.
+
+The dual MAC is the instruction of Arm's DSP extension that adds two products of int16. An
+*updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as C
+constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do not
+suit it.
 """
 
 from __future__ import annotations
@@ -28,6 +34,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     """Return the Winograd kernel of a 3×3 convolution; None if unsuited or over the budget."""
     g = geometry_of(layer)
     # The transformed inputs of four tiles take 4 × 16 int16 for each channel.
+    # The sums follow them. At a border, their buffer first holds a tile's 4×4 padded input pixels.
     scratch = 128 * g.channels + max(_SUMS_BYTES, 16 * g.channels)
     if (
         context.isa.family is not Family.DSP
@@ -41,10 +48,13 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     if scale is None:
         return None
     if context.updatable:
+        # The packer is recorded with the constants, so that an update can run it again.
         constants = store(function, pack_winograd, folded)
     else:
+        # `scale.numbers` has each channel's multiplier, offset and shift.
         stream = lay_out_winograd(folded.weights, folded.bias, scale.numbers)
         constants = (Constant(f"{function}_weights", stream),)
+    # The sums take input channels in groups of four. An output row has `across` tiles.
     groups = g.channels // 4
     across = -(-g.out_width // 2)
     sums = render_shared(
@@ -52,6 +62,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         f"tk_winograd_sums_{g.channels}",
         groups=groups,
         unroll=unroll_factor(groups, 4),
+        # The instructions are ordered for a core that can load and multiply in one cycle.
         paired=context.isa.dual_issue,
     )
     source = render_body(
@@ -70,6 +81,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
 
 
 def _is_supported(g: Geometry) -> bool:
+    """Return whether the window is a plain 3×3 with stride 1, and the layer is large enough."""
     window = (g.window_height, g.window_width, g.step_y, g.step_x) == (3, 3, 1, 1)
     channels = g.channels in _CHANNELS and g.out_channels % 2 == 0 and g.out_channels >= 8
     window &= (g.dilation_y, g.dilation_x) == (1, 1)

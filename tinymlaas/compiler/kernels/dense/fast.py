@@ -3,6 +3,11 @@
 A *tap* is one input. Two weights are stored in one int16, so the sums are 2^8 times too large. A
 weight of −128 may *wrap* there, and then needs a *correction* at run time. If a layer has no
 one-step `scale` for such sums, its rows are summed in *parts*. `packers.weight_pairs` has details.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias. It is *uniform* if all its channels
+have the same multiplier and shift. `store` packs a layer's weights as C constants. `finish` adds to
+an updatable module's kernel a slower fallback, for weights that do not suit it.
 """
 
 from __future__ import annotations
@@ -37,6 +42,8 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
     wrapped = pairs.find_wrapped_weights(folded.weights)
     if pairs.is_mostly_wrapped(wrapped):
         return context.decline(pairs.MOSTLY_WRAPPED)
+    # The 8 is the exponent of that factor 2^8. Later weights are unknown, so only the rows' length
+    # decides for an updatable module.
     if updatable := context.updatable:
         scale = any_scale(8, signed=True) if taps <= pairs.MAX_WHOLE_TAPS else None
     else:
@@ -49,6 +56,7 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
     else:
         # If all channels share one scale, it is written into the code, and its array is left out.
         constants = _lay_out(folded, scale, parts, function)[: 1 if uniform else 2]
+    # The loop takes `unroll` groups of four taps in a turn, and must leave none over.
     unroll = next(n for n in (4, 3, 2, 1) if (parts.taps if parts else taps) // 4 % n == 0)
     name = f"tk_sums_8x1_by_{4 * unroll}"
     body = render_body(
@@ -63,6 +71,7 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
         uniform=tuple(as_words(scale.numbers)[0]) if scale and uniform else None,
         folded=folded,
         parts=parts,
+        # In the C, ``own`` has the channel's bias, multiplier and shift.
         result=requant.expression(folded, "(int32_t)totals[i]", "own[1]", "own[2]"),
     )
     snippets = (

@@ -1,4 +1,10 @@
-"""FULLY_CONNECTED: four output channels share each load of the input."""
+"""FULLY_CONNECTED: four output channels share each load of the input.
+
+A `draft` is the `KernelBuilder` of a layer, which writes its constants and its requantisation. A
+*tap* is one input of a weighted sum, or its weight. A *folded* layer has its input's zero point
+included in the bias. It is *uniform* if all its channels have the same multiplier and shift. MVE is
+Helium, Arm's vector extension.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +28,7 @@ def kernel(draft: KernelBuilder, batch: int) -> KernelCode:
         return _helium_kernel(replace(draft, family=Family.MVE), batch)
     if draft.isa.family is Family.DSP:
         return _dsp_kernel(draft, batch)
+    # One row at a time, read from the input tensor itself (no step), and written to ``out``.
     product, call = plain.scalar_matmul(draft, 1, None, "out")
     source = render_body("dense/dense_rows_s8.c.j2", draft=draft, batch=batch, call=call, padded=0)
     return draft.code(source, [product], plain.choose_layout(draft))
@@ -37,6 +44,7 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     uniform = draft.folded.uniform
     weights = pad_taps(folded.weights, 4)
     channels, taps = weights.shape
+    # A row whose length is no multiple of four is copied to scratch, and padded there.
     scratch = taps if taps != folded.weights.shape[1] else 0
     unroll = gcd(taps // 4, 4)
     blocks = channel_blocks(channels)
@@ -53,17 +61,20 @@ def _dsp_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
     source = render_body(
         "dense/dense_rows_s8.c.j2", draft=draft, batch=batch, call=call, padded=scratch
     )
+    # A uniform layer stores only biases, since its one scale is passed as arguments.
     layout = {"order": "runs", "run": 4, "params": "bias" if uniform else "rows"}
     return draft.code(source, [product], layout, scratch_bytes=scratch)
 
 
 def _helium_kernel(draft: KernelBuilder, batch: int) -> KernelCode:
+    """Return the int8 dense kernel for Helium, which reads each input row where it lies."""
     folded = draft.folded
     uniform = draft.folded.uniform
     channels, taps = folded.weights.shape
     name = f"tk_mve_dense_s8{partial_vector_suffix(taps)}{'_uniform' if uniform else ''}"
     product = draft.kernel("dense/mve_dense_s8.c.j2", name, taps=taps, uniform=uniform)
     operands = draft.operands(uniform=uniform) + ("" if uniform else f", {channels}")
+    # `batch_loop` puts the pointers to a row and to its results in place of the two ``{}``.
     call = f"{product.name}({{}}, {operands}, {taps}, {channels}, {draft.ending('{}')});"
     source = batch_loop(batch, taps, channels, call)
     return draft.code(source, [product], {"params": "bias" if uniform else "columns"})

@@ -1,4 +1,12 @@
-"""3×3 DEPTHWISE_CONV_2D for the dual MAC, with a channel's weights in registers."""
+"""3×3 DEPTHWISE_CONV_2D for the dual MAC, with a channel's weights in registers.
+
+The dual MAC is Arm's instruction that adds two products of int16. Each channel is first copied into
+a *plane*: its padded image in scratch, as int16. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. A *folded* layer has its input's zero point
+included in the bias. `store` packs a layer's weights as C constants. `finish` adds to an updatable
+module's kernel a slower fallback, for weights that do not suit it. `context.decline` records for
+the user why a layer is unsuited, and returns None.
+"""
 
 from __future__ import annotations
 
@@ -44,8 +52,10 @@ def dsp_3x3_kernel(
     if scale is None:
         return context.decline(UNSUITED_SCALE)
     if context.updatable:
+        # The packer is recorded with the constants, so that an update can run it again.
         constants = store(function, pack_depthwise, folded)
     else:
+        # `scale.numbers` has each channel's multiplier, offset and shift.
         stream = lay_out_depthwise(folded.weights, folded.bias, scale.numbers)
         constants = (Constant(f"{function}_weights", stream),)
     has_far_offsets = g.channels > _MAX_NEAR_CHANNELS
@@ -78,6 +88,7 @@ def dsp_3x3_kernel(
                 far=has_far_offsets,
             ),
         ),
+        # A channel is copied before its results are written, so they may take its place.
         in_place=g.output_fits,
     )
     return finish(code, folded)

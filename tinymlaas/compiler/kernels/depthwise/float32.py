@@ -1,4 +1,9 @@
-"""Writes the kernels of depthwise convolutions with float32 outputs."""
+"""Writes the kernels of depthwise convolutions with float32 outputs.
+
+`traits.vfp` is set on a core with Arm's FPU. `traits.multiply_add` names the multiply-add that is
+written in assembly, if any. A kernel's `width` is the number of channels that it computes together.
+`traits.tiled` says that loops may be tiled and unrolled; it is off if the objective is flash.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,9 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
     """Return a depthwise convolution that computes neighbouring channels together."""
     layer = unmasked(layer)
     channels = layer.output_shape[3]
+    # A layer with scales is a dynamic-range layer: int8 weights, and quantised inputs.
     sums_integers = layer.scales is not None
+    # Channels are computed together only without a depth multiplier.
     groups_channels = context.traits.tiled and channels == layer.input_shape[3]
     if (
         groups_channels
@@ -34,6 +41,7 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
         return code
     if groups_channels and not sums_integers and context.traits.helium and channels >= _LANES:
         return _helium_kernel(layer, prefix, context)
+    # Sums of integers or of software floats use the core's few general registers.
     max_width = 1 if not groups_channels else 4 if sums_integers or context.traits.soft_float else 8
     width = next(n for n in range(max_width, 0, -1) if channels % n == 0)
     facts: dict[str, object] = {
@@ -56,6 +64,7 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, context: KernelContext)
 
 
 def _helium_kernel(layer: DepthwiseF32Layer, prefix: str, context: KernelContext) -> KernelCode:
+    """Return the kernel for Helium, which computes up to four vectors of channels at a time."""
     channels = layer.output_shape[3]
     width = ceil(channels / ceil(channels / (_MAX_VECTORS * _LANES)))  # blocks overlap least
     source = render_body("depthwise/helium_f32.c.j2", name=prefix, layer=layer, width=width)

@@ -1,4 +1,7 @@
-"""Depthwise convolutions of int8 and int16 as calls of the kernel library."""
+"""Depthwise convolutions of int8 and int16 as calls of the kernel library.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +32,7 @@ def depthwise_s16(layer: layers.ConvolutionS16, prefix: str, context: KernelCont
     channels = layer.output_shape[3]
     steps = (*layer.weights.shape[1:3], *layer.stride, *layer.dilation, *layer.padding[:2])
     taps = layer.weights.size // channels
+    # A depth multiplier, a large window, or sums beyond 32 bits need 64-bit accumulators.
     if channels > layer.input_shape[3] or taps > _MAX_TAPS or not is_narrow(layer, context):
         return acc64_call(layer, prefix, context)
     code = acc32_call(layer, prefix, "taps", (*sizes, *steps), context, f"{taps}, ")

@@ -6,6 +6,11 @@ rows, of which the next band keeps those that it needs too.
 
 A plane is the padded image of one channel, in scratch. A tap is one weight of the window. A `sweep`
 is the layer as the kernel passes over it: as it is, or with height and width exchanged.
+
+A *folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as
+C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do
+not suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes`
+do not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations
@@ -31,6 +36,7 @@ from tinymlaas.compiler.packers.int8_plain import pack_depthwise_vectors
 
 _VECTOR = 16  # bytes
 _HELD = 7  # the runs of weights that stay in registers; the eighth register takes the inputs
+# The most runs that a window may have.
 _MAX_WEIGHT_VECTORS = 35
 _REACH = 127  # the largest offset in a load instruction, in elements
 _GATHERED = 1 << 13  # limits the bytes between pixels, so that eight offsets fit 16 bits
@@ -93,6 +99,7 @@ class RowBand:
         """The scratch bytes that the depthwise kernel needs for its sums and four
         channels' inputs.
         """
+        # Each output pixel has one vector, with the sums of four channels.
         return _VECTOR * self.rows * self.sweep.g.out_width + round_up(4 * self.size, _VECTOR)
 
     @cached_property
@@ -117,6 +124,7 @@ class RowBand:
         passes = [self.runs[start : start + _HELD] for start in range(0, len(self.runs), _HELD)]
         based = []
         for runs in passes:
+            # A run keeps the pointer of the one before if a load's offset still reaches it.
             bases = [runs[0].offset]
             for run in runs[1:]:
                 bases.append(bases[-1] if run.offset - bases[-1] <= _REACH else run.offset)
@@ -128,6 +136,7 @@ class RowBand:
         """Whether load offsets fit Helium's instructions, and computing in place loses no input."""
         g = self.sweep.g
         sweep = self.sweep
+        # Along a vector: the stride, and the elements from one input pixel to the next.
         step, gap = (g.step_y, sweep.reads[0]) if self.column else (g.step_x, sweep.reads[1])
         offsets_fit = step <= _REACH and gap * sweep.itemsize < _GATHERED
         writes_behind_reads = g.out_width <= g.width and g.top < self.kept + g.step_y
@@ -143,6 +152,8 @@ class RowBand:
         """An estimate of the cycles that the Helium depthwise kernel takes for one channel."""
         g = self.sweep.g
         runs = len(self.runs)
+        # The terms are two cycles for each run of each pixel; the loops over rows and their
+        # copying; and for each band, the loading of the weights.
         rows = 0 if self.column else 8 * g.out_height + g.height * (round_up(g.width, 4) + 4)
         return g.pixels * 2 * runs + rows + -(-g.out_height // self.rows) * (4 * runs + 20)
 
@@ -165,6 +176,7 @@ def kernel(
     if (sweep := DepthwiseView.from_layer(layer, context)) is None:
         return None
     room = context.budget.bytes_to_use(_WORTH_RAM)
+    # Try the layer as it is and transposed, and take the faster of those that fit.
     bands = [
         b
         for b in (_choose_band(sweep, room), _choose_band(sweep.transpose(), room))
@@ -173,8 +185,10 @@ def kernel(
     band = min((b for b in bands if b.is_supported), key=lambda b: b.cycles, default=None)
     if band is None:
         return context.decline("its window or its rows are too large")
+    # The biases and scales: a `FoldedLayer` for int8. Only for int16 is `sweep.layer` set.
     numbers = sweep.numbers
     g = sweep.g
+    # The bytes of one channel's packed weights.
     span = band.runs[-1].first + band.runs[-1].length
     # Find the run that holds each tap, and from that the tap's place among the packed weights.
     run_of_tap = np.searchsorted([run.offset for run in band.runs], band.plane.taps, "right") - 1

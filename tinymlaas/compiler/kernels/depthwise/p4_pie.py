@@ -1,6 +1,10 @@
 """DEPTHWISE_CONV_2D on the ESP32-P4's vector unit, for 16 channels at a time.
 
 It works in the same bands of rows as on the ESP32-S3, but its lanes stay bytes.
+
+A *band* is the padded input rows that are in scratch together; there each pixel is one vector, with
+a channel in each lane. A *tap* is one position of the window, and the *pitch* the pixels of a row
+of the band.
 """
 
 from __future__ import annotations
@@ -25,6 +29,7 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
 
 @cache
 def _describe_unit() -> VectorUnit:
+    """Return the parts of the shared depthwise kernel that are the ESP32-P4's own."""
     return VectorUnit(
         lanes=LANES,
         snippets=(*p4.base_snippets(), p4.copy_snippet()),

@@ -1,4 +1,8 @@
-"""The padded image of one channel, which every depthwise kernel works on."""
+"""The padded image of one channel, which every depthwise kernel works on.
+
+`reach_y` and `reach_x` of a geometry are the rows and columns that its windows cover, padding
+included.
+"""
 
 from __future__ import annotations
 
@@ -49,6 +53,7 @@ def shape_suffix(g: Geometry, dtype: str = "s8") -> str:
 
     The channel count is left out, so layers that differ only in it share a kernel.
     """
+    # The depth multiplier.
     times = g.out_channels // g.channels
     words = (
         f"{g.window_height}x{g.window_width}_{dtype}_{g.height}x{g.width}",

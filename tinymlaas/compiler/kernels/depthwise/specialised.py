@@ -12,6 +12,10 @@ row the pairs of weights that begin at an even tap, and those that begin at an o
 neighbouring outputs read the same words.
 
 On ARMv6-M, where only unsigned bytes load in one instruction, the plane holds x + 128.
+
+A *tap* is one position of the window. The dual MAC is the DSP instruction that adds two products of
+int16. A `draft` is the `KernelBuilder` of a layer, which writes its constants and its
+requantisation. MVE is Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel, shape_suffix
 
+# The largest window of the kernels for Helium and for the dual MAC.
 _MAX_TAPS = 25
 _LANES = 4
 _MAX_CHANNELS = 1 << 16  # eight times the channels must be less: gathers have 16-bit offsets
@@ -71,6 +76,7 @@ def reads_input_directly(g: Geometry) -> bool:
 
 
 def _direct_input_kernel(draft: KernelBuilder, g: Geometry) -> KernelCode:
+    """Return the kernel that reads its few windows from the input tensor, without a plane."""
     name = f"tk_direct_depthwise_{shape_suffix(g)}_of_{g.channels}"
     kernel = draft.kernel("depthwise/depthwise_direct_s8.c.j2", name, g=g, family=draft.family)
     layout = {"order": "blocks", "params": "columns"} if draft.family is Family.MVE else {}
@@ -86,6 +92,10 @@ def _render(
     size: int,
     **values: object,
 ) -> KernelCode:
+    """Return the kernel of `template`, whose `plane` takes `size` bytes of scratch.
+
+    `prefix` begins the name of its shared C function, and `values` go to the template.
+    """
     g = plane.geometry
     name = f"{prefix}_depthwise_{shape_suffix(g)}"
     unroll = copy_unroll_factor(g.width)
@@ -101,8 +111,10 @@ def _assign_weight_registers(g: Geometry) -> dict[int, bool]:
     holds a pair.
     """
     taps = g.window_width
+    # With an odd stride, every second output begins in the middle of a word of inputs.
     odd = g.out_width > 1 and g.step_x % 2 == 1
     registers = {tap: True for tap in range(taps - 1) if tap % 2 == 0 or odd}
+    # If no pair holds the last tap, it gets a register of its own.
     if not any(tap in registers for tap in (taps - 1, taps - 2)):
         registers[taps - 1] = False
     return registers
@@ -118,6 +130,7 @@ def _row_macs(
     """
     tap = 0
     while tap < g.window_width:
+        # The tap's input is the bottom or the top half of a word.
         word, top = divmod(output * g.step_x + tap, 2)
         if not top and tap + 1 < g.window_width:
             yield "d", word, tap

@@ -6,6 +6,12 @@ result may overwrite the input at its place.
 
 A *tap* is one weight of the window. A *turn* is one iteration of the walk: it takes as many new
 inputs as the stride, and finishes one output.
+
+A `sweep` is the layer as the kernel sees it; it is `turned`, that is transposed, if its taps lie in
+a column. A *folded* layer has its input's zero point included in the bias. `store` packs a layer's
+weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights
+that do not suit it. An *updatable* module can be given retrained weights later, so its C must not
+depend on them.
 """
 
 from __future__ import annotations
@@ -28,6 +34,7 @@ from tinymlaas.compiler.packers.int8_plain import pack_compact, pack_depthwise_v
 _TAPS = 3
 _LANES = 4
 _MIN_OUTPUTS = 2  # of a walk; a single one would pay for the sums of two more
+# On a dual-issue core, an image of at least `_MANY_LINES` lines needs longer walks.
 _MIN_OUTPUTS_WITH_DUAL_ISSUE = 8
 _MANY_LINES = 16
 
@@ -53,6 +60,7 @@ def _plan_walk(g: Geometry, first_output: int, early: bool) -> Walk:
     count = (outputs - 1) * g.step_x + _TAPS
     input_positions = [first_output - g.left + n * g.dilation_x for n in range(count)]
     loaded = [0 <= place < g.width for place in input_positions] + [False] * early
+    # The inputs that are read before the first turn.
     preloaded = _TAPS - g.step_x + early
     turns = list[tuple[int, tuple[bool, ...]]]()
     for start in range(preloaded, len(loaded), g.step_x):
@@ -71,6 +79,7 @@ def _plan_walks(g: Geometry, *, early: bool) -> list[tuple[int, int, Walk]]:
         walk = _plan_walk(g, first_output, early)
         if walks:
             first, count, last = walks[-1]
+            # A walk that is the one before, moved by one place, joins its loop.
             if walk == Walk(last.first_input + count, last.start, last.turns):
                 walks[-1] = (first, count + 1, last)
                 continue
@@ -126,6 +135,7 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
     walks = _plan_walks(sweep.g, early=not helium)
     snippets: tuple[Snippet, ...]
     if helium:
+        # A channel's three weights lie side by side, so they need no transposing.
         constants = store(function, pack_depthwise_vectors, folded, places=[0, 1, 2], turned=0)
         operands = [f"(const int32_t *){function}_weights"]
         routine = render_shared(
@@ -139,6 +149,7 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
         routine = render_shared(
             "depthwise/fast_three_taps.c.j2", name, sweep=sweep, walks=walks, pairs=pairs
         )
+        # True selects the short requantisation; `DepthwiseView` has checked that it suits.
         snippets = (*(dsp_snippets() if pairs else ()), *requant.snippets(True, isa), routine)
     arguments = ", ".join(["in", "out", *operands, *sweep.runtime_numbers])
     code = KernelCode(

@@ -6,6 +6,11 @@ plane is of int16, and a channel's weights are first spread into the pairs that 
 The plane is the padded image of one channel, in scratch. The dual MAC is Arm's instruction that
 adds two products of int16. A `sweep` is the layer as the kernel passes over it: as it is, or with
 height and width exchanged.
+
+A *folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as
+C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do
+not suit it. An *updatable* module can be given retrained weights later, so its C must not depend on
+them.
 """
 
 from __future__ import annotations
@@ -125,6 +130,7 @@ class Tile:
         return self._build_instructions(self.rows)
 
     def _build_instructions(self, rows: int) -> list[Load | Multiply]:
+        """Return the loads and multiplications of `rows` window rows, in their order."""
         number = {met: n for n, met in enumerate(self.words)}
         count = len(self.words)
         products: list[Product] = [
@@ -145,6 +151,8 @@ class Tile:
         turn_cycles = (
             sum(3 if isinstance(s, Load) else 2 if self.pairs else 4 for s in self.steps) // 2
         )
+        # The constants are overheads: 6 cycles for a turn of a loop or for a row, and 12 for a
+        # tile.
         tile_cycles = turns * (turn_cycles + (6 if turns > 1 else 0)) + 12
         spreading_cycles = 3 * g.window_height * len(self.words) if self.pairs else 0
         return (
@@ -179,12 +187,14 @@ def _order_instructions(products: Sequence[Product], registers: int) -> Iterator
 
 
 def _candidate_tiles(sweep: DepthwiseView, isa: Isa) -> Iterator[Tile]:
+    """Yield a tile for each number of outputs that suits the registers and the loads' offsets."""
     g = sweep.g
     pairs = isa.family is Family.DSP
     registers = _DSP_REGISTERS if pairs else isa.registers
     if 2 * g.window_width > _MAX_ROW_LENGTH or (g.window_width * g.dilation_x) > _FARTHEST // 2:
         return
     for outputs in range(1, min(g.out_width, 8 if registers > _DSP_REGISTERS else 4) + 1):
+        # With pairs, each tile of a row must begin at a whole word of inputs.
         aligned = not pairs or outputs == g.out_width or outputs * g.step_x % 2 == 0
         tile = Tile(sweep, outputs, pairs, max(2, registers - _POINTERS - outputs))
         near = max(outputs * g.step_x, tile.pitch) < _FARTHEST // 2
@@ -210,13 +220,16 @@ def kernel(
     tile = min(tiles, key=lambda candidate: candidate.cycles)
     g = tile.sweep.g
     plane = tile.plane
+    # The biases and scales: a `FoldedLayer` for int8. Only for int16 is `sweep.layer` set.
     numbers = sweep.numbers
     # The last tile of a row computes outputs that are not there, and reads on into the next.
     size = plane.width * plane.height + (-g.out_width % tile.outputs) * g.step_x + tile.pairs
     size = round_up(size * (2 if tile.pairs else sweep.itemsize), 4)
+    # The plane, and for the dual MAC one channel's weights as words.
     scratch = size + (4 * g.window_height * len(tile.words) if tile.pairs else 0)
     if scratch > context.budget.max_bytes:
         return None
+    # If signed bytes are slow to load, the plane holds x + 128.
     unsigned_input = sweep.itemsize == 1 and not context.isa.signed_loads
     if isinstance(numbers, FoldedLayer):
         layout = {"turned": tile.sweep.turned_rows, "unsigned_input": unsigned_input}
@@ -247,6 +260,7 @@ def kernel(
         scratch_bytes=scratch,
         snippets=(
             *(dsp_snippets() if tile.pairs else ()),
+            # True selects the short requantisation; `DepthwiseView` has checked that it suits.
             *requant.snippets(True, context.isa),
             routine,
         ),

@@ -2,6 +2,11 @@
 
 A sum or a difference of int8 becomes one weighted sum, if factors are found that give TFLite's
 result for all inputs. That sum is ``(first * x + second * y + offset) >> shift``.
+
+The True that is passed to `requant` selects its short form, which only shifts right. An *updatable*
+module can be given retrained weights later, so its C must not depend on them. A *packer* is a
+function that arranges a layer's trained values as the arrays that a kernel reads. MVE is Helium,
+Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -57,6 +62,7 @@ def binary(
             if context.isa.family is Family.MVE
             else None
         )
+    # An `AddLayer` has no broadcasting. Without a weighted sum, its specialised kernel is as fast.
     same_shapes = isinstance(layer, AddLayer)
     original_layer = layer
     layer = as_elementwise_layer(layer)
@@ -71,6 +77,7 @@ def binary(
         return _for_any_scales(
             original_layer, function, pack_weighted_sum if is_sum else pack_product, context
         )
+    # The last shift is the output's. If it is not negative, the factor is 1/2 or more.
     if (prelu and not _suits_prelu(layer, context)) or layer.shifts[-1] >= 0:
         return None
     # Scalar kernels double what they scale, and twice a product of int16 may not fit.
@@ -86,6 +93,7 @@ def binary(
 
 
 def _suits_prelu(layer: ElementwiseLayer, context: KernelContext) -> bool:
+    """Return whether the fast kernel takes a PRELU: of int8, with constant scales, for speed."""
     if context.updatable or not context.switches.for_speed:
         return False
     return layer.dtypes[0] is DType.INT8 and layer.shifts[0] <= _MAX_PRELU_SHIFT
@@ -95,6 +103,7 @@ def _suits_own_sum(layer: ElementwiseLayer, context: KernelContext) -> bool:
     """Return whether a weighted sum only saturates, and both operands have long runs."""
     if context.isa.family is Family.PLAIN or not context.switches.for_speed:
         return False
+    # The nested loops over the output, and each operand's strides in them; the innermost is last.
     counts, steps = strides.merge(layer.shape, *layer.strides)
     saturates = (layer.activation_min, layer.activation_max) == (-128, 127)
     return saturates and all(step[-1:] == (1,) for step in steps) and counts[-1] >= MIN_RUN_OF_SUM
@@ -107,6 +116,11 @@ def _render(
     weighted: object,
     units: object = None,
 ) -> KernelCode:
+    """Return the kernel of `layer`.
+
+    `units` is given in an updatable module. It has the C variables by which the two inputs are
+    multiplied first.
+    """
     isa = context.isa
     # `weighted` has the numbers of the weighted sum by name, or is None if there is no such sum.
     if weighted and _suits_own_sum(layer, context):
@@ -123,6 +137,7 @@ def _render(
 def _render_sum(
     layer: ElementwiseLayer, family: Family, function: str, weighted: object
 ) -> KernelCode:
+    """Return the kernel of a weighted sum with long runs, for Helium or the DSP extension."""
     if family is Family.MVE:
         template = "elementwise/fast_sum_helium.c.j2"
         code = render_kernel(template, layer, function, in_place=True, weighted=weighted)
@@ -145,6 +160,7 @@ def _for_any_scales(
     variables: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
     if is_int16 := packer is pack_sum_s16:
         variables |= {"zero0": 0, "zero1": 0, "output_zero": 0}
+    # Other kernels only saturate to int8, and a second pass applies the activation's bounds.
     clamps = is_int16 or context.isa.family is Family.PLAIN
     # The kernel is written for a layer whose trained numbers are the names of C variables.
     stand_in = replace(
@@ -176,5 +192,6 @@ def _for_any_scales(
 def _extreme(
     layer: AddLayer | ElementwiseLayer, function: str, context: KernelContext
 ) -> KernelCode:
+    """Return Helium's kernel of MINIMUM or MAXIMUM."""
     code = render_kernel("elementwise/fast_extreme.c.j2", layer, function, in_place=True)
     return replace(code, includes=requant.HELIUM)

@@ -2,6 +2,11 @@
 
 For each of its elements, the result is a pair of straight lines in the other operand
 (`packers.int8_lines`). So the kernels walk down the columns that share such an element.
+
+The *fixed* operand is the one that repeats. A kernel's *numbers* are the constants from which it
+derives the lines; `LINES` names them. PIE is the ESP32-S3's vector unit. An *updatable* module can
+be given retrained weights later, so its C must not depend on them. MVE is Helium, Arm's vector
+extension.
 """
 
 from __future__ import annotations
@@ -33,11 +38,13 @@ from tinymlaas.contract.tensors import DType
 
 # Maps a layer's kind to that of its kernel: a difference is a sum with a negative factor.
 _KINDS = {"prelu": "prelu", "mul": "mul", "add": "add", "sub": "add"}
+# The shortest column that repays deriving its lines in scalar code.
 _MIN_SCALAR_ROWS = 8
 _HELIUM_LANES = 4
 _MAX_HELIUM_STEP = 127  # that a load can add to its address
 # On the ESP32-S3, ADD has a kernel that is as fast, and MUL one that takes half as long again.
 _MIN_PIE_ROWS = {"prelu": 4, "mul": 32}
+# Scratch for the lines of a column, as the vectors that `_apply_lines` reads.
 _PIE_TABLE_BYTES = 21 * VECTOR_BYTES
 # Each column passes through a whole tile, which should therefore stay in a data cache.
 _TILE_BYTES = 8192
@@ -96,6 +103,7 @@ def helium_kernel(
     kind = _KINDS[layer.kind]
     if columns.count_vectors(_HELIUM_LANES) < _count_least_helium_vectors(kind, columns.width):
         return None
+    # With a width of 1, a column's elements are adjacent, and share one fixed element.
     if columns.width == 1:
         template = "elementwise/fast_lines_helium_runs.c.j2"
         code = render_kernel(template, layer, function, in_place=True, kind=kind, columns=columns)
@@ -173,9 +181,12 @@ def _find_columns(layer: ElementwiseLayer, context: KernelContext) -> Columns | 
     if layer.kind not in _KINDS or not is_int8 or not context.switches.for_speed:
         return None
     counts, steps = strides.merge(layer.shape, *layer.strides)
+    # Only a PRELU's slopes, input 1, can be its fixed operand. Others try either input.
     for fixed in (1,) if layer.kind == "prelu" else (1, 0):
         if steps[1 - fixed] != strides.contiguous(counts):
             continue
+        # A stride of 0 repeats the operand: either one element along the last axis, or a whole row
+        # along the axis before it.
         if steps[fixed][-1:] == (0,):
             return Columns(fixed, counts[:-1], steps[fixed][:-1], rows=counts[-1], width=1)
         if steps[fixed][-2:] == (0, 1):
@@ -186,6 +197,7 @@ def _find_columns(layer: ElementwiseLayer, context: KernelContext) -> Columns | 
 def _call_routine(
     layer: ElementwiseLayer, function: str, columns: Columns, routine: Snippet
 ) -> KernelCode:
+    """Return the kernel that calls the shared vector `routine` for each block of `columns`."""
     code = render_kernel(
         "elementwise/fast_lines_vectors.c.j2",
         layer,
@@ -205,6 +217,7 @@ def _add_numbers(
     """Give a kernel its numbers. An updatable module leaves odd scales to the generic kernel."""
     (numbers,) = packed_constants(code.function, pack_lines, layer, context, fixed=columns.fixed)
     code = replace(code, constants=(numbers,))
+    # This number is 1 if the packer has found no exact lines.
     general = LINES.index("general")
     if not context.updatable:
         if (layer.activation_min, layer.activation_max) != (-128, 127):

@@ -1,4 +1,8 @@
-"""Splits an operation with broadcasting into runs in which both operands are contiguous."""
+"""Splits an operation with broadcasting into runs in which both operands are contiguous.
+
+It is for the ESP32-S3's vector unit. A *run* is the adjacent elements that one call of the vector
+code computes.
+"""
 
 from __future__ import annotations
 
@@ -45,13 +49,15 @@ class BroadcastRuns:
 def find_broadcast_runs(layer: ElementwiseLayer) -> BroadcastRuns | None:
     """Return the runs of `layer`, without their length; None if they would be too short."""
     counts, steps = strides.merge(layer.shape, *layer.strides)
-    last = [step[-1] for step in steps if step]
-    if sorted(last) not in ([0, 1], [1, 1]):
+    # The operands' strides along the last axis. One must be contiguous (1), and the other
+    # contiguous or broadcast (0).
+    last_strides = [step[-1] for step in steps if step]
+    if sorted(last_strides) not in ([0, 1], [1, 1]):
         return None
     width = counts[-1]
     runs = BroadcastRuns(counts[:-1], tuple(step[:-1] for step in steps), width)
-    if 0 in last:
-        runs = replace(runs, kind="scalar", operand=last.index(0))
+    if 0 in last_strides:
+        runs = replace(runs, kind="scalar", operand=last_strides.index(0))
     # Short rows are joined if one operand is contiguous in the last two axes. The other must repeat
     # a row, with the strides (0, 1), or a column, with (1, 0).
     planes = [step[-2:] for step in steps]
@@ -62,7 +68,7 @@ def find_broadcast_runs(layer: ElementwiseLayer) -> BroadcastRuns | None:
                 outer=counts[:-2],
                 steps=tuple(step[:-2] for step in steps),
                 size=counts[-2] * width,
-                kind="row" if last[operand] else "column",
+                kind="row" if last_strides[operand] else "column",
                 operand=operand,
                 period=width,
             )
@@ -78,6 +84,7 @@ def choose_run_length(runs: BroadcastRuns, max_bytes: int) -> BroadcastRuns | No
         call = _CALL_CYCLES + (_ENDS_CYCLES if length % VECTOR_BYTES else 0)
         return -(-runs.size // length) * call + _COPY_CYCLES * length
 
+    # A run has whole periods, and must not leave a last run that is too short for a vector.
     lengths = [
         length
         for length in range(

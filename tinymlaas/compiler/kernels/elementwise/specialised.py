@@ -1,4 +1,8 @@
-"""ADD of two int8 tensors, for every core, with all of TFLite's arithmetic as constants."""
+"""ADD of two int8 tensors, for every core, with all of TFLite's arithmetic as constants.
+
+The True that is passed to `requant` selects its short form, which only shifts right. MVE is Helium,
+Arm's vector extension.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,12 @@ def has_typical_multipliers(layer: AddLayer) -> bool:
 
     Then each term is at most 2^28, so that doubling it is safe.
     """
-    inputs = all(
+    # The first two multipliers and shifts are the inputs', and the third the output's. A negative
+    # shift is to the right. TFLite's `left_shift` for int8 is 20.
+    has_typical_inputs = all(
         m >= 0 and -32 < s <= 0 for m, s in zip(layer.multipliers, layer.shifts[:2], strict=False)
     )
-    return inputs and -32 < layer.shifts[2] < 0 and layer.left_shift <= 20
+    return has_typical_inputs and -32 < layer.shifts[2] < 0 and layer.left_shift <= 20
 
 
 def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | None:

@@ -1,4 +1,9 @@
-"""The SIMD kernel of an int8 ADD."""
+"""The SIMD kernel of an int8 ADD.
+
+If factors are found that give TFLite's result for all inputs, the ADD is one *weighted sum*:
+``(first * x + second * y + offset) >> shift``. An *updatable* module can be given retrained weights
+later, so its C must not depend on them.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +28,7 @@ from tinymlaas.compiler.packers.int8_elements import (
 def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return an ADD. That of an updatable module is a weighted sum, or else the generic kernel."""
     vectors = simd_set_of(context)
+    # It needs a vector type in C, which 1 lane denies, and at least one whole vector of elements.
     if not 1 < vectors.lanes <= layer.size:
         return None
     write = partial(
@@ -33,8 +39,10 @@ def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | 
             return None
         source = write(layer=layer, weighted=weighted_sum_factors(layer), numbers=())
         return KernelCode(function, source, in_place=True, library=vectors.library)
+    # The factors are C variables, which are read from the constants at run time.
     source = write(layer=layer, weighted={n: n for n in WEIGHTED_SUM}, numbers=WEIGHTED_SUM)
     constants = packed_constants(function, pack_weighted_sum, layer, context)
     code = KernelCode(function, source, constants, in_place=True, library=vectors.library)
+    # This flag is set if the layer's scales have no exact weighted sum.
     general = f"{function}_numbers[{WEIGHTED_SUM.index('general')}]"
     return with_general_kernel(code, layer, add_s8, general, context)

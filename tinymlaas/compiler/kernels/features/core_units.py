@@ -7,6 +7,9 @@ DSP extension (Cortex-M4, M7 and M33), and 64 with the ESP32-S3's vector unit.
 A front end computes a network's input features from raw samples; `micro` is the integer one of
 TensorFlow Lite Micro. Its FFT takes N real samples as N/2 complex points. The *splitters* are the
 factors that turn the result into the real signal's spectrum.
+
+The *twiddles* are the FFT's complex factors. The `bands` are the filters of a filter bank, each
+stored as one run of weights.
 """
 
 from __future__ import annotations
@@ -68,6 +71,7 @@ def make_micro_tables(plan: MicroPlan, unit: Unit) -> dict[str, Array]:
     """Return the constants of ``micro.c.j2`` by their names."""
     bands = plan.bands
     if unit:
+        # Vector code takes a filter's weights four at a time.
         counts = [round_up(max(count, 1), _LANES) for count in bands.counts.tolist()]
         bands = _lengthen_filters(bands, np.array(counts), plan.points)
     return {
@@ -78,6 +82,7 @@ def make_micro_tables(plan: MicroPlan, unit: Unit) -> dict[str, Array]:
         **({"turns": _make_pie_turns(plan)} if unit == "pie" else {}),
         "weights": bands.weights,
         "runs": bands.runs,
+        # `plan.found` is the front end's definition. PCAN is its gain control for each band.
         **({"gains": plan.gains} if plan.found.pcan else {}),
         "logs": plan.logs,
     }
@@ -85,6 +90,8 @@ def make_micro_tables(plan: MicroPlan, unit: Unit) -> dict[str, Array]:
 
 def _make_pie_turns(plan: MicroPlan) -> Array:
     """Return the splitters and then each stage's twiddles, as vectors of cosines and of sines."""
+    # A stage of radix 4 needs the twiddles to the powers 1 to 3. Short stages repeat theirs to fill
+    # a vector.
     parts = [plan.splitters[::-1]]
     for length in list_stage_lengths(plan):
         twiddle_indices = (
@@ -100,6 +107,7 @@ def interleave_filters(bands: SparseFilterBank) -> tuple[Array, Array]:
     bands = SparseFilterBank(
         np.pad(bands.starts, spare), np.pad(bands.counts, spare), bands.weights
     )
+    # The four filters of a group are padded to the longest of them.
     counts = bands.counts.reshape(-1, _LANES).max(axis=1)
     bands = _lengthen_filters(bands, counts.repeat(_LANES), bands.end)
     groups = np.split(bands.weights, _LANES * counts.cumsum()[:-1])

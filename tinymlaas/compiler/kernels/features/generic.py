@@ -2,6 +2,10 @@
 
 A front end computes a network's input features from raw samples. Its `Plan` holds the tables for
 that. A *conversion* turns a computed feature into the type and scale of the network's input.
+
+A *frame* is the samples from which one set of features is computed. A feature's *unit* is the real
+value of one of its raw steps. An *updatable* module can be given retrained weights later, so its C
+must not depend on them.
 """
 
 from __future__ import annotations
@@ -38,7 +42,11 @@ from tinymlaas.samples.features.motion import MotionPlan
 
 @dataclass(frozen=True)
 class _StoredConversion:
-    """An `InputConversion` at `column` of the arrays `name` of an updatable module's constants."""
+    """An `InputConversion` at `column` of the arrays `name` of an updatable module's constants.
+
+    `column` is an index, or the name of the C variable ``column``. `dtype` is the type of the
+    network's input, and `integers` says whether the conversion's factors are integers.
+    """
 
     name: str
     dtype: DType
@@ -62,6 +70,8 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     template, scratch, library = _choose_template(plan, front_end.frames)
     core_unit = core_units.choose_unit(definition, context.traits)
 
+    # The template calls these three to write a number, an energy and a table in fixed point or as
+    # floats.
     def number(value: float) -> str:
         return str(int(value)) if is_fixed_point else float_literal(float(value))
 
@@ -91,6 +101,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
             return [replace(first, column=column) for column in range(len(units))]
         return [InputConversion.for_input(definition, unit, front_end.feeds) for unit in units]
 
+    # The template's variables. `front_end.feeds` describes the network's input tensor.
     values: dict[str, Any] = {
         "plan": plan,
         "definition": definition,
@@ -128,6 +139,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     code = render_kernel(
         template, layer, prefix, number=number, energy=energy, factors=factors, **values
     )
+    # A continuous front end keeps samples from one call to the next.
     if front_end.continuous:
         library += ("nn_samples_mve.h" if core_unit == "mve" else "nn_samples.h",)
     code = core_units.add_requirements(code, core_unit)
@@ -142,12 +154,15 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
     definition = plan.found
     spectrum = f"nn_spectrum_{plan.arithmetic.name}.h"
     if isinstance(plan, MelPlan):
+        # A floor below the maximum (`top_db`) or levels relative to it need the logarithms of all
+        # frames at once. Deltas and the mean need the features of all frames.
         log_words = plan.levels * (frames if definition.top_db or definition.relative else 1)
         feature_words = (
             definition.plane * frames if definition.deltas or definition.subtract_mean else 0
         )
         spectrum = f"nn_spectrum_{plan.fourier.arithmetic.name}.h"
         buffered_features = 0 if definition.log == "none" else log_words + feature_words
+        # The FFT's buffer has complex points, of two words each.
         return "features/mel.c.j2", 4 * (2 * plan.fourier.buffer + buffered_features), (spectrum,)
     if isinstance(plan, MotionPlan):
         scratch = 8 * (plan.fourier.buffer + len(definition.bins))
@@ -162,6 +177,7 @@ def _choose_template(plan: Plan, frames: int) -> tuple[str, int, tuple[str, ...]
 def fourier_f32(layer: FourierLayer, prefix: str, context: KernelContext) -> KernelCode:
     """Return the kernel that computes the float FFT of each frame of a signal."""
     fourier = Fourier(layer.points, ARITHMETICS["float"], real=layer.input_shape[2] == 1)
+    # A `halved` FFT, a complex one of half the size, doubles its results. The window undoes that.
     window = None if layer.window is None else layer.window / np.float32(1 + fourier.halved)
     code = render_kernel(
         "features/fourier_f32.c.j2", layer, prefix, f=fourier, window=window, unit=""

@@ -22,8 +22,10 @@ def camera_preprocessing_kernel(
     image_features = layer.front_end.features
     network_input = layer.front_end.feeds
     plan = ImagePlan(image_features, network_input)
+    # Whether each channel is a whole plane of the result, instead of channels being interleaved.
     planar = image_features.layout == "channels-first"
     down, across = image_features.spans
+    # For each channel, a table from a pixel's byte to the network's input value.
     tables = packed_constants(prefix, pack_pixel_tables, layer, context)
     code = render_kernel(
         "features/image.c.j2",
@@ -37,6 +39,7 @@ def camera_preprocessing_kernel(
         yuv=YuvFactors.for_features(image_features),
         luma=LUMA,
         bits=WEIGHT_BITS,
+        # Whether resizing interpolates between pixels, instead of picking one.
         blends=bool(plan.rows.weights.any() or plan.columns.weights.any()),
         result=C_TYPES[network_input.dtype],
         # The distances in the result between two pixels, and between two channels of one.

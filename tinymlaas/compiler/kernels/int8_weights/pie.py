@@ -31,6 +31,7 @@ def write_sums(*, has_pairs: bool, has_odd_tile: bool, shift: int) -> str:
         if has_odd_tile:
             row.append(f"{_MAC} q0, a9, 16, q0, q2")
         row.append(f"ee.srs.accx {result}, a8, 0")
+    # The sum is (256 × high + low) >> shift. a3 moves on to the next row of weights.
     row += [f"slli a12, a12, {8 - shift}", "add a3, a3, a11"]
     if shift:
         row.append(f"srai a13, a13, {shift}")

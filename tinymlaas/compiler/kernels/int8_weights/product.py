@@ -2,6 +2,10 @@
 
 The C scales the input vector by its largest magnitude and rounds it to 16 bits. It accumulates in
 integers, and scales the sums back to floats.
+
+A *tile* is the rows and taps of weights that are read at once. A *tap* is one input of a weighted
+sum, or its weight. `traits.tiled` says that loops may be tiled and unrolled; it is off if the
+objective is flash.
 """
 
 from __future__ import annotations
@@ -29,6 +33,8 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.compiler.packers.registry import Packer
 from tinymlaas.models.int8_weights import PEAK_STEPS
 
+# The tile for each kind of core: plain C, one with an operating system, Arm's DSP extension, Helium
+# (MVE), and the ESP32-S3's vector unit (PIE).
 _TILES = {
     "plain": Tile(4, 4),
     "hosted": Tile(4, 16),  # C compilers vectorise loops of this length
@@ -52,6 +58,7 @@ class Product:
 
 
 def _name_family(traits: CoreTraits) -> str:
+    """Return the key of `_TILES` that suits the core."""
     if traits.integer_helium:
         return "mve"
     if traits.pie:
@@ -86,6 +93,7 @@ def write_product(traits: CoreTraits, shape: tuple[int, ...], calls: int) -> Pro
     unroll = 1
     leading = 0
     statement = ""
+    # A long row's sum is shifted right by so many bits, to fit an int32.
     shift = count_dropped_bits(taps)
     if family == "dsp" and traits.tiled:
         unroll = min(tiles, 8 if is_large else 2)
@@ -115,6 +123,7 @@ def write_product(traits: CoreTraits, shape: tuple[int, ...], calls: int) -> Pro
     return Product(
         function=product.name,
         snippets=(*base, conversions, product),
+        # The inputs as int16, and then an int32 sum for each row.
         scratch_bytes=2 * tiles * tile.taps + max(4 * round_up(rows, tile.rows), read_ahead_bytes),
         library=("nn_functions_mve.h",) if traits.helium else ("nn_f32.h",),
     )

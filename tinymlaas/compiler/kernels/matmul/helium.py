@@ -2,6 +2,9 @@
 
 Σ (x − zx)(y − zy) is Σ x y, less zy Σ x for the row and zx Σ (y − zy) for the column. Four columns
 at a time go to scratch, and all rows are read where they lie.
+
+Here zx and zy are the operands' zero points. The *depth* is the number of products in one sum. An
+*updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -29,10 +32,12 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     # The rows are read where they lie, so the first operand must not be transposed (`turned`).
     if not (suits_sizes and _COLUMNS <= layer.columns <= _MAX_COLUMNS) or layer.turned[0]:
         return None
+    # `factor` is the output's multiplier and its shift, which is negative if it is to the right.
     if context.updatable or not context.switches.for_speed or -layer.factor[1] not in _RIGHT_SHIFTS:
         return None
     lanes = 16 if layer.depth >= 16 else 8
     width = round_up(layer.depth, lanes)
+    # Four padded columns, and an int32 for each row.
     scratch = _COLUMNS * width + 4 * layer.rows
     if scratch > context.budget.max_bytes:
         return None

@@ -2,6 +2,11 @@
 
 Both operands have a zero point, so they are copied to scratch as int16, without it. Eight columns
 of the second stay there while the rows of the first pass in tiles.
+
+The *depth* is the number of products in one sum, and a *tile* the rows that are in scratch
+together. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
+not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit. An
+*updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -50,10 +55,13 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     )
     if room < row_bytes or room // row_bytes * row_macs < _MIN_BAND_MACS:
         return None
+    # Take the fewest tiles that fit, and make them equally tall.
     tiles = -(-layer.rows // (room // row_bytes))
     tile = -(-layer.rows // tiles)
     rescale = rescale_snippets(requantisation_of(layer), context)
     dot = _dot_snippet(line)
+    # In an updatable module, `masked` has C expressions that read its trained scalars from
+    # `numbers`.
     masked, numbers = mask_fields(layer, function, context)
     code = render_kernel(
         "matmul/fast_pie.c.j2",
@@ -64,6 +72,7 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
         dot=dot.name,
         rescale=rescale[-1].name,
     )
+    # Only an operand whose stride along the depth is 1 is widened by the vector unit.
     contiguous = any(layer.steps(position)[1] == 1 for position in (0, 1))
     return replace(
         code,

@@ -2,6 +2,12 @@
 
 A band of columns stays there while the rows pass. Operands of int16 that already have this form
 are not copied.
+
+The *depth* is the number of products in one sum, and `width` is the depth padded to whole
+instructions. A *tile* is the results whose sums are in registers together. `layer.factor` is the
+output's multiplier and its shift, which is negative if it is to the right. An *updatable* module
+can be given retrained weights later, so its C must not depend on them. MVE is Helium, Arm's vector
+extension.
 """
 
 from __future__ import annotations
@@ -26,6 +32,7 @@ from tinymlaas.contract.tensors import DType
 _MAX_INNER_DIM = (1 << 30) // 255**2  # so that twice a sum fits
 _BANDS = (2048, 512)  # the bytes of scratch for a band of columns, in the two variants
 _MIN_REGISTERS = 8
+# With so many registers, the int16 kernel has a tile of two rows.
 _MANY_REGISTERS = 24
 _TAPS = {Family.PLAIN: 1, Family.DSP: 2, Family.MVE: 8}  # of one instruction
 
@@ -46,6 +53,8 @@ def kernels(layer: MatMulLayer, function: str, context: KernelContext) -> Iterat
 
 def _choose_bands(layer: MatMulLayer, width: int, columns: int) -> Iterable[int]:
     """Return how many columns the scratch may hold, which are at least those of a tile."""
+    # Each size in `_BANDS` gives equal bands of at most as many columns as fit it, or eight if
+    # fewer fit.
     widest = (max(unroll_factor(layer.columns, max(n // (2 * width), 8)), columns) for n in _BANDS)
     return dict.fromkeys(widest)
 
@@ -53,6 +62,7 @@ def _choose_bands(layer: MatMulLayer, width: int, columns: int) -> Iterable[int]
 def _int8(
     layer: MatMulLayer, function: str, width: int, context: KernelContext
 ) -> Iterator[KernelCode]:
+    """Yield the int8 kernel for each size of band."""
     rows, columns = min(layer.rows, 2), min(layer.columns, 2)
     if context.isa.family is Family.MVE:
         rows, columns = 1, min(layer.columns, 4)
@@ -67,6 +77,7 @@ def _int8(
         code = render_kernel("matmul/matmul_s8.c.j2", masked, function, band=band, **values)
         scratch = 2 * width * (band + rows)
         code = replace(code, constants=numbers, snippets=needed, scratch_bytes=scratch)
+        # An updatable module, which alone has `numbers`, runs the generic kernel if this is true.
         large_scale = f"{masked.factor[1]} >= 0"
         yield with_general_kernel(code, layer, generic, large_scale, context) if numbers else code
 
@@ -74,12 +85,14 @@ def _int8(
 def _int16(
     layer: MatMulLayer, function: str, width: int, context: KernelContext
 ) -> Iterator[KernelCode]:
+    """Yield the int16 kernel for each size of band; only one if its columns need no copy."""
     # A sum takes two registers.
     rows, columns = (2, 2) if context.isa.registers >= _MANY_REGISTERS else (1, 2)
     if not context.isa.long_multiply:
         columns = 1
     rows, columns = min(layer.rows, rows), min(layer.columns, columns)
     multiplier_and_shift, constants = short_factor(layer, function, context)
+    # An operand is copied if its rows need padding, or its elements are not adjacent.
     copied = [width > layer.depth or layer.steps(n)[1] > 1 for n in (0, 1)]
     values: dict[str, Any] = {
         "family": context.isa.family,

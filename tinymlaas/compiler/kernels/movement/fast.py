@@ -1,4 +1,8 @@
-"""Fast kernels that move data: elements that lie apart, and on some cores whole rows too."""
+"""Fast kernels that move data: elements that lie apart, and on some cores whole rows too.
+
+A layer copies *regions*. Each is nested loops with counts and strides, which `merge` simplifies.
+Their last loop is a *row*. MVE is Helium, Arm's vector extension.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +33,12 @@ def is_strided(layer: MoveLayer) -> bool:
 
 def has_own_copy(layer: MoveLayer, isa: Isa) -> bool:
     """Return whether our own loops copy the rows of `layer` faster than the C library does."""
-    rows = [sum(merge(r.counts, r.source_strides, r.target_strides)[0][-1:]) for r in layer.regions]
-    long = all(row * layer.itemsize >= _MIN_ROW_BYTES for row in rows)
-    short = all(1 < row <= _MAX_SHORT_ROW for row in rows)
+    # The elements in a row of each region; 0 if the region has no loop.
+    row_lengths = [
+        sum(merge(r.counts, r.source_strides, r.target_strides)[0][-1:]) for r in layer.regions
+    ]
+    long = all(row * layer.itemsize >= _MIN_ROW_BYTES for row in row_lengths)
+    short = all(1 < row <= _MAX_SHORT_ROW for row in row_lengths)
     # ARMv6-M has no unaligned loads, so gcc calls memcpy even for two bytes.
     return isa.family is Family.MVE or (isa.rv32 and long) or (short and not isa.long_multiply)
 
@@ -40,6 +47,7 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     """Return the fast kernel of a layer that `is_strided` or `has_own_copy`."""
     if not is_strided(layer):
         helium = context.isa.family is Family.MVE
+        # Our own loops replace memcpy and memset. Rows of up to `short` elements need no call.
         own_copy = helium or context.isa.rv32
         short = 0 if helium else _MAX_SHORT_ROW
         code = render_kernel("movement/move.c.j2", layer, function, own_copy=own_copy, short=short)
@@ -50,6 +58,7 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
         return replace(code, includes=includes, snippets=(types_snippet(), *copies))
     region = layer.regions[0]
     counts, (reads, writes) = merge(region.counts, region.source_strides, region.target_strides)
+    # Helium can gather eight bytes that lie apart, and store them side by side.
     vectors = context.isa.family is Family.MVE and layer.itemsize == writes[-1] == 1
     vectors &= counts[-1] >= _LANES and 0 < reads[-1] < _MAX_GATHERED_STEP
     code = render_kernel("movement/fast_move.c.j2", layer, function, vectors=vectors)

@@ -1,6 +1,11 @@
 """Writes the int8 kernels that compute a whole layer normalisation, one row at a time.
 
 It also decides where such a fused kernel is faster than one kernel for each step of the formula.
+
+A fused layer keeps the quantised steps that it replaces, such as `difference` and `product`. A
+*weighted sum* is an ADD or SUB in the exact form ``(first * x + second * y + offset) >> shift``.
+`isa.pie` is the ESP32-S3's vector unit. The True that is passed to `requant` selects its short
+form. An *updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -96,6 +101,7 @@ def keras_int8(layer: KerasLayerNormLayer, function: str, context: KernelContext
     """Return the kernel of an int8 layer in Keras's form that `is_faster`."""
     family = context.isa.family
     shifting = weighted_sum_factors(layer.shifting) if layer.shifting else None
+    # The constant operand's part of the weighted sum `shifting` is computed here, in advance.
     offsets = None
     if shifting and layer.offsets is not None:
         offsets = layer.offsets.astype(np.int32) * shifting["first"] + shifting["offset"]
@@ -105,6 +111,7 @@ def keras_int8(layer: KerasLayerNormLayer, function: str, context: KernelContext
         function,
         in_place=True,
         family=family,
+        # The gains less their zero point, doubled for the short requantisation.
         gains=2 * (layer.gains.astype(np.int16) - layer.factor.input_zero_points[1]),
         offsets=offsets,
         shifting=shifting,

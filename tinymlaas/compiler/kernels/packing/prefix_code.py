@@ -35,9 +35,11 @@ class PrefixCode:
     @property
     def table_bytes(self) -> int:
         """The bytes of RAM that the Huffman decoder needs for its lookup table."""
+        # Two bytes for each pattern of `width` bits.
         return 2 << self.width
 
     def _sorted_symbols(self) -> Counts:
+        """Return the bytes that have a code word, by its length and then by their value."""
         coded_symbols = np.flatnonzero(self.lengths)
         return coded_symbols[np.argsort(self.lengths[coded_symbols], kind="stable")]
 
@@ -92,6 +94,7 @@ def build_optimal_code(data: Bytes, widest: int) -> PrefixCode:
         has_word = np.isin(
             np.arange(256), frequent[: min(max(frequent_count, 2), (1 << width) - 1)]
         )
+        # Count only the bytes in coded runs, since the others are stored as they are.
         runs = [data[start : start + coded] for start, coded, _ in _split_into_runs(has_word, data)]
         used = np.bincount(np.concatenate(runs), minlength=256)
         lengths = np.zeros(256, np.int64)
@@ -120,10 +123,12 @@ def _split_into_runs(has_word: NDArray[np.bool_], data: Bytes) -> Iterator[tuple
     """Split `data` into runs for packing: yield each start, Huffman-coded length and literal
     length.
     """
+    # Positions count pairs of bytes from here on. `spans` are the long stretches of codable pairs.
     codable = has_word[data[::2]] & has_word[data[1::2]]
     edges = np.flatnonzero(np.diff(codable, prepend=False, append=False)).reshape(-1, 2)
     spans = [(int(a), int(b)) for a, b in edges[edges[:, 1] - edges[:, 0] >= _MIN_RUN_PAIRS]]
     starts = [*(start for start, _ in spans), len(codable)]
+    # A stretch is coded up to `middle`, and literal up to `end`. Each count must fit a byte.
     for (position, middle), end in zip([(0, 0), *spans], starts, strict=True):
         while position < end:
             coded = min(max(middle - position, 0), _MAX_RUN_PAIRS)

@@ -3,6 +3,9 @@
 In flash they are packed in a Huffman code. The scratch begins with the unpacked constants. Behind
 them is the kernel's own scratch, which until the kernel runs holds the decoder's lookup table. To
 save RAM, a layer can be unpacked and computed in *slices* of a few output channels.
+
+With `in_far_flash`, the packed constants stay in an AVR's flash, where an array has at most
+`MAX_OBJECT_BYTES`.
 """
 
 from __future__ import annotations
@@ -146,6 +149,9 @@ def unpack_in_slices_kernel(
     """Return a kernel that decodes packed weights and computes `count` output channels at a time.
 
     None if the kernel of a part has constants that cannot be moved.
+
+    `write` generates the kernel of one slice, `name` is the layer's C function, and each constant
+    is decoded to a multiple of `alignment` bytes.
     """
     channels = output_channels_per_group(layer)
     pixels = count_output_pixels(layer)
@@ -168,6 +174,7 @@ def unpack_in_slices_kernel(
             )
         continues_group = groups and groups[-1][0] is kernels_by_source[text]
         if not continues_group or (
+            # The 4 leaves room for the bytes that the decoder reads ahead.
             in_far_flash and sum(map(len, (*groups[-1][1], packed))) > MAX_OBJECT_BYTES - 4
         ):
             groups.append((kernels_by_source[text], []))
@@ -183,7 +190,9 @@ def unpack_in_slices_kernel(
         replace(body, helpers="".join(f"{k.source('NN_SHARED')}\n" for k in kernels)),
         (Constant(f"{name}_code", code.to_bytes(), in_far_flash), *streams),
         scratch_bytes=max(
-            kind.scratch_bytes(code, pixels * count) for kind in kernels_by_source.values()
+            # A slice's results are collected in scratch too.
+            kind.scratch_bytes(code, pixels * count)
+            for kind in kernels_by_source.values()
         ),
         includes=tuple(dict.fromkeys(header for k in kernels for header in k.includes)),
         snippets=tuple(snippet for k in kernels for snippet in k.snippets),
@@ -223,4 +232,5 @@ def _write_slice_loops(
 
 
 def _as_stream(name: str, parts: Sequence[Bytes], *, in_far_flash: bool) -> Constant:
+    """Join packed `parts` into one C array, with zeros for the decoder to read ahead into."""
     return Constant(name, np.concatenate([*parts, np.zeros(READ_AHEAD, np.uint8)]), in_far_flash)

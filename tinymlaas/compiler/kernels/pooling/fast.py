@@ -3,6 +3,10 @@
 An average of c values multiplies their sum by floor(2^n / c) + 1, and rounds halves upwards. That
 factor is a little too large, so that halves in fact go away from zero, as in TFLM. No other
 quotient changes as long as the largest sum is below 2^n / 2c.
+
+A *tap* is one input of a window. The True that is passed to `requant` selects its short form. An
+*updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
+Helium, Arm's vector extension.
 """
 
 from __future__ import annotations
@@ -53,6 +57,7 @@ def pool(
         return with_any_bounds(write, pool_layer, context)
     if not context.updatable:
         return _write(pool_layer, context.isa, function)
+    # The kernel is written without an activation. Its constants depend on no trained value.
     unclamped = PoolS16Layer(replace(pool_layer.pool, activation_min=-32768, activation_max=32767))
     if (code := _write(unclamped, context.isa, function)) is None:
         return None
@@ -110,6 +115,7 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
 
 def _is_exact(taps: int, itemsize: int, bits: int) -> bool:
     """Return whether a factor of `bits` gives each average exactly, and the product fits."""
+    # A sum is at most taps × 2^(8 × itemsize − 1), and must be below 2^bits / (2 × taps).
     return (itemsize == 1 or bits == _LONG_BITS) and taps * taps << 8 * itemsize < 1 << bits
 
 
@@ -119,6 +125,7 @@ def _choose_unit(layer: PoolLayer, isa: Isa, itemsize: int) -> tuple[str, int]:
     taps = prod(layer.window)
     average = layer.kind == "average"
     if isa.family is Family.MVE and channels >= _MIN_VECTOR_CHANNELS:
+        # A vector has 16 bytes. An average needs lanes of 32 bits for its sums.
         return "vector", 4 if average else 16 // itemsize
     dsp = isa.family is not Family.PLAIN
     pixel_bytes = channels * itemsize

@@ -18,11 +18,15 @@ def pool_f32(layer: PoolF32Layer, prefix: str, context: KernelContext) -> Kernel
     sides = zip(
         layer.input_shape[1:3], layer.output_shape[1:3], layer.window, layer.stride, strict=True
     )
+    # Whether all windows lie within the image, so that none is cut short.
     inside = not any(layer.padding[:2]) and all(
         (results - 1) * stride + window <= size for size, results, window, stride in sides
     )
     small = layer.kind == "max" and prod(layer.window) <= _MAX_UNROLLED_INPUTS // 2
+    # `vfp` is set on a core with Arm's FPU, if loops may be unrolled.
     unrolled = context.traits.vfp and small and inside
+    # Lanes are the channels that are computed together. A `pairwise` average adds a long sum in a
+    # tree, for precision, and takes one channel at a time.
     max_lanes = 1
     if unrolled:
         max_lanes = _MAX_UNROLLED_INPUTS // prod(layer.window)

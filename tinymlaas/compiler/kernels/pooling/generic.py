@@ -1,4 +1,7 @@
-"""Pools of int8 and int16 as calls of the kernel library."""
+"""Pools of int8 and int16 as calls of the kernel library.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them.
+"""
 
 from __future__ import annotations
 

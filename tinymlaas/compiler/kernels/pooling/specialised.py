@@ -1,6 +1,8 @@
 """AVERAGE_POOL_2D and MAX_POOL_2D for every core, with the window as a constant.
 
 The average rounds halves away from zero, as TFLM does: (sum ± count / 2) / count, truncated.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -47,6 +49,7 @@ def with_any_bounds(
     (bounds,) = packed_constants(
         code.function, pack_scalars, layer, context, paths=paths, dtype="int32"
     )
+    # The kernel's own constants are `fixed`: they depend on its shapes, so no update changes them.
     code = replace(code, constants=(*(replace(c, fixed=True) for c in code.constants), bounds))
     family = Family.PLAIN if portable else context.isa.family
     return with_clamp_pass(code, family, prod(layer.output_shape), bounds.name)

@@ -4,6 +4,10 @@ A tile of results stays in registers while the weights pass in the order in whic
 Every sum runs over rows, columns and channels, and gets its bias last, as in TFLite's reference
 kernels: a dynamic-range layer behind it rounds by the last bit. Only a long weighted mean is summed
 pairwise, and a sliding window runs over channels before columns.
+
+A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. `traits.tiled` says that loops may be tiled and
+unrolled; it is off if the objective is flash.
 """
 
 from __future__ import annotations
@@ -21,6 +25,7 @@ from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, GroupedConvF32Layer
 from tinymlaas.compiler.packers.registry import Packer
 
+# Half of the 16 registers of Xtensa's FPU.
 MAX_XTENSA_SUMS = 8
 
 
@@ -172,6 +177,7 @@ def snippets_of(parts: list[ChannelRange], traits: CoreTraits) -> tuple[Snippet,
 
 
 def _render_product(product: Matmul, traits: CoreTraits) -> Snippet:
+    """Return the C function of one matrix product."""
     if product.xtensa:  # its alternative in plain C needs none of Arm's loads
         plain = replace(traits, vfp=False)
         return render_shared("product/xtensa_f32.c.j2", product.name, p=product, traits=plain)

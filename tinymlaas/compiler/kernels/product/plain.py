@@ -7,6 +7,11 @@ fill a block follow as rows.
 ARMv6-M loads a signed byte in two instructions, an unsigned one in one. So its weights are stored
 as w + 128, and Σ w × x = Σ (w + 128) × x − 128 × Σ x. The last sum is computed once for each pixel.
 Columns hold x + 128 for the same reason; the difference that this makes is part of the biases.
+
+A *column* is the inputs of one pixel, in scratch. A `draft` is the `KernelBuilder` of a layer,
+which writes its constants and its requantisation. A *tap* is one input of a weighted sum, or its
+weight. A *folded* layer has its input's zero point included in the bias. It is *uniform* if all its
+channels have the same multiplier and shift.
 """
 
 from __future__ import annotations
@@ -32,6 +37,8 @@ def scalar_matmul(
     """Return the scalar int8 matrix product for a tile of `pixels`, and the C statement calling it.
 
     It reads columns in scratch that are `step` bytes apart; without a step, the tensor itself.
+
+    `to` is the C pointer to the results.
     """
     (channels, taps) = draft.folded.weights.shape
     uniform = draft.folded.uniform
@@ -40,6 +47,7 @@ def scalar_matmul(
     unroll = 4 if pixels == 1 else 2  # taps in a turn of the main loop
     if unsigned:
         unroll = 8 if taps % 8 == 0 or taps >= 32 else 4
+    # Maps each size of block, 4 or 1, to the C expression for the channels that are computed so.
     blocks = channel_blocks(channels)
     tail = taps % unroll != 0
     name = (

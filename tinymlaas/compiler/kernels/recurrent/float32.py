@@ -5,6 +5,11 @@ Rows of zeros fill its last block.
 
 A matrix is *rounded* if its weights are int8 and its inputs are rounded to 16 bits; it then has a
 product function of its own. The *curves* are the gates' activations, logistic and tanh.
+
+`traits.scalar_arm` is a Cortex-M with an FPU but without vectors of floats. A *block* is the
+`width` rows of a matrix that are computed together. An *updatable* module can be given retrained
+weights later, so its C must not depend on them. `traits.tiled` says that loops may be tiled and
+unrolled; it is off if the objective is flash.
 """
 
 from __future__ import annotations
@@ -46,8 +51,11 @@ _CURVES = ("logistic", "tanh")
 def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext) -> KernelCode:
     """Return an LSTM or GRU as a loop over time. Scratch holds the sums of the gates."""
     layer = unmasked(layer)
+    # The recurrent weights have a row for each gate of each unit, and `size` is the number of
+    # units. `first_rows` of them can be multiplied before any gate is known.
     rows, size = layer.weights[1].shape
     first_rows = count_first_rows(layer)
+    # Choose a product for each matrix. If an LSTM's two are joined, none is named "input".
     matrices = gate_matrices(layer, joined=context.traits.scalar_arm)
     rounded = {
         name: write_product(context.traits, weights.shape, layer.steps * layer.batch)
@@ -64,6 +72,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         arrays = tiled_arrays(prefix, pack_rounded_recurrent, layer, context, **packer_options)
     else:
         arrays = weight_arrays(prefix, pack_recurrent, layer, context, **packer_options)
+    # The products with the input were computed before the loop, so their weights are not needed.
     if layer.takes_products:
         arrays = tuple(array for array in arrays if not array.name.startswith(f"{prefix}_input_"))
     constants = [
@@ -76,6 +85,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     state_sums_size = round_up(first_rows, width)
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
         state_sums_size = 0  # the state's product goes straight into the gates' sums
+    # Choose the C functions of the activations for the core.
     functions: dict[str, Snippet]
     if context.traits.scalar_arm:
         lanes = 4 if context.traits.dual_issue else 2
@@ -102,6 +112,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         }
     if product is not None:
         functions["product"] = product
+    # `joined` is the offset behind the sums. A joined matrix has its input and state side by side
+    # there.
     floats = joined = max(state_sums_offset + state_sums_size, round_up(rows, width))
     if "input" not in matrices:
         floats += matrices["gates"][0].shape[1]
@@ -115,6 +127,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     scratch_bytes = 4 * floats
     snippets = tuple(functions.values())
     if rounded:
+        # The rounded products' own scratch comes last.
         facts["product_scratch"] = round_up(scratch_bytes, 16)
         scratch_bytes = facts["product_scratch"] + max(x.scratch_bytes for x in rounded.values())
         snippets += tuple(
@@ -157,13 +170,18 @@ def _write_xtensa_curves() -> dict[str, Snippet]:
 
 
 def _suits_vector_cell(layer: RecurrentF32Layer) -> bool:
+    """Return whether the layer is an LSTM without peepholes whose units fill whole vectors."""
     return layer.kind == "lstm" and layer.peepholes is None and layer.weights[1].shape[1] % 4 == 0
 
 
 def _choose_matvec(
     traits: CoreTraits, shapes: list[tuple[int, ...]], half: bool
 ) -> tuple[int, Snippet]:
-    """Return the rows in a block and the C matrix-vector product for matrices of `shapes`."""
+    """Return the rows in a block and the C matrix-vector product for matrices of `shapes`.
+
+    With `half`, the weights are float16. ``Matmul(1, width, 1, 0)`` is a tile of one pixel by
+    `width` rows, whose loop takes one input in each turn and leaves none over.
+    """
     rows = shapes[0][0]
     if traits.xtensa_fpu:
         width = min(range(1, MAX_XTENSA_SUMS + 1), key=partial(_estimate_matvec_cost, shapes))

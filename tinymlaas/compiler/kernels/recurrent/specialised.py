@@ -6,6 +6,10 @@ fastest. Weights lie in the order in which they are read.
 The two *sides* are the weights for the input and those for the hidden state. The form ``pairs`` is
 for Arm's dual MAC, where a weight of −128 may *wrap* and must then be *corrected*; see
 `packers.weight_pairs`. The form ``vectors`` is for Helium, and the other two are for plain C.
+
+In the form ``unsigned``, weights and inputs have 128 added, for cores that load signed bytes
+slowly. An *updatable* module can be given retrained weights later, so its C must not depend on
+them. A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations
@@ -64,6 +68,7 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
     numbers = dict[str, object]()
     if context.updatable:
         constants = packed_constants(function, int8_lstm.pack_lstm, layer, context, form=form)
+        # Here the biases and the weights share one array of words, with the biases first.
         start = arrays["bias"].size if "bias" in arrays else 0
         ctype = str(arrays["weights"].dtype)
         addresses = {
@@ -71,6 +76,7 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
             "weights": f"(const {C_TYPES[ctype]} *)({function}_weights + {start})",
         }
         numbers = {name: RuntimeNumber(f"numbers[{index}]") for index, name in enumerate(NUMBERS)}
+        # The index at which the gates' scales begin in ``numbers``, and the length of that array.
         numbers |= {"gates": len(NUMBERS), "count": constants[0].data.size}
     code = render_kernel(
         _TEMPLATES[form],
@@ -93,6 +99,7 @@ def lstm(layer: LstmLayer, function: str, context: KernelContext) -> KernelCode 
     )
     if not numbers:
         return code
+    # The first of the numbers is a flag: the weights do not suit this kernel.
     generic = partial(_write_generic_kernel, function)
     return with_general_kernel(code, layer, generic, f"*{function}_numbers", context)
 
@@ -102,6 +109,7 @@ def _choose_form(sides: list[GateWeights], context: KernelContext) -> Form:
 
     def suits_pairs(side: GateWeights) -> bool:
         wrapped = weight_pairs.is_mostly_wrapped(int8_lstm.find_wrapped(side))
+        # Sums of pairs are 2^8 times as large.
         return side.has_spare_bits(8) and not wrapped
 
     if context.isa.family is Family.MVE:
@@ -119,8 +127,10 @@ def _count_scratch_bytes(sides: list[GateWeights], form: Form) -> int:
     """Return the bytes for the copied inputs, and for pairs and vectors the gates' sums."""
     taps = [side.taps for side in sides]
     if form == "pairs":
+        # An int16 for each gate of each unit, and the longer side's inputs as int16.
         return 2 * GATES * taps[1] + 2 * round_up(max(taps), 4)
     if form == "vectors":
+        # For both sides, a vector of int32 for each gate, and the inputs in whole vectors.
         return 2 * 4 * GATES * LANES + sum(round_up(tap_count, VECTOR_BYTES) for tap_count in taps)
     return sum(taps) if form == "unsigned" else 0
 

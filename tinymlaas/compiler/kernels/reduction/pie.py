@@ -1,4 +1,8 @@
-"""MEAN and SUM of int8 over adjacent axes on the ESP32-S3's vector unit, 16 results at a time."""
+"""MEAN and SUM of int8 over adjacent axes on the ESP32-S3's vector unit, 16 results at a time.
+
+The input is seen as three axes: [outer, terms, results], of which the second is summed.
+`context.decline` records for the user why a layer is unsuited, and returns None.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +29,7 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES, pack_scale, requantisat
 
 _MIN_INPUTS = 96  # of 16 results; fewer do not repay the calls
 _MIN_COLUMNS = 3
+# The 16 sums, as words.
 _SCRATCH_BYTES = 2 * SUM_BYTES
 
 
@@ -69,6 +74,8 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
 
 def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
     """Return the input's shape in three axes, of which the second is reduced; None if none fits."""
+    # `reduced` and `kept` have a count and a stride for each axis. The reduced ones must merge into
+    # one loop, and the kept ones must be just the axes before and after it.
     counts, (steps,) = strides.merge([n for n, _ in layer.reduced], [s for _, s in layer.reduced])
     if len(counts) != 1:
         return None
@@ -82,6 +89,8 @@ def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
 
 @cache
 def _columns_snippet() -> Snippet:
+    """Return the C function that adds rows of up to 16 int8 to the sums of their columns."""
+    # Comparing with the zeros in q4 and zipping widens a row to 16 bits. q2 and q3 have the sums.
     row = [*load_unaligned("a2", "a5", "a6"), "ee.vcmp.lt.s8 q1, q0, q4", "ee.vzip.8 q0, q1"]
     row += ["ee.vadds.s16 q2, q2, q0", "ee.vadds.s16 q3, q3, q1"]
     lines = ["ee.zero.q q2", "ee.zero.q q3", "ee.zero.q q4", *repeat("a4", row)]
@@ -100,6 +109,10 @@ def _columns_snippet() -> Snippet:
 
 @cache
 def _rows_snippet() -> Snippet:
+    """Return the C function that sums each row of int8, by a dot product with ones.
+
+    q2 has a whole vector of ones. q3 has ones only for the terms of a row's last vector.
+    """
     add = "ee.vmulas.s8.accx.ld.ip q3, a10, 0, q0"  # which loads the same last vector each time
     row = ["ee.zero.accx", "loopnez a5, 1f", *load_unaligned("a2", "a8", "a9"), f"{add}, q2", "1:"]
     row += [*load_unaligned("a2", "a6", "a9"), f"{add}, q3"]

@@ -2,6 +2,13 @@
 
 Plain C interpolates within each row of the input, once and without rounding. The vector unit then
 interpolates between two such lines, where all elements have the same weights.
+
+A *line* is a row that has been interpolated so, for the `tile` output pixels that are computed at a
+time. `layer.rows` and `layer.columns` have, for each output row or column, its two neighbours in
+the input and the weight of the second. The *budget* limits a kernel's scratch, which is its
+temporary RAM. Up to `free_bytes` do not enlarge the arena, the module's working memory, and
+`max_bytes` is the hard limit. `context.decline` records for the user why a layer is unsuited, and
+returns None.
 """
 
 from __future__ import annotations
@@ -22,6 +29,7 @@ from tinymlaas.compiler.layers import BilinearLayer
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 
 _WHOLE_WEIGHT = 1024  # the interpolation weight that stands for 1
+# Scratch for the four vectors of weights that `_blend_snippet` loads.
 _WEIGHT_BYTES = 4 * VECTOR_BYTES
 _ELEMENT_BYTES = 9  # a word in each of two lines, and a result
 # In elements: the shortest line that suits this kernel, and the longest for which it may enlarge

@@ -1,4 +1,8 @@
-"""Writes the integer kernels of support vector machines, and of distances to stored points."""
+"""Writes the integer kernels of support vector machines, and of distances to stored points.
+
+They are for cores without an FPU. An *updatable* module can be given retrained weights later, so
+its C must not depend on them.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +38,7 @@ def kernel(layer: DistanceLayer | SvmLayer, function: str, context: KernelContex
 def _write_kernel(
     layer: DistanceLayer | SvmLayer, function: str, context: KernelContext
 ) -> KernelCode:
+    """Write the kernel. In an updatable module, `layer` has placeholders for trained values."""
     snippets = [summation_snippet(context.core)]
     facts = dict[str, object]()
     scratch = 0
@@ -43,6 +48,8 @@ def _write_kernel(
     if isinstance(layer, DistanceLayer) or layer.kernel == "rbf":
         squared = isinstance(layer, SvmLayer) or layer.power == 2
         snippets.append(_distance_snippet(context.core, squared=squared))
+        # The largest exponent among the stored points sets the fixed point. `gamma` is the mantissa
+        # and the exponent of the RBF kernel's factor.
         constants, (max_exponent, *gamma) = runtime_numbers(
             function, pack_fixed_point, layer, context
         )

@@ -2,6 +2,10 @@
 
 They are for cores without an FPU. Products are added in fixed point, and only their sum becomes a
 float. `packers.soft_float` explains how the weights are stored for that.
+
+A *run* is the adjacent inputs of a window that one call multiplies. At most `MAX_TAPS` products are
+added as integers before their sum is rounded. A *tap* is one input of a weighted sum, or its
+weight.
 """
 
 from __future__ import annotations
@@ -63,6 +67,7 @@ def convolution(layer: ConvF32Layer, function: str, context: KernelContext) -> K
         scratch_bytes=4 * ((channels if accumulates else 0) + (taps if copies else 0)),
         snippets=(summation_snippet(context.core), _matmul_snippet(context.core), *clamp_snippets),
         in_place=layer.residual,
+        # A residual is added in place, but the output must not overlap input 0, the image.
         preserved=(0,),
     )
 
@@ -95,11 +100,15 @@ def recurrent(layer: RecurrentF32Layer, function: str, context: KernelContext) -
 
     The matrix products and the activations use integers, and the few other operations floats.
     """
+    # The recurrent weights have a row for each gate of each unit. The `first` rows can be
+    # multiplied before any gate is known.
     rows = len(layer.weights[1])
     first = count_first_rows(layer)
     functions = {kind: curves.curve_snippet(kind, helium=False) for kind in ("logistic", "tanh")}
     functions["product"] = render_shared("soft_float/gates.c.j2", "nn_multiply_gates")
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
+    # Rows are computed singly, and no matrix is rounded to int8. The product with the hidden state
+    # lies at ``back_at`` in scratch, behind the gates' sums.
     facts = {"first": first, "width": 1, "back_at": rows, "rounded": {}}
     return KernelCode(
         function,
@@ -146,6 +155,7 @@ def _write_clamp_call(bounds: Bounds) -> tuple[str, tuple[Snippet, ...]]:
         return "nn_rectify(y, %d);", (
             render_shared("soft_float/bounds.c.j2", "nn_rectify", relu=True),
         )
+    # The bounds are passed as their bit patterns, so that no float is compared.
     low, high = np.array(bounds, np.float32).view(np.uint32).tolist()
     call = f"nn_bound(y, %d, {low:#x}u, {high:#x}u);"
     return call, (render_shared("soft_float/bounds.c.j2", "nn_bound", relu=False),)

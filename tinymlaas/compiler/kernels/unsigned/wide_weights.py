@@ -30,4 +30,6 @@ def nine_bit_weights_kernel(
         "bias": layer.bias[blocks],
     }
     code = render_kernel("unsigned/wide_weights_s8.c.j2", layer, prefix, lanes=lanes, **arrays)
+    # With `residual`, the step's second input has the results of all other channels, and is
+    # completed in place. The output must never overlap input 0.
     return replace(code, in_place=layer.residual, preserved=(0,))

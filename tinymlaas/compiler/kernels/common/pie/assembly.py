@@ -21,6 +21,7 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.compiler.packers.registry import Packer
 from tinymlaas.targets.pie_instructions import PREFIX, encode_pie
 
+# The name of the shared C that enables the assembly. Every vector kernel has it.
 SWITCH = "tk_pie"
 _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may align its parts
 
@@ -61,6 +62,7 @@ def write_statement(lines: Sequence[str], **registers: object) -> str:
 
 
 def _quote(line: str) -> str:
+    """Return a line of assembly as a C string; a vector instruction becomes its raw bytes."""
     if not line.startswith(PREFIX):
         return f'"{line}\\n"'
     return f'".byte {",".join(map(str, encode_pie(line)))}\\n" /* {line} */'
@@ -68,6 +70,7 @@ def _quote(line: str) -> str:
 
 def fits_hardware_loop(body: Sequence[str]) -> bool:
     """Return whether `body` can be a zero-overhead loop: it is short, and has no loop itself."""
+    # An ordinary Xtensa instruction takes at most three bytes.
     sizes = (len(encode_pie(line)) if line.startswith(PREFIX) else 3 for line in body)
     return sum(sizes) <= _MAX_LOOP_BYTES and not any(line.endswith(":") for line in body)
 

@@ -3,6 +3,10 @@
 They use only such state of the unit as ESP-IDF keeps at a task switch: the 16 sums of QACC,
 and the vector registers other than q3. Its version 5.5 damages XACC and SAR, and does not
 save the rounding mode. So sums are rescaled in scalar code.
+
+QACC is the unit's accumulator with a sum for each lane, XACC the one for a whole dot product, and
+SAR its shift register. The instructions have several encodings, which are listed in `VERSIONS`. An
+*updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -59,6 +63,7 @@ def repeat(count: str, body: Sequence[str]) -> list[str]:
 
     The chip's hardware loops have an erratum at a task switch, and would save only two cycles.
     """
+    # The label differs from those of the loops within the body.
     label = 1 + sum(line.endswith(":") for line in body)
     return [f"{label}:", *body, f"addi {count}, {count}, -1", f"bnez {count}, {label}b"]
 

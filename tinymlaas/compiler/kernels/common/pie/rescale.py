@@ -6,6 +6,8 @@ lanes' accumulators (QACC). `packers.pie` explains the arithmetic, and lays out 
 
 In the assembly, a2 points to the sums, a3 to the constants of these eight channels, a4 to those of
 the whole layer, and a5 to the results. a9 and a10 hold the shifts 16 and 0.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations
@@ -35,6 +37,11 @@ def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Sni
 
 @cache
 def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
+    """Return the C that rescales to int8, with one version of the assembly for each of `signs`.
+
+    A version for True also rounds negative results correctly. One for False suits only a ReLU.
+    """
+    # Load the constants into the registers in which `_rescale_pixel` expects them.
     setup = [f"ee.vld.128.ip q{n}, a3, 16" for n in (5, 6, 7, 2, 3)] + ["ee.vld.128.ip q4, a4, 32"]
     registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
     variants = ([*setup, *repeat("a6", _rescale_pixel(signed=signed))] for signed in signs)
@@ -111,6 +118,8 @@ def int16_rescale_snippet() -> Snippet:
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
     down = "ee.srcmb.s16.qacc"
+    # A pixel has two sums for each channel: of its inputs' high bytes, and of their low bytes. They
+    # are joined first. `mac`, `load` and `down` are as in `_rescale_pixel`.
     pixel = [
         "ee.vld.128.ip q2, a2, 16",
         "ee.vld.128.ip q1, a2, 16",

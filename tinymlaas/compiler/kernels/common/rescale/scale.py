@@ -1,4 +1,8 @@
-"""Writes the C of a requantisation by one multiplication, which `packers.scale` explains."""
+"""Writes the C of a requantisation by one multiplication, which `packers.scale` explains.
+
+An *updatable* module can be given retrained weights later, so its C must not depend on them. A
+*folded* layer has its input's zero point included in the bias.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +48,7 @@ class Scale:
             # bit switches the correction on.
             numbers += f" & 31, {numbers.rpartition(' ')[2]} >> 31 << {self.bits - 1}"
         else:
+            # The last argument is what a negative sum loses: 2^(bits − 1), or 0 after a ReLU.
             numbers += f", {self.signed << self.bits - 1}"
         value = f"tk_rescale({total}, {numbers})"
         if (self.low, self.high) == (-128, 127):
