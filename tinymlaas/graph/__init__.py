@@ -286,6 +286,7 @@ class Graph:
         self.operators: list[Operator] = []
         self.writers: dict[Tensor, Operator] = {}
         self.origin = Origin()
+        # The number of readers of each tensor. Only `apply_rule` fills it in.
         self._readers: dict[Tensor, int] = {}
 
     @staticmethod
@@ -394,6 +395,7 @@ class Graph:
             return constant_like(x, x.data.transpose(order))
         shape = [x.shape[axis] for axis in order]
         non_unit = [axis for axis in order if x.shape[axis] != 1]
+        # The permutation that is left without the axes of size 1.
         ranks = [sorted(non_unit).index(axis) for axis in non_unit]
         if ranks == sorted(ranks):
             return self.reshape(x, shape)

@@ -5,6 +5,9 @@ hold for partial sums, at padded borders, and for a bias that has the zero point
 
 A *tap* is one weight of a channel. To *fit* a channel is to change its weights, bias and scale so
 that its sum stays within int32.
+
+`WEIGHTED` gives, for each operator with weights, their channel `axis` and the positions of the
+activations (`source`) and the `bias` among its inputs.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ _MAX_SUM = 2**31 - 1
 _MIN_FACTOR = 2.0**-32
 # The factor of a channel whose result is constant. It is exact, and suits all fast kernels.
 _CONSTANT_FACTOR = 2.0**-8
+# The scale to which an 8-bit LSTM rescales the sums of its gates.
 _LSTM_GATE_SCALE = 2.0**-12
 # The worst case for an input that is quantised at run time: all its values have the same sign.
 _DYNAMIC_SPAN = (0, 255)
@@ -60,6 +64,8 @@ class Sums:
         """Return each channel's least and greatest sum, as [2, channel]."""
         positive = np.maximum(self.rows, 0).sum(axis=1, dtype=np.float64)
         negative = np.minimum(self.rows, 0).sum(axis=1, dtype=np.float64)
+        # The least sum has the least input at each positive weight, and the greatest input at each
+        # negative one. The greatest sum has them the other way round.
         products = np.outer(self.span, positive) + np.outer(self.span[::-1], negative)
         return np.asarray(self.bias + products)
 
@@ -82,26 +88,29 @@ class Sums:
         needs_fitting = self.overflows() | (np.abs(self.bias) > 2 * MAX_BIAS)
         low, high = np.rint(self.bounds() * self.factors).clip(*span_of(target))
         is_constant = needs_fitting & (low == high)
-        folded = Sums(
+        with_constants = Sums(
             np.where(is_constant[:, None], 0, self.rows),
             np.where(is_constant, low / _CONSTANT_FACTOR, self.bias),
             np.where(is_constant, _CONSTANT_FACTOR, self.factors),
             self.span,
         )
-        divisors = np.where(needs_fitting, np.ceil(np.abs(folded.bias) / MAX_BIAS).clip(1), 1)
-        fitted = folded._divide(divisors)
+        divisors = np.where(
+            needs_fitting, np.ceil(np.abs(with_constants.bias) / MAX_BIAS).clip(1), 1
+        )
+        fitted = with_constants._divide(divisors)
         # Double the scale of each channel that still overflows, until none does.
         while (is_overflowing := np.abs(fitted.bounds()).max(axis=0) > _MAX_SUM).any():
             divisors = np.where(is_overflowing, 2 * divisors, divisors)
-            fitted = folded._divide(divisors)
+            fitted = with_constants._divide(divisors)
         rounding_errors = replace(
-            folded,
-            rows=folded.rows - fitted.rows * divisors[:, None],
-            bias=folded.bias - fitted.bias * divisors,
+            with_constants,
+            rows=with_constants.rows - fitted.rows * divisors[:, None],
+            bias=with_constants.bias - fitted.bias * divisors,
         )
         return fitted, float(np.abs(rounding_errors.bounds() * rounding_errors.factors).max())
 
     def _divide(self, divisors: Array) -> Sums:
+        """Return these sums with each channel's scale made coarser by its divisor."""
         rows = np.rint(self.rows / divisors[:, None]).astype(self.rows.dtype)
         return Sums(rows, np.rint(self.bias / divisors), self.factors * divisors, self.span)
 
@@ -181,6 +190,7 @@ def _read(operator: Operator) -> Iterator[Sums]:
         axis = -1 if operator.option("adj_y") else -2
         yield _read_product(x, other, scale, taps=(axis,))
     elif name in ("MEAN", "SUM"):
+        # Here and for a pool, adding `count` inputs has the bounds of one weight of that size.
         count = prod(x.shape) // prod(result.shape)
         factor = _affine(x).scale / scale / (count if name == "MEAN" else 1)
         yield Sums(np.array([[count]]), np.zeros(1), np.array([factor]), _span(x))
@@ -202,6 +212,7 @@ def _read(operator: Operator) -> Iterator[Sums]:
 
 
 def _read_layer(layer: Operator) -> Sums:
+    """Return the accumulators of a convolution or a dense layer."""
     layout = WEIGHTED[layer.name]
     weights = layer.inputs[1]
     return _read_product(

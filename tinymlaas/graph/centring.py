@@ -4,6 +4,9 @@ With ``f = gain / sqrt(variance + epsilon)``, Keras computes ``x * f + (offset -
 which f and the bracket are as large as x. Keras 3 also subtracts the square of the mean of
 ``x - mean``, which is zero, from the variance. ONNX's form subtracts the mean first:
 ``(x - mean) / sqrt(variance + epsilon) * gain + offset``. It also loses less in int8.
+
+The search goes backwards from the final ADD or SUB. Its operands are `scaled`, which is x * f, and
+`shift`, the bracket. `FUSED` is the option that holds an operator's fused activation.
 """
 
 from __future__ import annotations
@@ -117,6 +120,7 @@ def _write_centred(
     gain: Tensor | None,
     offset: Tensor | None,
 ) -> list[Operator]:
+    """Return operators that compute the output of `last` in ONNX's form."""
     replacement = Graph([x, mean])
 
     def copy(operator: Operator, source: Tensor) -> Tensor:
@@ -154,6 +158,7 @@ def _list_operands(graph: Graph, x: Tensor, name: str) -> Iterator[tuple[Tensor,
 
 
 def _list_orders(operator: Operator) -> Iterator[tuple[Tensor, Tensor]]:
+    """Yield the two operands of `operator`, and also swapped unless it is a SUB."""
     first, second = operator.inputs
     yield first, second
     if operator.name != "SUB":

@@ -1,4 +1,9 @@
-"""Rewrites the TFLite operators that need no kernel of their own as simpler ones."""
+"""Rewrites the TFLite operators that need no kernel of their own as simpler ones.
+
+Such an operator is called *composite*. Each rewrite adds operators to `graph`, and returns a tensor
+for each output. In `make_loop`, `turns` is the number of iterations, and `kinds` is (number of
+states, number of sequences that are read row by row).
+"""
 
 from __future__ import annotations
 
@@ -66,6 +71,7 @@ def _if(graph: Graph, operator: Operator) -> list[Tensor]:
 
 
 def _check_branches(operator: Operator) -> None:
+    """Raise `NotExpandable` if the branches of an IF use variables, or are too large."""
     called = [operator]
     # The list grows during the loop, so nested subgraphs are visited too.
     for callee in called:
@@ -77,6 +83,7 @@ def _check_branches(operator: Operator) -> None:
 
 
 def _inline_branch(graph: Graph, branch: Graph, operands: list[Tensor]) -> list[Tensor]:
+    """Append a copy of `branch` that reads `operands` to `graph`; return its outputs."""
     copies = {x: replace(x, source=None, number=None) for x in branch.tensors()}
     inlined = branch.with_tensors(copies | dict(zip(branch.inputs, operands, strict=True)))
     for operator in inlined.operators:
@@ -111,6 +118,7 @@ def _cumulative_sum(graph: Graph, operator: Operator) -> list[Tensor]:
 
 
 def _embedding_lookup(graph: Graph, operator: Operator) -> list[Tensor]:
+    """Gather rows of the table. For a float output, integer rows are then dequantised."""
     row_indices, table = operator.inputs
     (output,) = operator.outputs
     if table.dtype == output.dtype:
@@ -132,6 +140,7 @@ def _embedding_lookup(graph: Graph, operator: Operator) -> list[Tensor]:
 def _dynamic_update_slice(graph: Graph, operator: Operator) -> list[Tensor]:
     """Write at positions in the flat tensor. As in TFLite, a slice is moved to lie within it."""
     x, update, start = operator.inputs
+    # The flat positions of the update if it started at 0. The loop adds the start on each axis.
     grid = np.indices(update.shape).reshape(len(x.shape), -1, 1)
     positions = constant(np.ravel_multi_index(tuple(grid), x.shape), start.dtype)
     start = graph.add("MAXIMUM", start, constant(0, start.dtype))
@@ -225,6 +234,7 @@ def _find_neighbours(resize: Operator, before: int, after: int) -> tuple[Array, 
 
 
 def _interpolate(graph: Graph, rows: Tensor, lower: Tensor, upper: Tensor, share: Tensor) -> Tensor:
+    """Return rows[lower] × (1 − share) + rows[upper] × share."""
     shape = (*lower.shape, rows.shape[1])
     first, second = (
         graph.add("GATHER", rows, neighbours, shape=shape) for neighbours in (lower, upper)

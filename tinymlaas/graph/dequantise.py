@@ -29,6 +29,7 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
             unsupported element type.
         UsageError: the graph has quantised activations, and `activations` is not set.
     """
+    # Maps each tensor of `graph` to its copy in the result.
     reals: dict[Tensor, Tensor] = {}
 
     def real(tensors: list[Tensor], location: Origin | str) -> list[Tensor]:

@@ -30,6 +30,7 @@ def find_faulty_divisions(graph: Graph) -> list[Origin]:
 
 
 def _shifts_too_far(operator: Operator) -> bool:
+    """Return whether `operator` is an int8 DIV whose shift back can exceed 31 bits."""
     if operator.name != "DIV" or len(operator.inputs) != 2:
         return False
     tensors = (*operator.inputs, *operator.outputs)

@@ -39,6 +39,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     if clamped_linear is not None or operator.options["function"] is None:
         return clamped_linear
     function = expanded(operator.options["function"])
+    # A single unary operator with an int8 kernel stays in int8. If the kernel has a fixed output
+    # scale, a QUANTIZE converts its result to `target`.
     operators = [op for op in function.operators if op.name != "RESHAPE"]
     if (
         len(operators) == 1 == len(operators[0].inputs)
@@ -128,10 +130,12 @@ def _add_clamped(
     line = reals[steepest] + slope * (np.arange(256) - steepest)
     if not slope or np.abs(line.clip(reals.min(), reals.max()) - reals).max() > _NEGLIGIBLE * step:
         return None
+    # The offset is the line's value at x = 0. Index 128 stands for the integer 0.
     offset = float(line[source.zero_point + 128])
     factor = slope / float(source.scale)
     has_offset = abs(offset) > _NEGLIGIBLE * step
     unclamped = np.clip(np.rint(line / step) + target.zero_point, -128, 127)
+    # A bound is needed only where the table stops short of the saturated line.
     low = int(table.min()) if table.min() > unclamped.min() else -128
     high = int(table.max()) if table.max() < unclamped.max() else 127
     if not isclose(factor, 1, abs_tol=1e-4):

@@ -103,13 +103,18 @@ def _add_loop(
     if sequence:
         body.outputs.append(body.outputs[0])
         results.append(Tensor((x.shape[0], *states[0].shape)))
+    # There is one iteration for each row of `x`, which is the only input sequence.
     loop = make_loop(body, [*states, x], results, x.shape[0], (len(states), 1))
     graph.append(replace(loop, origin=graph.origin))
     return results
 
 
 def _lstm_step(cell: Graph, arrays: Sequence[Array], _: bool) -> list[Tensor]:
-    """Add one LSTM time step as ONNX defines it, and return the new hidden and cell states."""
+    """Add one LSTM time step as ONNX defines it, and return the new hidden and cell states.
+
+    `arrays` are the input weights, the recurrent weights, and the bias of each. The last argument
+    is unused: it gives this function the signature of `_add_gru_step`.
+    """
     (hidden, memory, x) = cell.inputs
     (weights, recurrent, bias, recurrent_bias) = arrays
     size = hidden.shape[1]

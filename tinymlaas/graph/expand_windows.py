@@ -139,6 +139,7 @@ def pool(graph: Graph, operator: Operator) -> Tensor | None:
     options = operator.options
     if not isinstance(options["padding"], tuple):
         return None
+    # A GENERAL_POOL_2D says in options whether it averages, and which padding the average counts.
     average = options.get("average", operator.name == "AVERAGE_POOL_2D")
     counted_pads = options.get("counted", (0, 0, 0, 0))
     windows = _windows(

@@ -56,6 +56,7 @@ def read(data: bytes) -> Graph:
 
 def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[bytes]) -> Graph:
     """Build one subgraph from its parsed form `stored` and its FlatBuffer `table`."""
+    # The file gives the index -1 for an omitted optional input.
     by_number = {-1: ABSENT}
 
     def tensors(numbers: tuple[int, ...], *, optional: bool = False) -> list[Tensor]:
@@ -70,6 +71,7 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
     for place, stored_operator in enumerate(stored.operators):
         inputs = tensors(stored_operator.inputs, optional=True)
         outputs = tensors(stored_operator.outputs)
+        # A layer whose bias is omitted simply has one input fewer in the graph.
         if stored_operator.name in WEIGHTED and inputs[WEIGHTED[stored_operator.name].bias :] == [
             ABSENT
         ]:
@@ -84,6 +86,7 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
 
 
 def _read_tensor(number: int, stored: tflite_model.TfliteTensor, buffers: list[bytes]) -> Tensor:
+    """Build tensor `number` of a subgraph, with its quantisation and any constant contents."""
     if stored.sparse:
         raise UnsupportedModel(f"tensor {stored.name!a} must not be stored sparse")
     x = Tensor(stored.shape, name=stored.name, variable=stored.variable, number=number)

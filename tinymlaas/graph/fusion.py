@@ -2,6 +2,9 @@
 
 Every operator costs cycles and, once it is quantised, rounds its result. So a graph with fewer
 operators is both faster and more accurate.
+
+Each rule gets the graph built so far and the next operator. It returns the tensor that replaces the
+operator's output, or None to keep the operator.
 """
 
 from __future__ import annotations
@@ -94,8 +97,10 @@ def _fuse_dilated(graph: Graph, operator: Operator) -> Tensor | None:
     unit_height = (1,) * (2 - len(block))
     plain = {"padding": VALID, "stride_h": 1, "stride_w": 1} | dict.fromkeys(_DILATIONS, 1)
     (batch, *sizes) = to_batch.outputs[0].shape
+    # The net padding, as (before, after) for each axis of NHWC.
     padding = np.zeros((4, 2), int)
     padding[3 - len(block) : 3] = pads - crops
+    # The convolution must have the `plain` options, and read the result of `to_batch` as it is.
     expected = (batch, *unit_height, *sizes)
     if (
         conv.options | plain != conv.options
@@ -106,6 +111,7 @@ def _fuse_dilated(graph: Graph, operator: Operator) -> Tensor | None:
     image = graph.reshape(x, (x.shape[0], *unit_height, *x.shape[1:]))
     shape = (x.shape[0], *unit_height, *result.shape[1:])
     options = conv.options | dict(zip(_DILATIONS, (*unit_height, *block.tolist()), strict=True))
+    # Padding that keeps the size and is centred is TFLite's SAME.
     if shape[1:3] == image.shape[1:3] and (padding[:, 0] == padding.sum(axis=1) // 2).all():
         options["padding"] = SAME
     else:

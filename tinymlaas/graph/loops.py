@@ -155,7 +155,9 @@ class _LoopReroller:
 
     def __init__(self, operators: list[Operator]) -> None:
         self._operators = operators
+        # The CONCATENATIONs that join the iterations' rows into output sequences.
         self._stacks: list[Operator] = []
+        # The iteration that computes each tensor.
         self._turns: dict[Tensor, LoopIteration] = {}
         columns = defaultdict[int, dict[int, Operator]](dict)
         for operator in operators:
@@ -166,10 +168,12 @@ class _LoopReroller:
             else:
                 columns[turn.place][turn.number] = operator
                 self._turns |= dict.fromkeys(operator.outputs, turn)
+        # The number of iterations.
         self._count = 1 + max((turn.number for turn in self._turns.values()), default=0)
         if self._count < _MIN_ITERATIONS or any(len(c) != self._count for c in columns.values()):
             raise _CannotRoll
         self._columns = [[c[n] for n in range(self._count)] for _, c in sorted(columns.items())]
+        # For each tensor of the body, the unrolled tensors that it represents.
         self.members: dict[Tensor, list[Tensor]] = {}
         self._inner: dict[Tensor, Tensor] = {}  # unrolled tensor -> body tensor
         for column in self._columns:
@@ -216,6 +220,7 @@ class _LoopReroller:
         turns = [self._turns[x].number if x in self._turns else None for x in column]
         if turns == list(range(self._count)):
             return self._inner[first]
+        # A state comes from outside in the first iteration, and from the previous one after that.
         if turns == [None, *range(self._count - 1)]:
             result = self._inner[later[0]]
             if result not in self._states:

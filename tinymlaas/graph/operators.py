@@ -18,6 +18,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine
 from tinymlaas.models.arrays import Array
 
+# The option that names the activation which an operator applies to its own result.
 FUSED = "fused_activation_function"
 ACTIVATION = {"RELU": 1, "RELU_N1_TO_1": 2, "RELU6": 3}
 """The clamping activations, with their values for the option `FUSED`.
@@ -96,6 +97,7 @@ class Traits:
 def _unary_traits(
     function: Callable[[Array], Array], onnx: str = "", types: tuple[DType, ...] = _INTEGERS
 ) -> Traits:
+    """Return the traits of an element-wise `function`; the arguments are fields of `Traits`."""
     return Traits(types, elementwise=True, function=function, onnx=onnx)
 
 
@@ -112,6 +114,7 @@ def _fixed_scale(int8: Affine) -> dict[DType, Affine]:
     return {DType.INT8: int8, DType.INT16: Affine.of(1 / 32768)}
 
 
+# The int8 quantisations of the ranges 0 to 1 and -1 to 1.
 _PROBABILITY = Affine.of(1 / 256, -128)
 _UNIT = Affine.of(1 / 128)
 _MOVE = Traits(_INTEGERS, shares_scale=True, moves=True)

@@ -10,7 +10,8 @@ import numpy as np
 import numpy.typing as npt
 
 Array = npt.NDArray[np.float64]
-_HALF_WAY = 1e-6  # so near to the middle of two elements, onnxruntime takes the preferred one
+# onnxruntime treats a position within this distance of the middle of two elements as a tie.
+_HALF_WAY = 1e-6
 
 
 @dataclass(frozen=True)
@@ -71,7 +72,8 @@ def weight_matrix(axis: ResizeAxis, sampling: SamplingSettings) -> Array:
     Raises:
         ValueError: a mode is unknown.
     """
-    # On the border between two elements the last digit decides, so it is onnxruntime's: float32.
+    # Midway between two elements, rounding errors decide which is nearest. So that mode computes
+    # its positions in float32, as onnxruntime does.
     real = np.float32 if sampling.mode == "nearest" else np.float64
     positions = source_positions(axis, sampling.coordinate_transformation_mode, real)
     matrix = np.zeros((axis.after, axis.before))

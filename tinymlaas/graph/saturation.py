@@ -27,6 +27,7 @@ SATURATES = "saturates"
 _POOLS = ("AVERAGE_POOL_2D", "L2_POOL_2D", "MAX_POOL_2D", "REDUCE_MAX", "REDUCE_MIN")
 _CLAMPING = {"ADD", "DIV", "MUL", "SUB", *_POOLS, *WEIGHTED}
 _ONE_SIDED = {"REDUCE_MAX": (-FLOAT_MAX, np.inf), "REDUCE_MIN": (-np.inf, FLOAT_MAX)}
+# The results of these lie in a small range, however large their inputs are.
 _BOUNDED = {"COS", "LOGISTIC", "RELU6", "RELU_0_TO_1", "RELU_N1_TO_1", "SIN", "SOFTMAX", "TANH"}
 _BOUNDING_ACTIVATIONS = (ACTIVATION["RELU6"], ACTIVATION["RELU_N1_TO_1"])
 _NEVER_NEGATIVE = {
@@ -36,6 +37,7 @@ _NEVER_NEGATIVE = {
 _KEEPING_SIGN = {"DEQUANTIZE", "MEAN", "MINIMUM", "SQRT", "SUM", *_POOLS}
 _PRODUCTS = {"BATCH_MATMUL", "DIV", "MUL", *WEIGHTED}
 _WITH_POLE_AT_ZERO = ("DIV", "FLOOR_DIV", "LOG", "RSQRT")  # of their last operand
+# A POW with a constant exponent from 0 to this is assumed not to overflow.
 _MAX_HARMLESS_EXPONENT = 4
 _MIN_GUARD = 1e-25  # a quotient by a smaller constant can overflow
 

@@ -21,6 +21,7 @@ def fold_constants(graph: Graph, run: Callable[[Graph], list[Array]] = _run_in_l
     Raises:
         UnsupportedModel: LiteRT cannot run these operators.
     """
+    # A dictionary serves as a set that keeps its order.
     foldable: dict[Tensor, None] = {}
     for operator in graph.operators:
         if all(x.data is not None or x in foldable for x in operator.inputs):

@@ -114,6 +114,7 @@ def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
     frames, window = _skip_window(graph, _skip_padding(graph, x))
     sample_count = min(frames.shape[-1], points)
     count = prod(frames.shape[:-1])
+    # Without a framing GATHER, each row is a signal of one frame, so no step is needed.
     signal, rows, step = _skip_framing(graph, frames) or (frames, count, 0)
     shape = (rows, count // rows, points // 2 + 1, 2)
     return graph.add(
@@ -166,6 +167,7 @@ def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | Non
     signal = gather.inputs[0]
     axis = gather.option("axis")
     length = frames.shape[-1]
+    # Each index of the GATHER selects this many consecutive samples.
     block = prod(signal.shape[axis:][1:])
     positions = _evaluate_positions(graph, gather.inputs[1], _MAX_FRAMED_VALUES // max(block, 1))
     if positions is None or not positions.size or positions.size * block % length:

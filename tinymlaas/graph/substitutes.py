@@ -4,6 +4,9 @@ that do.
 - GELU, Erf, Softplus and division become sequences of operators that have integer kernels.
 - A product over an axis is computed in floats and rounded once, since its partial products do not
   fit one int8 scale.
+
+Each rule adds operators to the graph and returns the tensor that replaces the operator's output, or
+returns None to keep the operator. TFLM is TensorFlow Lite for Microcontrollers.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from tinymlaas.graph import (
 )
 from tinymlaas.graph.operators import ACTIVATION, FUSED, FUSED_TANH, VALID, WEIGHTED
 
+# The highest power that is replaced by repeated multiplication.
 _MAX_EXPONENT = 8
 _MAX_CONCAT_INPUTS = 10
 """TFLM's CONCATENATION takes no more inputs."""
@@ -98,6 +102,7 @@ def erf(graph: Graph, x: Tensor) -> Tensor:
 
 
 def _gelu(graph: Graph, operator: Operator) -> Tensor:
+    """Compute GELU as x × (1 + erf(x / √2)) / 2."""
     x = operator.inputs[0]
     gate = multiply(graph, plus(graph, erf(graph, multiply(graph, x, sqrt(0.5))), 1), 0.5)
     return graph.add("MUL", x, gate)
@@ -124,6 +129,7 @@ def _divide(graph: Graph, operator: Operator) -> Tensor | None:
 
 
 def _power(graph: Graph, operator: Operator) -> Tensor | None:
+    """Replace a POW by a root or by products, if its exponent is ±0.5 or a small whole number."""
     x = operator.inputs[0]
     exponent = operator.inputs[1].data
     if exponent is None or np.ptp(exponent) or x.shape != operator.outputs[0].shape:
@@ -175,6 +181,7 @@ def _concatenation(graph: Graph, operator: Operator) -> Tensor | None:
 
 
 def _cast(graph: Graph, operator: Operator) -> Tensor | None:
+    """Remove a CAST to the same type, and replace one from bool to float by a selection."""
     x = operator.inputs[0]
     result = operator.outputs[0]
     if x.dtype == result.dtype:
@@ -193,6 +200,7 @@ def _rule_on_first_input(function: Callable[[Graph, Tensor], Tensor]) -> Rule:
 
 
 def _hard_swish(graph: Graph, x: Tensor) -> Tensor:
+    """Compute x × relu6(x + 3) / 6."""
     limited = graph.add("ADD", x, constant(3), fused_activation_function=ACTIVATION["RELU6"])
     return graph.add("MUL", x, multiply(graph, limited, 1 / 6))
 
@@ -307,6 +315,7 @@ def _lookup_as_gather(graph: Graph, operator: Operator) -> Tensor:
     return graph.add("GATHER", table, row_indices, shape=operator.outputs[0].shape, axis=0)
 
 
+# The quantiser applies this table, then fuses operators, and then applies `AFTER_FUSION`.
 BEFORE_FUSION: dict[str, Rule] = {
     **dict.fromkeys(WEIGHTED, _normalise_weighted_layer),
     **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), _reshape),
@@ -336,6 +345,7 @@ IN_FLOATS: dict[str, Rule] = {"REDUCE_PROD": _reduce_prod}
 Most partial products are far smaller than the largest, so rounding each of them loses the result.
 They apply if all inputs but the first are constant.
 """
+# The quantiser applies these in addition if the activations are to be int16.
 FOR_INT16: dict[str, Rule] = {
     "ELU": _rule_on_first_input(_elu),
     "HARD_SWISH": _rule_on_first_input(_hard_swish),

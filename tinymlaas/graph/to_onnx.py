@@ -47,6 +47,7 @@ class _Writer:
     def __init__(self, inputs: Sequence[Tensor], names: Sequence[str]) -> None:
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
+        # The constants that are stored as int32 if they are quantised.
         self.biases: set[Tensor] = set()
         input_names = zip(inputs, names, strict=False)
         self.written = {(x, False): self.add_fake_quantisation(x, name) for x, name in input_names}
@@ -141,6 +142,7 @@ def _window_attrs(op: Operator, kernel: Sequence[int], dilations: Sequence[int])
 
 
 def _convolution(w: _Writer, op: Operator) -> Result:
+    """Write a CONV_2D or DEPTHWISE_CONV_2D as a Conv with weights in ONNX's order, OIHW."""
     x, weights, bias = op.inputs
     dilations = op.options.get("dilation_h_factor", 1), op.options.get("dilation_w_factor", 1)
     if op.name == "CONV_2D":
@@ -170,6 +172,7 @@ def _dense(w: _Writer, op: Operator) -> Result:
 
 
 def _elementwise(w: _Writer, op: Operator) -> Result:
+    """Write an element-wise operator, in NCHW if all its computed operands are there already."""
     variables = [x for x in op.inputs if x.data is None]
     nchw = all((x, True) in w.written for x in variables) and len(op.outputs[0].shape) == 4
     inputs = [w.name_of(x, nchw) for x in op.inputs]

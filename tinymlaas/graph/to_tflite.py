@@ -28,6 +28,7 @@ def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> byt
     model = schema.ModelT()
     model.version = _SCHEMA_VERSION
     model.description = description
+    # By the schema's convention, buffer 0 is empty. Tensors without contents refer to it.
     model.buffers, graphs = [schema.BufferT()], list(loops_to_whiles(graph).iter_with_subgraphs())
     kinds = list(dict.fromkeys(operator.name for part in graphs for operator in part.operators))
     model.operatorCodes = [_build_operator_code(schema, name) for name in kinds]
@@ -82,6 +83,7 @@ def _build_operator(schema: Any, operator: Operator, subgraphs: list[int]) -> An
         entry.builtinOptions = getattr(schema, f"{table}T")()
         roles = ("then", "else") if operator.name == "IF" else ("cond", "body")
         calls = {f"{role}_subgraph_index": n for role, n in zip(roles, subgraphs, strict=False)}
+        # The generated classes name their fields in camel case: stride_h becomes strideH.
         for name, value in (operator.options | calls).items():
             setattr(entry.builtinOptions, re.sub("_(.)", lambda m: m[1].upper(), name), value)
     return entry

@@ -38,6 +38,7 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
     while_body = Graph(list(map(_tensor_like, initial)))
     counter, *carried = while_body.inputs
     body_operands = carried[: len(body.inputs)]
+    # The inputs after the states are sequences, of which the body gets the row at the counter.
     for position in range(states, states + rows):
         sequence = carried[position]
         body_operands[position] = _move(
@@ -66,6 +67,7 @@ def _build_while(outside: Graph, loop: Operator) -> Operator:
             _move(while_body, "CONCATENATION", older, newest, shape=sequence.shape, axis=0)
         )
 
+    # A WHILE outputs all its variables. A LOOP has no outputs for its counter and unchanged inputs.
     unread = list(map(_tensor_like, initial[1 + states : 1 + len(body.inputs)]))
     results = [_tensor_like(initial[0]), *loop.outputs[:states], *unread, *loop.outputs[states:]]
     return Operator("WHILE", initial, results, {}, loop.origin, (condition, while_body))

@@ -26,6 +26,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 
 _CONVERSIONS = ("QUANTIZE", "DEQUANTIZE")
+# The element types of indices and conditions.
 _COUNTING = (DType.INT32, DType.INT64, DType.BOOL)
 _MAX_INDEX_ELEMENTS = 16
 # The values of integer and boolean tensors, each of shape (iterations, elements). A value that is
@@ -96,12 +97,14 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
     }
     body_results = (*(body.outputs[slot] for slot in states), *written.values())
     carried = tuple(body.inputs[slot] for slot in states)
+    # A slice at a counter becomes a GATHER, whose indices are one more sequence that is read.
     steps = []
     for op in body.operators:
         step, positions = _slice_to_gather(op, turn_values, turns) or (_skip_empty_parts(op), {})
         steps.append(step)
         read |= positions
     body = Graph.of(body.inputs, steps, body.outputs)
+    # Keep what computes the results. Any other input that it needs must be an unchanging one.
     operators, captured = _find_needed_operators(body, body_results, {*carried, *read})
     if captured - outer.keys():
         raise Unconvertible(
@@ -109,7 +112,7 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
         )
     invariants = sorted((x for x in captured if outer[x].data is None), key=lambda x: x.number or 0)
     part = Graph.of((*carried, *read, *invariants), operators, body_results)
-    # A `Source` refers to an operator of the main subgraph, so the body's tensors must have none.
+    # A `TensorSource` refers to an operator of the main subgraph, so body tensors must have none.
     tensors = {x: replace(x, source=None) for x in part.tensors()}
     for x in captured & tensors.keys():
         tensors[x].data = outer[x].data
@@ -212,6 +215,7 @@ def _fold_indices(graph: Graph, counters: _Known) -> _Known:
 
 
 def _broadcast_turns(parts: Sequence[Array]) -> list[Array]:
+    """Repeat the values that have a single row, so that all have a row for each iteration."""
     return [np.broadcast_to(part, (max(map(len, parts)), part.shape[1])) for part in parts]
 
 
@@ -341,6 +345,7 @@ def _find_written_row(body: Graph, position: int, turn_values: _Known, turns: in
         return None
     if join.inputs[1].shape != (1, *shape[1:]):
         return None
+    # Conversions to and from the new row's own scale change no row, so they are looked through.
     dequantise = body.find_producer(join.inputs[1], "DEQUANTIZE")
     scale = (dequantise.inputs[0] if dequantise else join.inputs[1]).affine
     unconverted = partial(_skip_conversions, body, scale=scale)

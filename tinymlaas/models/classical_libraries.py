@@ -20,6 +20,7 @@ CATBOOST = "catboost"
 TITLES = {XGBOOST: "XGBoost", LIGHTGBM: "LightGBM", CATBOOST: "CatBoost", SKLEARN: "scikit-learn"}
 CATBOOST_BINARY = b"CBM1"
 _MODEL_CLASSES = ("BaseEstimator", "Booster", "CatBoost", "XGBModel", "LGBMModel")
+# A pickle of the protocols 2 to 5 begins with the byte 0x80 and that number.
 _PICKLE = re.compile(rb"\x80[\x02-\x05]")
 _PICKLED_CLASS = re.compile(rb"(sklearn|xgboost|lightgbm|catboost)\.[a-z_]")
 _BEGINNINGS = {
@@ -104,6 +105,7 @@ def _decompress_beginning(data: bytes) -> bytes:
         import bz2
 
         reader, errors = bz2.BZ2Decompressor(), (OSError,)  # type: ignore[assignment]
+    # The signatures of the xz format and of the older lzma format follow.
     elif data.startswith((b"\xfd7zXZ", b"]\0\0")):
         import lzma
 

@@ -14,6 +14,7 @@ from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.contract.tensors import TensorSpec
 
 _MAX_NAME_CHARS = 16_000
+# The number of columns that an error message lists.
 _LISTED = 12
 
 

@@ -19,6 +19,7 @@ MIN_INPUTS = 16
 """A layer with fewer inputs is faster in float. They are also often readings in unlike units."""
 MAX_INPUTS = 1 << 16
 """With more inputs, the sums of Helium's kernel could overflow."""
+# A matrix with fewer weights stays float.
 MIN_WEIGHTS = 256
 PEAK_STEPS = 32_600
 """The integer to which a kernel rounds its largest input."""
@@ -104,9 +105,11 @@ def change_matrices(
     """
 
     def change_if_suitable(rows: Array) -> Array | None:
+        """Return the changed `rows`, or None to keep them."""
         return change(rows) if should_round(rows) else None
 
     def find_factors(*parts: Array) -> tuple[str, Array] | None:
+        """Return the tensor name and the input factors for matrices that share one input."""
         if not all(map(should_round, parts)):
             return None
         rows = np.concatenate(parts)

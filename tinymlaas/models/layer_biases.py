@@ -83,6 +83,7 @@ class _Wiring:
 
 
 def _shift_onnx(data: bytes, shift: Shift) -> bytes:
+    """Apply `shift` to the layers of an ONNX file; see `shift_biases`."""
     from onnx import numpy_helper
 
     from tinymlaas.models.onnx.graph import parse_onnx
@@ -131,10 +132,13 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
 
 
 def _shift_tflite(data: bytes, shift: Shift) -> bytes:
+    """Apply `shift` to the layers of a TFLite file's main subgraph; see `shift_biases`."""
+    # `tree` is the editable form of the file, and `graph` a read-only view of the same operators.
     tree = unpack(data)
     graph = read_tflite(data).graphs[0]
     edited = tree.subgraphs[0]
     wiring = _Wiring([(x.name, x.inputs, x.outputs) for x in graph.operators])
+    # The weights, by operator index and then by input position.
     matrices: dict[int, dict[int, Array]] = defaultdict(dict)
     for index, position, weights in tflite_matrices.find_weights(graph, tree):
         # An LSTM's inputs 1 to 4 are the gates' weights on x. Those on the state follow.

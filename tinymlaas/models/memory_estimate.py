@@ -96,6 +96,8 @@ def _peak_live_bytes(
         owner = owners.get(name, name)
         first.setdefault(owner, 0)
         last[owner] = len(steps)
+    # Add each buffer's size at its first step, and subtract it after its last. The running sum is
+    # the number of live bytes.
     change = [0] * (len(steps) + 2)
     for name, first_step in first.items():
         change[first_step] += nbytes.get(name, 0)
@@ -135,6 +137,7 @@ class _BufferSharing:
         self._readers = Counter(name for step in steps for name in set(step.reads))
         self._written_at = {name: time for time, step in enumerate(steps) for name in step.writes}
         self._last_read_at = {name: time for time, step in enumerate(steps) for name in step.reads}
+        # A union-find forest: following the parents of a tensor leads to the owner of its buffer.
         self._parent: dict[str, str] = {}
         for time, step in enumerate(steps):
             operands = [name for name in dict.fromkeys(step.reads) if name in nbytes]

@@ -84,6 +84,7 @@ def _depends_on_input_values(use: OperatorTensors, constants: Mapping[str, bytes
     """Return whether an operator's result depends on its input values; False for custom ones."""
     if use.name in _SHAPE_ONLY or "." in use.name:
         return False
+    # A product with a constant of only zero bytes is 0, whatever the other operand is.
     factors = [constants[name] for name in use.reads if name in constants]
     return use.name not in ("Mul", "MUL") or all(any(factor) for factor in factors)
 

@@ -68,7 +68,10 @@ def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numeric
 
 
 def tolerance_usage(numerics: Numerics) -> tuple[float, float, float]:
-    """Return the share of its tolerance that an output uses; more than 1 is too much."""
+    """Return the share of its tolerance that an output uses; more than 1 is too much.
+
+    The error and the bound follow it in the tuple, to break ties when outputs are sorted.
+    """
     error = numerics.max_rel_error
     bound = numerics.tolerance
     return (error / bound if bound else float("inf") if error else 0.0), error, bound
@@ -125,6 +128,7 @@ def value_range(values: Outputs) -> float:
 def _check_structure(
     reference: Sequence[Outputs], actual_samples: Sequence[Outputs], outputs: int
 ) -> None:
+    """Raise `Failure` unless both sides have the same samples, outputs, shapes and types."""
     if not reference or len(reference) != len(actual_samples):
         raise Failure(
             f"the module answered {len(actual_samples)} samples of {len(reference)} "
@@ -145,6 +149,7 @@ def _check_structure(
 
 
 def _max_difference(expected: Array, actual: Array) -> float:
+    """Return the largest absolute difference, at most `WORST`. NaN counts as equal to NaN."""
     if np.array_equal(expected, actual):
         return 0.0
     expected_floats = expected.astype(np.float64)

@@ -78,6 +78,7 @@ EON_EXPORT = (
 )
 # Both the source and the header that EON writes have these.
 _OF_EON_SOURCE = (b'"edge-impulse-sdk/tensorflow/lite/c/common.h"', b"_invoke()")
+# The number of bytes at the start of a file from which it is judged to be text.
 _TEXT_PROBE = 256
 _MIN_TEXT_BYTES = 8
 
@@ -147,6 +148,7 @@ def _detect_safetensors(data: bytes) -> str | None:
 
 
 def _detect_executorch(data: bytes) -> str | None:
+    """Describe an ExecuTorch program or data file; return None for any other file."""
     header = _EXECUTORCH.match(data)
     if header is None:
         return None

@@ -4,6 +4,9 @@ A trained model's file has metadata with its recordings' axes and rate. So these
 when that file is compiled for another board.
 
 An *axis* here is a channel of the sensor, such as an accelerometer's x.
+
+In a `Readings`, `count` is the number of time steps in the input. `planes` is the number of
+separate runs in which they are stored; with one, the axes of a time step lie together.
 """
 
 from __future__ import annotations
@@ -79,6 +82,7 @@ def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) 
         return Readings(axes=features.axes, count=count, rate=features.sample_rate)
     if summary.front_end is not None or not spec.size:
         return None
+    # A streaming module gets only `hop` new time steps in each call, along the window's axis.
     if (window := window_of(summary.stream, None)) is not None:
         if 0 not in window.inputs:
             return None

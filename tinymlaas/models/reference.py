@@ -160,6 +160,7 @@ class OnnxReference:
         except Exception as error:  # a dozen classes without a public common base
             raise _cannot_run_error(self.name, error) from error
         self._inputs = [model_input.name for model_input in self._session.get_inputs()]
+        # The outputs to ask for; None asks for the model's own.
         self._wanted = names or None
 
     @property

@@ -46,6 +46,7 @@ def edge_inputs(summary: ModelSummary) -> list[list[Array]]:
 
 
 def _uniform_edge_input(spec: TensorSpec, full: bool) -> Array:
+    """Return an input that is all at its upper end if `full`, and else all zero."""
     match spec.dtype:
         case DType.FLOAT32 | DType.FLOAT16 | DType.BOOL:
             value = int(full)
@@ -59,6 +60,7 @@ def _uniform_edge_input(spec: TensorSpec, full: bool) -> Array:
 
 
 def _random(bits: np.random.Philox, spec: TensorSpec, sample: int) -> Array:
+    """Return random values for one input. The number `sample` chooses the floats' distribution."""
     match spec.dtype:
         case DType.FLOAT32 | DType.FLOAT16:
             return _random_floats(bits, spec.shape, sample)

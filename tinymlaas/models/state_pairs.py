@@ -27,11 +27,14 @@ ONNX_ORDER_MARK = " (inputs and outputs in the order of ONNX)"
 
 _DECLARED_INPUT = "tinymlaas_state."
 _DECLARED_OUTPUT = "tinymlaas_next_state."
+# A message lists at most this many names, and cuts each to this length.
 _LISTED = 6
 _MAX_NAME_CHARS = 40
 _BY_HAND = "name each as --state INPUT=OUTPUT"
 _OLD = ("in", "input", "inputs", "old", "prev", "previous", "past", "init", "initial")
 _NEW = ("out", "output", "outputs", "new", "next", "present", "final", "updated", "n")
+# The words in which the names of a state's input and output may differ. TensorFlow begins input
+# names with "serving_default".
 _IGNORED_WORDS = frozenset((*_OLD, *_NEW, "serving", "default"))
 _STATE_WORDS = re.compile(
     r"[hc][nx]?|.*(state|hidden|cell|cache|mem|buf|hist|context|overlap|tail|carry|delay).*"
@@ -161,6 +164,8 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
     outputs = [
         index for index in range(is_onnx, len(summary.outputs)) if index not in pairs.values()
     ]
+    # Take the remaining inputs in groups of one shape and type. A group pairs with the same number
+    # of matching outputs, in order.
     while inputs:
         spec = summary.inputs[inputs[0]]
         alike = [index for index in inputs if _can_pair(spec, summary.inputs[index])] or inputs[:1]

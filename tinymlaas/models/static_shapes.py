@@ -19,6 +19,7 @@ Shapes = Mapping[str, tuple[int, ...]]
 
 UNNAMED = "?"
 """An open dimension without a name; no two of these are the same."""
+# The number of inputs that a note lists.
 _LISTED = 4
 
 
@@ -79,12 +80,14 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
     names = [model_input.name for model_input in inputs]
     shapes = match_shapes(shapes, names)
     reasons = _unknown_input_errors(names, shapes)
+    # Learn the size of each named dimension from the shapes that the user gave.
     sizes: dict[int | str, int] = {}
     for declared in inputs:
         if declared.name in shapes:
             reasons += _shape_conflict_errors(declared, shapes[declared.name])
             sizes |= zip(declared.dims or (), shapes[declared.name], strict=False)
     sizes.pop(UNNAMED, None)
+    # The batch dimensions that are still without a size get 1.
     without_shape = [model_input for model_input in inputs if model_input.name not in shapes]
     batches = {
         model_input.dims[0]
@@ -92,6 +95,7 @@ def resolve(inputs: Sequence[DeclaredInput], shapes: Shapes) -> ResolvedShapes:
         if model_input.dims and _is_batch(model_input.dims)
     } - sizes.keys()
     sizes |= dict.fromkeys(batches - {UNNAMED}, 1)
+    # Fill these sizes into the inputs for which the user gave no shape.
     resolved = dict(shapes)
     with_default_batch = list[str]()
     for declared in without_shape:
@@ -176,6 +180,7 @@ def _dim_placeholder(dim: str) -> str:
 
 
 def _shape_conflict_errors(declared: DeclaredInput, user_shape: tuple[int, ...]) -> list[str]:
+    """Return why `user_shape` cannot be the shape of the `declared` input; empty if it can."""
     option = format_shape_option(declared.name, user_shape)
     if any(dim <= 0 for dim in user_shape):
         return [f"{option}: every dimension must be at least 1"]

@@ -42,10 +42,12 @@ READER_MODULES = (
 
 @dataclass(frozen=True)
 class InspectedModel:
-    """A checked model. `model` has static shapes and is passed to compilers; `summary.digest` is
-    its SHA-256. `notes` tell the user about this particular file. The weights of a
-    `packable` one take few values. `signature_names` are those of its inputs and outputs in a
-    TFLite signature, by the tensors' own.
+    """A checked model.
+
+    `model` has static shapes and is passed to compilers; `summary.digest` is its SHA-256. `notes`
+    tell the user about this particular file. `packable` says that entropy coding its integer
+    weights may save flash. `signature_names` pairs the name of each input and output tensor with
+    the name that the TFLite signature gives it.
     """
 
     format: ModelFormat

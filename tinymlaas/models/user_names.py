@@ -20,12 +20,13 @@ METADATA_KEY = "tinymlaas.names"
 _MARK = "tensor names by tinymlaas: "
 _PAIR = rb"%b: %b" % (JSON_STRING, JSON_STRING)
 _MARKED = re.compile(rb"%b(\{%b(?:, %b)*+\})" % (_MARK.encode(), _PAIR, _PAIR))
+# A note lists at most this many tensors, and cuts each name to this length.
 _LISTED = 6
 _MAX_NAME_CHARS = 40
 
 
 def pair_names(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the user's names by those of the tensors, from `pairs` of both.
+    """Map each tensor's name to the user's name for it, from (tensor, user's name) `pairs`.
 
     A tensor is left out if the user gave it no name, or several, as by returning it twice.
     """
@@ -45,7 +46,7 @@ def encode_names(names: Mapping[str, str]) -> str:
 
 
 def read_embedded(data: bytes) -> dict[str, str]:
-    """Return the user's names that are embedded in a model file, by those of the tensors."""
+    """Return the user's names that a model file embeds, keyed by the tensors' own names."""
     mark = _MARKED.search(data)
     return dict(json.loads(mark[1])) if mark else {}
 

@@ -27,6 +27,7 @@ def is_worth_packing(model: bytes, format: ModelFormat) -> bool:
     sizes_and_entropies = (
         (weights.size, entropy(weights)) for weights in read(model) if weights.size > _WORTH_BYTES
     )
+    # Coding n weights with `bits` each in place of 8 saves n × (1 − bits / 8) bytes.
     return (
         sum(n * (1 - bits / 8) for n, bits in sizes_and_entropies if bits <= PACKABLE_BITS)
         > _WORTH_BYTES

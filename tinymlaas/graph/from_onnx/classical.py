@@ -1,4 +1,10 @@
-"""Readers for classical models: trees, support vector machines and nearest-neighbour distances."""
+"""Readers for classical models: trees, support vector machines and nearest-neighbour distances.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
+`values.put` records the tensor that holds a result.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +29,7 @@ def read_tree_ensemble(values: Values, node: Node) -> None:
         raise Refusal(f"its trees read {needed} features, but its input has the shape {x.shape}")
     if x.dtype != FLOAT:
         x = values.graph.add("CAST", x, dtype=FLOAT)
+    # The scores are the last output. A classifier's labels are left out if nothing reads them.
     names = node.output if values.is_read(node.output[0]) else node.output[-1:]
     values.append_operator("TREES", [x], list(map(values.declare_tensor, names)), ensemble=ensemble)
 
@@ -31,6 +38,7 @@ def svm(values: Values, node: Node) -> None:
     """Read an SVMClassifier or SVMRegressor that `onnx.support_vectors` has normalised."""
     attrs = attributes(node)
     (_, features) = values.shape(node.input[0])
+    # The end index of each class's vectors. A regressor counts as two classes, the second empty.
     ends = np.cumsum(attrs.get("vectors_per_class") or [attrs["n_supports"], 0], dtype=np.int32)
     vectors = np.array(attrs["support_vectors"], np.float32).reshape(ends[-1], -1)
     if vectors.shape[1] != features:
@@ -41,6 +49,7 @@ def svm(values: Values, node: Node) -> None:
         vectors = _collapse_linear_svm(vectors, coefficients, ends)
         coefficients = coefficients[:0]
     labels = attrs.get("classlabels_ints")
+    # `prob_a` and `prob_b` define the sigmoids that turn scores into probabilities (Platt scaling).
     slopes = attrs.get("prob_a")
     # A classifier outputs labels and scores, and a regressor only scores.
     dtypes = (np.dtype(np.int64), FLOAT)[-len(node.output) :]
@@ -92,6 +101,7 @@ def _try_add_distances(values: Values, node: Node) -> bool:
     shape = values.shape(node.input[0])
     if points is None or len(shape) != 2 or points.shape[1:] != (1, shape[1]):
         return False
+    # Follow the chain Sub, [Abs, [Pow,]] ReduceSum or ReduceSumSquare, and collect the exponent p.
     last = values.only_reader(node.output[0])
     power = 1.0
     has_abs = False

@@ -2,6 +2,9 @@
 
 Where possible, they keep the stored element type and axis order of a value. In an `order`, entry i
 is the ONNX axis that is stored as axis i. `values.held` maps each ONNX name to its stored form.
+
+An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
+them. `values.weights` holds each dequantised constant as its integers and their scales.
 """
 
 from __future__ import annotations
@@ -86,6 +89,7 @@ def _order_after_reshape(order: Shape, before: Shape, after: Shape) -> Shape | N
     if 0 in before:
         return None
     non_unit = [axis for axis in order if before[axis] != 1]
+    # Each run of old axes must be stored together and in order. Its new axes take its position.
     new_axes_by_start = {}
     for old, new in _pair_reshape_axes(before, after):
         start = non_unit.index(old[0])
@@ -237,6 +241,7 @@ def pad(values: Values, node: Node) -> None:
     elif mode == "reflect" and (added < np.array(x.shape)[:, None]).all():
         x = values.graph.add_move("MIRROR_PAD", x, indices(added), shape=padded, mode=0)
     else:
+        # For the other modes, pad the indices of each axis with NumPy, and gather by them.
         for axis, both in enumerate(added):
             x = gather_constant(values, x, np.pad(np.arange(x.shape[axis]), both, mode), axis)
     values.put(node.output[0], x, order)
@@ -256,6 +261,7 @@ def _prepare_pad_value(values: Values, node: Node, x: Tensor) -> tuple[Tensor, l
         x = quantise_to_int8(values, x, target)
         fill = int8_codes(np.asarray(fill), target)
     elif dtype == UINT8 and x.dtype == INT8:
+        # The uint8 values are stored as int8, with 128 subtracted.
         fill -= 128
     else:
         x = values.convert_type(x, dtype)

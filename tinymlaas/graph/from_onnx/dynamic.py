@@ -7,6 +7,10 @@ There a product with constant weights is five nodes:
 
 They become one float operator with int8 weights, like those of TFLite's dynamic-range models.
 The same goes for ConvInteger.
+
+*Steps* are quantised integers. `values` holds the graph under construction, and `values.readers`
+the nodes that read each ONNX value. With `values.updatable`, the compiled model must accept
+retrained weights, so the choice of operators must not depend on the values of weights or scales.
 """
 
 from __future__ import annotations
@@ -24,9 +28,7 @@ _ONLY_PRODUCTS = "its results must only be used in products with constant weight
 
 
 def dynamic_quantize(values: Values, node: Node) -> None:
-    """Read DynamicQuantizeLinear together with the MatMulInteger and ConvInteger nodes that
-    use it.
-    """
+    """Read DynamicQuantizeLinear, and the MatMulInteger and ConvInteger nodes that use it."""
     quantised_input, scale, zero = node.output
     products = values.readers[quantised_input]
     scales_by_name = _weight_scales(values, scale)
@@ -59,9 +61,7 @@ def dynamic_quantize(values: Values, node: Node) -> None:
 
 
 def _weight_scales(values: Values, scale: str) -> dict[str, Array]:
-    """Return the constant weight scales that multiply the run-time input `scale`, by
-    result name.
-    """
+    """Return the constant factor of each Mul of the run-time `scale`, by the Mul's result."""
     scales = {}
     for node in values.readers[scale]:
         other_inputs = [name for name in node.input if name != scale]
@@ -114,7 +114,9 @@ def _read_int_product(values: Values, product: Node, x: str, scales: Array, resu
         weighted.conv(values, plain, dynamic=True)
     else:
         weighted.dense(values, plain, 1, dynamic=True)
-    if values.updatable and stored.dtype == np.uint8:  # its zero points may be 128 by chance
+    # If all zero points of uint8 weights are 128 by chance, they look like symmetric int8 weights.
+    # Retrained weights may have others, so the operator must provide for zero points.
+    if values.updatable and stored.dtype == np.uint8:
         for operator in values.graph.operators[first:]:
             if operator.options.get("dynamic_quantize_linear"):
                 operator.options["has_zero_points"] = True

@@ -1,7 +1,15 @@
 """Readers for element-wise operators.
 
-A node that maps directly to one graph operator needs no code here: `Record.onnx` in `operators.py`
+A node that maps directly to one graph operator needs no code here: `Traits.onnx` in `operators.py`
 names it. On int8, any function of one tensor and of scalar constants becomes a lookup table.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
+`values.put` records the tensor that holds a result.
+
+An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
+them. `affine_for` returns that of a result if its operator can be computed on int8.
 """
 
 from __future__ import annotations
@@ -39,6 +47,7 @@ It is called with the graph, the operands, and the node's attributes as keyword 
 _RESCALING = ("ADD", "MUL", "PRELU", "SUB")
 _CHOOSING = ("MAXIMUM", "MINIMUM", "SELECT_V2")
 _VARIADIC = ("Max", "Min", "Sum")
+# The defaults of ONNX's Selu.
 _SELU = {"alpha": 1.67326319217681884765625, "gamma": 1.05070102214813232421875}
 
 
@@ -79,6 +88,7 @@ def make_formula_reader(formula: Formula) -> Reader:
 
 
 def _apply(values: Values, node: Node, names: Sequence[str], formula: Formula) -> None:
+    """Add `node` as a lookup table if possible, and else as `formula` of the operands `names`."""
     if not _try_add_lookup(values, node, names, formula):
         _apply_as_declared(values, node, names, formula)
 
@@ -112,6 +122,7 @@ def _try_add_lookup(values: Values, node: Node, names: Sequence[str], formula: F
     results = evaluate(node, [arrays.get(name) for name in node.input], values.rewriter.opsets)
     if results is None:
         return False
+    # Record the same function as a graph of float operators.
     function = Graph([Tensor(x.shape)])
     operands = [
         function.inputs[0] if name in varying else constant(arrays[name], arrays[name].dtype)

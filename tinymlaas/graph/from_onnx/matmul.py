@@ -1,4 +1,11 @@
-"""MatMul, which is a dense layer if one operand is a constant matrix."""
+"""MatMul, which is a dense layer if one operand is a constant matrix.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+`values.weights` has the constants that the model stores as quantised integers.
+
+A matrix is *banded* if the weights of each output are zero outside one short run of inputs.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +50,8 @@ def matmul(values: Values, node: Node) -> None:
 def _add_batch_matmul(values: Values, node: Node) -> None:
     """Add a BATCH_MATMUL. An operand whose last two axes are stored swapped stays so."""
     depth = values.shape(node.input[0])[-1]
+    # `target` is the quantisation of an int8 product. It is None, for a float product, if a result
+    # or a sum could overflow int32.
     largest = depth * prod(real_span(values, name) for name in node.input)
     target = affine_unless_overflow(affine_for(values, node.input, node.output[0]), largest)
     if not can_sum(values, depth, node.input):
@@ -85,6 +94,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
     bands = SparseFilterBank.from_dense(matrix.T if side else matrix)
     if not 0 < bands.weights.size <= _MAX_BAND_SHARE * matrix.size:
         return False
+    # The summed axis is the last (-1) for x @ matrix, and the one before (-2) for matrix @ x.
     order = move_axis_last(identity_order(rank), side - 2)
     x = values.get_operand(name, order, None)
     shape = permute(values.shape(node.output[0]), order)

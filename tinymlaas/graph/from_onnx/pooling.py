@@ -2,6 +2,9 @@
 
 An *updatable* module can be given retrained weights without new code. So the operator that is
 chosen for it must not depend on the values of the scales.
+
+An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
+them. `affine_for` returns that of a result if its operator can be computed on int8.
 """
 
 from __future__ import annotations
@@ -45,6 +48,7 @@ def pool(values: Values, node: Node) -> None:
     windows = read_windows(node, shape, values.shape(result), attrs.get("kernel_shape", shape[2:]))
     padded = any(windows.padding)
     is_padding_counted = padded and attrs.get("count_include_pad")
+    # The padding is (top, left, bottom, right), so `side % 2` is the axis of a side.
     has_window_in_padding = any(
         pad >= windows.size[side % 2] for side, pad in enumerate(windows.padding)
     )
@@ -67,6 +71,7 @@ def pool(values: Values, node: Node) -> None:
     elif rescales and not padded and windows.size == windows.source[1:3]:
         add_reduction(values, node, "MEAN", range(2, len(shape)))
     elif is_padding_counted or (rescales and not padded):
+        # A depthwise convolution with equal weights, whose factors divide by the window's size.
         weight = _FINE_WEIGHT if values.updatable else 1
         weights = np.full((shape[1], *windows.size, 1), weight, np.int64)
         shares = np.full(shape[1], 1 / (weight * prod(windows.size)))

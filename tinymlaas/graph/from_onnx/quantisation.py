@@ -1,4 +1,13 @@
-"""QuantizeLinear and DequantizeLinear, and which operators between them are computed on int8."""
+"""QuantizeLinear and DequantizeLinear, and which operators between them are computed on int8.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+`values.held` maps each name to its tensor and that order.
+
+An `Affine` is a scale and a zero point. With `values.integers` false, operators on dequantised
+values are computed in float32. With `values.updatable`, the compiled model must accept retrained
+weights, so the choice of operators must not depend on the values of weights or scales.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +29,12 @@ _COMMUTING = frozenset(("Clip", "MaxPool", "Relu", *_RESHAPING))
 
 
 def _read_affine(values: Values, node: Node, integers: str) -> Affine:
-    """Return the scale and zero point of a (De)QuantizeLinear `node`, converted to int8's range."""
+    """Return the scale and zero point of a (De)QuantizeLinear `node`, converted to int8's range.
+
+    `integers` names the node's integer side: the output of a QuantizeLinear, or the input of a
+    DequantizeLinear. Every call for one node returns the same object, so that `quantise_to_int8`
+    can tell by identity that a tensor was computed for this node.
+    """
     dtype = values.dtype(integers)
     scale = values.require_constant(node.input[1], "scale")
     if dtype not in (INT8, UINT8) or scale.dtype != FLOAT:
@@ -65,12 +79,14 @@ def affine_unless_overflow(target: Affine | None, largest: float) -> Affine | No
     An output that was always 0 during calibration may have a scale that is too fine.
     """
     # `largest` is a real number; divided by the scale, it is the integer before clamping.
+    # The limit of 2^30 is half of what int32 holds.
     return target if target and largest < float(target.scale) * 2**30 else None
 
 
 def can_sum(values: Values, count: int, operands: Sequence[str]) -> bool:
     """Return whether int32 holds any sum of `count` products of the quantised `operands`."""
     spans = map(span_of, filter(None, map(values.affine, operands)))
+    # `bound_sums` is false only to reproduce earlier releases, whose sums could overflow.
     return not values.bound_sums or terms_fit(count, *spans)
 
 
@@ -90,10 +106,10 @@ def int8_codes(reals: Array, target: Affine) -> Array:
 def add_lookup(
     values: Values, x: Tensor, results: Array, target: Affine, function: Graph | None = None
 ) -> Tensor:
-    """Add a LOOKUP table on the int8 tensor `x`, given the real `results` for the inputs −128 …
-    127.
+    """Add a LOOKUP table on the int8 tensor `x`, and return its output.
 
-    `function` computes the same on floats. It may be omitted only for a clamped linear function.
+    `results` are the real results for the inputs −128 to 127. `function` computes the same on
+    floats. It may be omitted only for a clamped linear function.
     """
     options = {"table": int8_codes(results, target), "results": results, "function": function}
     return values.add("LOOKUP", x, shape=x.shape, affine=target, **options)
@@ -114,9 +130,10 @@ def quantise_to_int8(values: Values, x: Tensor, target: Affine, *, shared: bool 
 
 
 def quantize(values: Values, node: Node) -> None:
-    """Read QuantizeLinear."""
+    """Read QuantizeLinear: round its input to int8, unless it has that quantisation already."""
     (x, order) = values.stored(node.input[0])
     target = _read_affine(values, node, node.output[0])
+    # The result of a reshape has the scale of its input after any training.
     shared = values.updatable and any(
         node.input[0] in writer.output and writer.op_type in _RESHAPING
         for writer in values.rewriter.nodes
@@ -134,6 +151,8 @@ def dequantize(values: Values, node: Node) -> None:
         affine = _read_affine(values, node, node.input[0])
         values.held[node.output[0]] = StoredValue(values.reinterpret_as_int8(x, affine), order)
         return
+    # A constant is kept in `values.weights` as its integers, less their zero point, and its scales.
+    # The layer that reads it can then use the integers.
     attrs = attributes(node)
     scales = values.require_constant(node.input[1], "scale")
     if attrs.get("block_size") or data.dtype.kind not in "iu" or scales.dtype != FLOAT:

@@ -2,6 +2,10 @@
 
 A node that cannot be translated becomes a FOREIGN operator that records the reason. The caller can
 then report all such nodes at once, or hand them to another compiler.
+
+A *reader* translates one type of node. `Rewriter` holds the ONNX nodes after constant folding and
+decomposition. `Values` holds the graph under construction, and in `held` the tensor of each ONNX
+value that has been translated.
 """
 
 from __future__ import annotations
@@ -46,6 +50,7 @@ class OnnxModel:
             UnsupportedModel: the file cannot be read, its opset is too old, or a shape is only
                 known at run time.
         """
+        # Why a node could not be decomposed, by its index in the file.
         self._failures: dict[int, str] = {}
         rewrites = (
             FOR_KERNELS
@@ -180,6 +185,7 @@ def _reads_only_constants(rewriter: Rewriter, node: Node) -> bool:
 
 
 def _node_origin(rewriter: Rewriter, index: int, part: Node) -> Origin:
+    """Return the origin of `part`: node `index` of the file, or a piece of its decomposition."""
     node = rewriter.model.graph.node[index]
     return Origin(index, operator_name(node), node.name, part=operator_name(part))
 

@@ -20,6 +20,7 @@ def recurrent(values: Values, node: Node) -> None:
     attrs = attributes(node)
     state_count = 2 if node.op_type == "LSTM" else 1
     weights = [values.require_constant(name, "weights") for name in node.input[1:3]]
+    # The recurrent weights have `size` columns, one for each unit, and as many rows for each gate.
     (directions, rows, size) = weights[1].shape
     (steps, batch, _) = values.shape(node.input[0])
     _check_supported(values, node, directions, steps)
@@ -41,6 +42,7 @@ def recurrent(values: Values, node: Node) -> None:
             _initial_state(values, input_at(node, _STATES + n), direction, state)
             for n in range(state_count)
         ]
+        # The outputs are the sequence and the final states. An unread sequence is a placeholder.
         shapes = [(steps, *state) if is_output_read[0] else (1,), *[state] * state_count]
         results.append([Tensor(shape) for shape in shapes])
         values.append_operator(
@@ -54,6 +56,7 @@ def recurrent(values: Values, node: Node) -> None:
             gate_clip=attrs.get("clip", 0.0),
             peepholes=tuple(peepholes[direction].tolist()),
         )
+    # Join the directions. In every output, their axis is the third from the end.
     for position in np.flatnonzero(is_output_read):
         name = node.output[position]
         parts = [outputs[position] for outputs in results]
@@ -64,6 +67,7 @@ def recurrent(values: Values, node: Node) -> None:
 
 
 def _check_supported(values: Values, node: Node, directions: int, steps: int) -> None:
+    """Raise `Refusal` unless the gates are standard, and all sequences are `steps` long."""
     attrs = attributes(node)
     default_activations = ["Sigmoid", "Tanh", "Tanh"][
         : 3 if node.op_type == "LSTM" else 2

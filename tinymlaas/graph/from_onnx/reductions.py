@@ -1,5 +1,13 @@
-"""Readers for operators along whole axes: reductions, ArgMax and ArgMin, Softmax
-and normalisation.
+"""Readers for operators along whole axes: reductions, ArgMax, ArgMin, Softmax, normalisation.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
+`values.put` records the tensor that holds a result.
+
+An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
+them. `affine_for` returns that of a result if its operator can be computed on int8. An *updatable*
+module is a compiled model that accepts retrained weights.
 """
 
 from __future__ import annotations
@@ -140,8 +148,9 @@ def lp_normalization(values: Values, node: Node) -> None:
 def _add_along_axis(
     values: Values, node: Node, operator: str, target: Affine | None, **options: float
 ) -> None:
-    """Add `operator`, such as SOFTMAX, after transposing the node's ``axis`` to the
-    last position.
+    """Add `operator`, such as SOFTMAX, after moving the node's ``axis`` to the last position.
+
+    `target` is the quantisation of its int8 result, or None to compute it in float.
     """
     order = move_axis_last(values.axis_order(node.input[0]), attributes(node).get("axis", -1))
     x = values.get_operand(node.input[0], order, target)

@@ -1,4 +1,8 @@
-"""Readers for TopK and NonMaxSuppression."""
+"""Readers for TopK and NonMaxSuppression.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
+"""
 
 from __future__ import annotations
 
@@ -41,6 +45,7 @@ def non_max_suppression(values: Values, node: Node) -> None:
         last = values.only_reader(last.output[0])
         if last is None or last.op_type != kind:
             raise Refusal("the shape of its output depends on input values")
+    # Inputs 3 and 4 are ONNX's iou_threshold and score_threshold.
     overlap, threshold = (
         float(values.require_constant(name, "thresholds").item())
         if (name := input_at(node, position))

@@ -75,7 +75,7 @@ class Values:
         for_tflite: Whether the graph will be expanded into TFLite operators. All floats are then
             computed as float32.
         updatable: Whether another training of the model must give the same operators.
-        bound_sums: See `OnnxModel.read`.
+        bound_sums: Whether int8 layers are kept from overflowing their 32-bit sums.
         affines: The quantisation that each (De)QuantizeLinear states, by its result.
         outputs: The values that must be computed even if no node reads them.
         graph: The graph built so far.
@@ -260,6 +260,7 @@ class Values:
         shape = (1,) * extra_axes + x.shape
         permutation = tuple(stored.index(axis) for axis in order)
         moved = [axis for axis in permutation if shape[axis] > 1]
+        # If only axes of size 1 change places, no element moves.
         if moved == sorted(moved):
             return self.graph.reshape(x, permute(shape, permutation))
         if (x, permutation) not in self._transposed:

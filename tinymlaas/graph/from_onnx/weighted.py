@@ -5,6 +5,11 @@ weights, the factor includes their scale. *Steps* are quantised integers without
 
 An *updatable* module can be given retrained weights without new code, so every training of a model
 must lead to the same operators.
+
+An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
+them. `values.weights` holds each dequantised constant as its integers and their scales. With
+`values.bound_sums`, no input may overflow the 32-bit sums of an int8 layer. `source` is the ONNX
+name of a layer's input.
 """
 
 from __future__ import annotations
@@ -27,16 +32,18 @@ _MIN_INT8_WEIGHTS = 128  # fewer do not save the flash that their kernel takes
 # are less than a step apart are still at most one step apart after rounding.
 _NARROWING_ERROR = 0.9
 _RESCALING_ERROR = 0.5  # the same for a channel that gets a coarser scale
+# Keeps the factor of a batch normalisation's switched-off channel above 0.
 _MIN_FACTOR = 1e-12
 _EXTREMES = np.array([-128, 127])
 
 
 @dataclass(frozen=True, eq=False)
 class ScaledWeights:
-    """The weights of a layer, with a per-channel factor and bias; it computes the ONNX value
-    `result`.
+    """The weights of a layer, with a factor and a real bias for each output channel.
 
-    If it is `dynamic`, the weights stay integers and a float input is quantised at run time.
+    The first axis of `weights` is the output channel. `result` is the name of the ONNX value that
+    the layer computes. If it is `dynamic`, the weights stay integers and a float input is quantised
+    at run time.
     """
 
     weights: Array
@@ -171,6 +178,7 @@ class ScaledWeights:
     def _weights_with_zero_points(self, axis: int) -> Tensor:
         """Return the weights as an int8 tensor, with a zero point for channels that exceed int8."""
         rows = self.weights.reshape(len(self.weights), -1)
+        # The smallest shift that brings each channel's weights within -128 to 127.
         zeros = np.maximum(-128 - rows.min(axis=1), 0) + np.minimum(127 - rows.max(axis=1), 0)
         weights = constant((self.weights.T + zeros).T.swapaxes(0, axis), INT8)
         weights.affine = Affine(self.factors.astype(np.float32), zeros.astype(np.int64), axis)
@@ -217,7 +225,8 @@ def _fold_weights(
     if attrs.get("alpha", 1.0) != 1 and _overflows_float32(weights, factors):
         raise Refusal("its weights times alpha are beyond float32")
     integers = weights.dtype.kind == "i"
-    unfolded = factors
+    # A channel whose factor becomes 0 gets zero weights below, and its earlier factor as its scale.
+    original_factors = factors
     while (reader := values.only_reader(result)) and (
         scale_offset := _match_scale_offset(values, reader, result, axis)
     ):
@@ -232,7 +241,7 @@ def _fold_weights(
         result = reader.output[0]
     if integers and (factors <= 0).any():  # scales are positive, so the weights take the signs
         weights = (weights.T * np.sign(factors).astype(np.int64)).T
-        factors = np.abs(np.where(factors == 0, unfolded, factors))
+        factors = np.abs(np.where(factors == 0, original_factors, factors))
     return ScaledWeights(weights, factors, bias, result)
 
 
@@ -244,8 +253,9 @@ def _overflows_float32(numbers: Array, *factors: Array) -> bool:
 
 
 def per_channel_values(data: Array | None, shape: Shape, axis: int) -> Array | None:
-    """Return the constant `data` flattened if it is a scalar or varies only along `axis`; else
-    None.
+    """Return the constant `data` flattened, if it is a scalar or varies only along `axis`.
+
+    `shape` is that of the tensor to which it is broadcast. For other `data`, return None.
     """
     if data is None or data.ndim > len(shape):
         return None
@@ -294,6 +304,7 @@ def conv(values: Values, node: Node, *, dynamic: bool = False) -> None:
         layer = replace(layer, weights=layer.weights.reshape(image), dynamic=dynamic)
         add_conv(values, name, windows, layer, "" if kernel in values.weights else kernel)
         return
+    # The weights are computed at run time, so the convolution is in float.
     x = values.graph.reshape(values.get_operand(name, order, None), windows.source)
     weights = values.graph.reshape(values.get_operand(kernel, order, None), image)
     if _is_depthwise(windows, image):
@@ -317,6 +328,7 @@ def add_conv(
     target = layer.int8_output_affine(values, name)
     order = channels_last(len(values.shape(name)))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.source)
+    # TFLite has the channels of depthwise weights on the last axis, and of others on the first.
     axis = 3 if _is_depthwise(windows, layer.weights.shape) else 0
     weights, bias = layer.weight_and_bias_tensors(values, x, axis)
     if kernel and not layer.has_channel_factors:
@@ -335,6 +347,11 @@ def _add_conv(
     *inputs: Tensor,
     **extra_options: bool,
 ) -> Tensor:
+    """Add a CONV_2D or DEPTHWISE_CONV_2D of `inputs`, and return its output.
+
+    `ohwi` is the shape of the weights as (outputs, height, width, inputs). `target` is the
+    quantisation of an int8 result, or None for floats.
+    """
     operator = "CONV_2D"
     options = windows.options() | windows.dilation_options() | extra_options
     if _is_depthwise(windows, ohwi):
@@ -353,6 +370,7 @@ def conv_transpose(values: Values, node: Node) -> None:
     # The windows are those of the convolution from the output back to the input.
     windows = read_windows(node, values.shape(node.output[0]), values.shape(name), shape[2:])
     weights, factors = _weights(values, node.input[1], (1, *range(2, len(shape)), 0))
+    # Spread the weights over a kernel that is zero between dilated taps and between the groups.
     grouped = weights.reshape(shape[1], *windows.size, groups, -1)
     spans = [(n - 1) * apart + 1 for n, apart in zip(windows.size, windows.dilation, strict=True)]
     kernel = np.zeros((groups, shape[1], *spans, *grouped.shape[3:]), weights.dtype)
@@ -392,6 +410,11 @@ def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> No
 
 
 def _add_dense(values: Values, name: str, order: Shape, layer: ScaledWeights, after: Shape) -> None:
+    """Add a FULLY_CONNECTED of the value `name`.
+
+    The input is read in the axis `order`, which ends with the features. `after` is the axis order
+    of the result.
+    """
     layer = layer.fit_to_int8(values, name)
     target = layer.int8_output_affine(values, name)
     x = values.get_operand(name, order, target)

@@ -79,6 +79,7 @@ def read_windows(node: Node, source: Shape, target: Shape, kernel: Sequence[int]
     size = _as_pair(kernel)
     stride = _as_pair(attrs.get("strides", ()))
     dilation = _as_pair(attrs.get("dilations", ()))
+    # The total padding that the windows cover, vertically and horizontally.
     needed = [
         max(0, (target[1 + a] - 1) * stride[a] + (size[a] - 1) * dilation[a] + 1 - source[1 + a])
         for a in (0, 1)

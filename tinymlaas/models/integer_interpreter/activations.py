@@ -84,10 +84,13 @@ def _hard_swish(node: DeclaredOperator, x: Array) -> Any:
     to_x_over_3 = Multiplier.from_real(fine_scale / (3 / 2**15))
     require(to_output.exponent <= 0, "with so fine an output")
     exponent = int(to_x_over_3.exponent)
+    # A positive exponent is applied in two saturating parts: all but one bit before the
+    # multiplication, and the last bit after it.
     x_over_3 = fixed.clamp(fine << max(exponent - 1, 0), -(2**15), 2**15 - 1)
     x_over_3 = fixed.multiply_high(x_over_3, to_x_over_3.short_mantissa, 15)
     if exponent > 0:
         x_over_3 = fixed.clamp(x_over_3 * 2, -(2**15), 2**15 - 1)
+    # (x / 3 + 1) / 2 is the clamped (x + 3) / 6.
     gate = (fixed.shift_right(x_over_3, max(-exponent, 0)) + 2**15) >> 1
     product = gate * fixed.multiply_high(fine, to_output.short_mantissa, 15)
     steps = fixed.shift_right(fixed.divide_towards_zero(product, 2**15), -to_output.exponent)
@@ -111,6 +114,7 @@ def _logistic(node: DeclaredOperator, x: Array) -> Any:
 
 
 def _tanh(node: DeclaredOperator, x: Array) -> Any:
+    """Compute tanh as TFLM does: from a table for int16, and from e^(-2|x|) for int8."""
     if node.output.type == "int16":
         return tanh_int16(_rescale_for_table(node, x, exact_exponents=(-12, -11)))
     q4, saturated = _rescale_to_q4(node, x)

@@ -2,6 +2,10 @@
 
 Each `_prepare_...` function checks an operator and returns its kernel. `require` refuses a form
 that is not implemented; its text follows the operator's name in the message.
+
+A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
+output's zero point and clamps. `node.require_types(types, 0, 1)` checks inputs 0 and 1 and the
+output.
 """
 
 from __future__ import annotations
@@ -61,6 +65,7 @@ def _make_aligner(tensor: DeclaredTensor, factor: Any, bits: int) -> Callable[[A
 
 
 def _prepare_sum(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
+    """Return the kernel of ADD or SUB; `combine` is NumPy's function for it."""
     if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(combine, node)
     node.require_types(QUANTISED, 0, 1)
@@ -77,6 +82,7 @@ def _prepare_sum(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_squared_difference(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of (a − b)², which aligns its operands as `_prepare_sum` does."""
     node.require_types(QUANTISED, 0, 1)
     x = node.input(0)
     y = node.input(1)
@@ -100,6 +106,7 @@ def _prepare_mul(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_div(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of an int8 DIV, which multiplies by a fixed-point reciprocal."""
     node.require_types(("int8",), 0, 1)
     x = node.input(0)
     y = node.input(1)
@@ -129,6 +136,7 @@ def _prepare_div(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_prelu(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of PRELU, which multiplies negative values by their slopes."""
     node.require_types(QUANTISED, 0)
     x = node.input(0)
     alpha = node.input(1)

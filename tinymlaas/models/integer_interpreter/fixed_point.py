@@ -62,6 +62,8 @@ class Multiplier:
         """Take one factor, or one for each channel."""
         self.mantissa = np.int64(mantissa)
         self.exponent = np.int64(exponent)
+        # A positive exponent is a left shift before the product, and a negative one a right shift
+        # after it. `_half` is added to round that right shift.
         self._left = np.maximum(self.exponent, 0) if np.any(self.exponent > 0) else None
         self._right = np.maximum(-self.exponent, 0)
         self._half = 1 << self._right >> 1
@@ -73,6 +75,7 @@ class Multiplier:
         require(np.isfinite(real).all(), "with a scale that is not finite")
         fraction, exponent = np.frexp(np.asarray(real, np.float64))
         mantissa = round_half_away(fraction * 2**31).astype(np.int64)
+        # Rounding up may reach 2^31, which int32 lacks. Then halve it, and raise the exponent.
         carry = mantissa == 2**31
         mantissa = np.where(carry, 2**30, mantissa)
         exponent = exponent + carry

@@ -1,4 +1,8 @@
-"""Runs the operators of a model in order, and holds its tensors and variables."""
+"""Runs the operators of a model in order, and holds its tensors and variables.
+
+A *kernel* is a function from an operator's input arrays to its results. To *prepare* an operator is
+to check it and build its kernel, which is done once.
+"""
 
 from __future__ import annotations
 
@@ -87,6 +91,7 @@ def _find_varying_tensors(graph: Subgraph) -> set[int]:
 
 
 def _make_initial_state(tensor: DeclaredTensor) -> Array:
+    """Return a variable's contents before the first inference: its zero point, or 0 for int16."""
     return np.full(tensor.shape, 0 if tensor.type == "int16" else tensor.zero_point, tensor.type)
 
 
@@ -101,7 +106,9 @@ class IntegerInterpreter:
         """
         self._graphs = read_subgraphs(data)
         self._programs: dict[int, _Program] = {}
+        # The contents of the resource variables, by their handle: (container, shared name).
         self._variables: dict[Any, Array] = {}
+        # The subgraphs that a CALL_ONCE has run since the last reset.
         self._called: set[int] = set()
         with np.errstate(all="ignore"):
             self._main = self._load_subgraph(0)
@@ -140,6 +147,7 @@ class IntegerInterpreter:
         return self._programs[number]
 
     def _prepare(self, node: DeclaredOperator) -> Kernel:
+        """Return the kernel of `node`; raise `UnsupportedModel` if there is none for its form."""
         prepare = OPERATORS.get(node.name) or {
             "ASSIGN_VARIABLE": self._prepare_assign_variable,
             "CALL_ONCE": self._prepare_call_once,

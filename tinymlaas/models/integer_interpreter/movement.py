@@ -1,4 +1,9 @@
-"""Operators that move values, and resizing. The interpreter gives results their declared shapes."""
+"""Operators that move values, and resizing. The interpreter gives results their declared shapes.
+
+Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
+arrays to the result. `require` refuses a form that is not implemented. The results equal those of
+TFLM (TensorFlow Lite for Microcontrollers) bit for bit.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +45,7 @@ def _prepare_concatenation(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_split(node: DeclaredOperator, source: int, axis: int) -> Kernel:
+    """Return the kernel of a split. `source` and `axis` are those operands' input positions."""
     split_axis = node.input(axis).constant.item()
     ends = np.cumsum([output.shape[split_axis] for output in node.outputs])[:-1]
     return lambda *inputs: np.split(inputs[source], ends, split_axis)
@@ -58,6 +64,7 @@ def _update_slice(values: Array, update: Array, begin: Array) -> Array:
 
 
 def _prepare_strided_slice(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a STRIDED_SLICE with constant bounds; a mask has a bit per axis."""
     rare = ("ellipsisMask", "newAxisMask", "offset")
     require(not any(map(node.option, rare)), "with an ellipsis, a new axis or an offset")
     bounds = (node.input(number).constant.tolist() for number in (1, 2, 3))
@@ -107,6 +114,7 @@ def _read_blocks(node: DeclaredOperator) -> tuple[int, int, list[list[int]]]:
 
 
 def _to_image(values: Array) -> Array:
+    """Return `values` as NHWC. A tensor with three axes gets a width of 1."""
     return values[:, :, None] if values.ndim == 3 else values
 
 
@@ -129,6 +137,7 @@ def _prepare_space_to_batch(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_batch_to_space(node: DeclaredOperator) -> Kernel:
+    """Return the kernel that interleaves a batch into blocks of pixels, and crops the result."""
     block_height, block_width, (_, (top, bottom), (left, right), _) = _read_blocks(node)
 
     def run(values: Array, *_: Array) -> Array:
@@ -163,6 +172,7 @@ def _prepare_resize_nearest(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_resize_bilinear(node: DeclaredOperator) -> Kernel:
+    """Return the kernel that interpolates along y and then x in fixed point, and rounds once."""
     node.require_types(INT8, 0)
     unit = 1 << _FRACTION_BITS
 
@@ -171,6 +181,7 @@ def _prepare_resize_bilinear(node: DeclaredOperator) -> Kernel:
         step = (unit * old + new // 2) // new
         last = values.shape[axis] - 1
         positions = np.arange(node.output.shape[axis]) * step
+        # With half-pixel centres, output n lies at (n + 1/2) × step − 1/2.
         positions += (step // 2 - unit // 2) * node.option("halfPixelCenters")
         lower, upper = np.clip([positions // unit, -(-positions // unit)], 0, last)
         share = (positions - lower * unit).reshape(-1, *[1] * (3 - axis))

@@ -2,6 +2,13 @@
 
 Sums of products are computed in a float type that holds them exactly, since NumPy multiplies
 matrices of floats many times faster than those of integers.
+
+Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
+arrays to the result. `require` refuses a form that is not implemented. The results equal those of
+TFLM (TensorFlow Lite for Microcontrollers) bit for bit.
+
+A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
+zero point of a tensor, and clamps to its range.
 """
 
 from __future__ import annotations
@@ -64,6 +71,7 @@ def _make_finisher(
 
 
 def _has_wide_sums(node: DeclaredOperator) -> bool:
+    """Return whether the accumulators have 64 bits: for int16, unless the bias is int32."""
     bias = node.optional_input(2)
     narrow = bias.type == "int32" if bias else node.option("quantizedBiasType") == _INT32
     return node.output.type == "int16" and not narrow
@@ -72,6 +80,7 @@ def _has_wide_sums(node: DeclaredOperator) -> bool:
 def _check_operands(
     node: DeclaredOperator, source: int = 0
 ) -> tuple[DeclaredTensor, DeclaredTensor]:
+    """Check the types; return the activations, which are input `source`, and the weights."""
     node.require_types(QUANTISED, source)
     weights = node.input(1)
     require(weights.type == "int8", f"with weights in {weights.type}")
@@ -79,6 +88,7 @@ def _check_operands(
 
 
 def _prepare_fully_connected(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a dense layer, whose weights may be computed at run time."""
     x, weights = _check_operands(node)
     require(not node.option("weightsFormat"), "with shuffled weights")
     depth = weights.shape[-1]
@@ -117,6 +127,7 @@ def _prepare_batch_matmul(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_conv(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a CONV_2D, as a matrix product of windows for each group (im2col)."""
     x, weights = _check_operands(node)
     filters, height, width, depth = weights.shape
     groups = x.shape[3] // depth
@@ -144,6 +155,7 @@ def _prepare_conv(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_depthwise_conv(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a DEPTHWISE_CONV_2D. A *tap* is one weight of its window."""
     x, weights = _check_operands(node)
     height, width = weights.shape[1:3]
     require(x.type == "int8" or _has_wide_sums(node), "in int16 with a bias in int32")
@@ -163,6 +175,11 @@ def _prepare_depthwise_conv(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_transpose_conv(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a TRANSPOSE_CONV.
+
+    For each *tap*, a position in the filter, the input times its weights is added into a padded
+    output, at intervals of the strides. The padding is then cropped.
+    """
     x, weights = _check_operands(node, source=2)
     taps = weights.constant.astype(np.float64)
     size = weights.shape[1:3]

@@ -16,6 +16,7 @@ Kernel = Callable[..., Any]
 INT8 = ("int8",)
 INT16 = ("int16",)
 QUANTISED = (*INT8, *INT16)
+# The element types whose constant contents are read.
 _STORED = (*QUANTISED, "uint8", "int32", "int64", "bool", "float32")
 
 
@@ -121,6 +122,7 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
     model = schema.ModelT.InitFromObj(schema.Model.GetRootAs(data))
     operators = _names_by_code(schema.BuiltinOperator)
     types = _names_by_code(schema.TensorType)
+    # Older files have an operator's code only in the deprecated field, and 0 in the other.
     codes = (
         max(opcode.builtinCode, opcode.deprecatedBuiltinCode)
         for opcode in model.operatorCodes or ()
@@ -150,6 +152,7 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
 
 
 def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> DeclaredTensor:
+    """Convert the schema's `table` for a tensor. `buffer` has its bytes if it is a constant."""
     shape = _to_integers(table.shape)
     data = None
     if type_name in _STORED and table.sparsity is None:

@@ -3,6 +3,9 @@
 Both overwrite the variable tensors among their inputs. An SVDF (singular value decomposition
 filter) multiplies its input by feature weights, keeps a history of the results, and filters that
 with time weights.
+
+A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
+zero point of a tensor, and clamps to its range.
 """
 
 from __future__ import annotations
@@ -47,6 +50,7 @@ def _prepare_svdf(node: DeclaredOperator) -> Kernel:
     limits = state.limits
 
     def run(values: Array, _: Array, taps: Array, bias: Array | None, memory: Array) -> Any:
+        # `taps` are the time weights. Each filter's history moves on by one, and gets a new value.
         history = memory.reshape(-1, *taps.shape)
         newest = to_state((x.subtract_zero_point(values) @ matrix).astype(np.int64))
         history[..., :-1] = history[..., 1:]
@@ -93,6 +97,7 @@ def _make_lstm_step(node: DeclaredOperator) -> Callable[[Array, Array, Array], N
     from_input = _make_gate_product(node, 0, _INPUT_WEIGHTS, biases)
     from_hidden = _make_gate_product(node, _HIDDEN, _RECURRENT_WEIGHTS, 0)
     # A sigmoid or a tanh has the unit 2^-15, so the product of two has 2^-30.
+    # `to_kept` rescales forget gate × cell state, and `to_added` input gate × cell gate.
     to_kept = Multiplier.from_real(2**-15)
     to_added = Multiplier.from_real(2**-30 / cell_scale)
     to_hidden = Multiplier.from_real(2**-30 / hidden_state.scale)
@@ -116,6 +121,7 @@ def _make_lstm_step(node: DeclaredOperator) -> Callable[[Array, Array, Array], N
 
 
 def _prepare_lstm(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a plain LSTM, which gives the hidden state of every time step."""
     node.require_types(QUANTISED, 0, _HIDDEN)
     plain = not any(map(node.optional_input, _PEEPHOLES_PROJECTION_AND_NORMS))
     require(plain, "with peepholes, a projection or layer normalisation")

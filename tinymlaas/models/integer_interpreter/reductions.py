@@ -1,6 +1,10 @@
 """Pools, reductions along axes, and the softmax, bit for bit as TFLM computes them.
 
 Qn is a 32-bit fixed-point number with n bits before the binary point.
+
+Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
+arrays to the result. A `Multiplier` is a real factor in fixed point, and is called to apply it. A
+*saturator* adds the zero point of a tensor, and clamps to its range.
 """
 
 from __future__ import annotations
@@ -42,6 +46,7 @@ def _prepare_pool(node: DeclaredOperator, *, average: bool) -> Kernel:
         windows.inside[...] = values
         if average:
             sums = windows.view.sum(_WINDOW_AXES, np.int64)
+            # Divide, with halves rounded away from zero.
             pooled = np.sign(sums) * ((np.abs(sums) + counts // 2) // counts)
         else:
             pooled = windows.view.max(_WINDOW_AXES)
@@ -56,6 +61,7 @@ def _read_axes(node: DeclaredOperator) -> tuple[int, ...]:
 
 
 def _prepare_sum(node: DeclaredOperator, *, mean: bool) -> Kernel:
+    """Return the kernel of a SUM or, with `mean`, of a MEAN."""
     node.require_types(QUANTISED, 0)
     x = node.input(0)
     axes = _read_axes(node)
@@ -84,6 +90,7 @@ def _prepare_index_of(find: Callable[..., Any], node: DeclaredOperator) -> Kerne
 
 
 def _prepare_softmax(node: DeclaredOperator) -> Kernel:
+    """Return the kernel of a SOFTMAX. The output's quantisation must span 0 to 1."""
     x, y = node.input(0), node.output
     require(x.type in QUANTISED and y.type in (x.type, "int16"), f"in {x.type}")
     low, high = (0, 2**15 - 1) if x.type == "int16" else y.limits
@@ -138,6 +145,7 @@ def _make_softmax_int16(factor: float) -> Kernel:
         digits = fixed.bit_length(total)
         # Scale the sum into [1, 2) with 16 fraction bits; subtract 1 and the table's offset.
         reciprocal = _look_up(reciprocals, (((total << 31 - digits) + 2**13) >> 14) - 3 * 2**15)
+        # Multiply, and undo the scaling of the sum by a rounding shift.
         shares = (terms * reciprocal + (1 << digits - 2)) >> digits - 1
         return fixed.clamp(shares, 0, 2**15 - 1).astype(np.int16)
 
@@ -155,6 +163,7 @@ def _tabulate(function: Callable[[Array], Any], span: int, zero_point: int) -> A
     first, last = np.float32(span) / levels * (ends - np.float32(zero_point))
     lowest, highest = np.float32(2) / levels * ends
     step = (last - first) / np.float32(_TABLE_STEPS)
+    # `gain` turns a real result between -1 and 1 into int16 steps.
     gain = np.float32(65536) / (highest - lowest)
 
     def sample(points: Array) -> Any:

@@ -11,6 +11,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.reader import DeclaredOperator
 
+# The code of SAME padding in TFLite's schema.
 _SAME = 0
 
 

@@ -89,6 +89,7 @@ def _corrected_attributes(
     overhangs_padding = any(need > pad for need, pad in zip(needed_pads, pads[rank:], strict=True))
     if not (overhangs_padding and attributes.get("count_include_pad")):
         return {"ceil_mode": 0, "pads": [*pads[:rank], *(max(need, 0) for need in needed_pads)]}
+    # So `ceil_mode` stays, and only the axes with a surplus window get another padding.
     ends = [
         n if drop else pad
         for n, drop, pad in zip(needed_pads, starts_beyond, pads[rank:], strict=True)

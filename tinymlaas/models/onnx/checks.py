@@ -53,6 +53,7 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
 
 
 def _check_tensor(tensor: Any, limits: ModelLimits) -> None:
+    """Raise `InvalidModel` unless the tensor is within the limits, and its data fit its shape."""
     from onnx import TensorProto, numpy_helper
 
     tensor_label = f"tensor {tensor.name!r}"
@@ -97,6 +98,7 @@ def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
             f"damaged ONNX model: {tensor_label} has no list of values and int64 indices"
         )
     indices = numpy_helper.to_array(sparse.indices)
+    # ONNX allows one flat index for each value, or one row of coordinates.
     if indices.shape == stored:
         ends = np.array(prod(sparse.dims))
     elif indices.shape == (*stored, rank):

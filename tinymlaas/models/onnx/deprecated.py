@@ -27,6 +27,7 @@ def replace_deprecated_nodes(model: Any) -> bool:
 
 
 def _replace_group_norm(node: Any, nodes: Builder) -> bool:
+    """Add the replacement of a well-formed GroupNormalization; return False for other nodes."""
     groups = next(
         (attribute.i for attribute in node.attribute if attribute.name == "num_groups"), 0
     )

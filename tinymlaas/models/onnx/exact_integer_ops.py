@@ -50,6 +50,10 @@ def _iter_element_types(graph: Any) -> Iterator[tuple[str, int]]:
 
 
 def _make_unsigned(graph: Any, types: dict[str, int], mark: int | str) -> None:
+    """Give uint8 weights to each product of uint8 and int8 in `graph`, in place.
+
+    `types` has the element type of each value, by name. `mark` ends the names of the new values.
+    """
     from onnx import TensorProto
 
     unsigned_names: dict[str, str] = {}

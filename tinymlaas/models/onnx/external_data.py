@@ -35,7 +35,9 @@ DATA_LOCATION = 14
 """
 
 _BYTES = 2  # the wire type of fields with a length
+# The key that every external tensor has. A file without these bytes need not be parsed.
 _MARK = b"location"
+# A decimal offset or length of this many digits fits in 64 bits.
 _MAX_DIGITS = 18
 
 
@@ -86,6 +88,11 @@ class _ByteChunks:
 
 
 class _DataInliner:
+    """Walks the bytes of an ONNX file, and re-encodes the messages that hold external tensors.
+
+    In its methods, `place` is the current byte offset and `end` that of the message's end.
+    """
+
     def __init__(self, data: memoryview, read: Callable[[ExternalRange], bytes]) -> None:
         self.data = data
         self.read = read
@@ -99,7 +106,7 @@ class _DataInliner:
             return self.inline_in_tensor(place, end)
         inner = INNER[kind]
         message = _ByteChunks()
-        done = place
+        copied_until = place
         while place < end:
             start = place
             number, content, place = self.read_field(place, end)
@@ -107,15 +114,16 @@ class _DataInliner:
                 continue
             changed = self.inline_in_message(inner[number], content, place, depth + 1)
             if changed is not None:
-                message.add(self.data[done:start])
+                message.add(self.data[copied_until:start])
                 message.add_message_field(number, changed)
-                done = place
+                copied_until = place
         if not message.content:
             return None
-        message.add(self.data[done:end])
+        message.add(self.data[copied_until:end])
         return message
 
     def inline_in_tensor(self, place: int, end: int) -> _ByteChunks | None:
+        """Return a TensorProto with its external data as ``raw_data``; None if it has none."""
         tensor = _ByteChunks()
         entries = dict[str, str]()
         external = False
@@ -138,6 +146,7 @@ class _DataInliner:
         return tensor
 
     def read_key_value(self, place: int, end: int) -> dict[str, str]:
+        """Return one entry of ``external_data`` as a dictionary with one item."""
         pair = {1: "", 2: ""}
         while place < end:
             number, content, place = self.read_field(place, end)
@@ -173,6 +182,7 @@ class _DataInliner:
         return tag >> 3, content, place
 
     def read_varint(self, place: int, end: int) -> tuple[int, int]:
+        """Return the base-128 number at `place`, of at most 10 bytes, and the offset after it."""
         value = shift = 0
         while place < end and shift < 70:
             byte = self.data[place]

@@ -45,6 +45,7 @@ def with_float64_transforms(data: bytes) -> bytes:
 
 
 def _transform_in_float64(node: Any, nodes: Builder) -> bool:
+    """Put Casts to float64 and back around a DFT or STFT; return False for other nodes."""
     from onnx import TensorProto
 
     if node.op_type not in _REAL or node.domain not in ("", "ai.onnx"):

@@ -35,11 +35,13 @@ def replace_fused_normalisations(model: Any) -> bool:
 
 
 def _replace_normalisation(node: Any, nodes: Builder) -> bool:
+    """Add standard nodes in place of a fused normalisation; return False for other nodes."""
     if len(node.input) < 2 or not node.output or any(node.output[1:3]):
         return False
     if (node.domain, node.op_type) == ("com.microsoft", "SkipLayerNormalization"):
         x, skip, scale, shift, bias = (input_at(node, place) for place in range(5))
         x = nodes.add("Add", x, bias) if bias else x
+        # The optional fourth output is this sum, before it is normalised.
         x = nodes.add("Add", x, skip, output=node.output[3] if node.output[3:] else "")
         y = _normalise(node, nodes, x, _SKIP_EPSILON)
     elif node.domain in DEFAULT_DOMAINS and (

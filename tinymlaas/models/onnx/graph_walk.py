@@ -39,6 +39,10 @@ class Rewriter:
         for_tflite: Whether the graph is to become TFLite's operators, usually to be quantised.
             Some rewrites then choose a form that suits integers.
         index: The index, in the file, of the node that is being added.
+        types: The ONNX type of each tensor, by name.
+        inlined: Whether `model` had functions. Its nodes are then not numbered as in the file.
+        opset: The version of ONNX's standard operators.
+        nodes: The nodes of the new graph.
     """
 
     def __init__(
@@ -75,7 +79,8 @@ class Rewriter:
                 raise UnsupportedModel(f"input {name} has no elements")
         self.types |= self.inputs
         self.opsets = list(model.opset_import)
-        if all(opset.domain not in _STANDARD for opset in self.opsets):  # as of ONNX-ML alone
+        # A model with only ONNX-ML operators may import no standard opset.
+        if all(opset.domain not in _STANDARD for opset in self.opsets):
             self.opsets.append(onnx.helper.make_opsetid("", OPSET))
         self.opset = max(opset.version for opset in self.opsets if opset.domain in _STANDARD)
         used_names = {*self.types, *(name for node in model.graph.node for name in node.output)}

@@ -25,6 +25,7 @@ _RESULT_SCALE = {
     **dict.fromkeys(("QLinearAveragePool", "QLinearGlobalAveragePool"), 3),
     "QGemm": 7,
 }
+# The operators that take quantised operands, and so state the scales of their inputs.
 _READERS = {"DequantizeLinear", *_RESULT_SCALE} - {"QuantizeLinear"}
 
 

@@ -34,6 +34,7 @@ class _AnyOpsetBuilder(Builder):
 
 
 def _write_conv(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
+    """Write a QLinearConv as a float Conv between dequantising and quantising nodes."""
     # QLinearConv's inputs: x, the weights (each with scale and zero point), the result's scale
     # and zero point, and the bias.
     x = nodes.dequantise(node, (0, 1, 2))

@@ -78,6 +78,7 @@ def _linear_classifier(node: Any, nodes: Builder, attributes: dict[str, Any]) ->
 
 
 def _add_linear_scores(node: Any, nodes: Builder, attributes: dict[str, Any], rows: int) -> str:
+    """Add nodes for x × coefficients + intercepts, which give `rows` scores for each sample."""
     weights = np.array(attributes["coefficients"], np.float32).reshape(rows, -1).T
     x = nodes.add("Cast", node.input[0], to=1)
     product = nodes.add("MatMul", x, nodes.constant(weights))

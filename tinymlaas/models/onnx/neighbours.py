@@ -1,6 +1,9 @@
 """Rewrites the distance loops of k-nearest-neighbour models as whole-array ONNX operators.
 
 skl2onnx writes them as a Scan with a step for each training sample, or as onnxruntime's CDist.
+
+`nodes` is a `Builder`: its `add` appends an ONNX node and returns the name of the result. A rewrite
+returns False to leave its node as it is.
 """
 
 from __future__ import annotations
@@ -62,6 +65,7 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
     if (len(body.input), len(body.output)) != (2, 2):
         return False
     # A Gaussian process scales its points first, so they are no initializer.
+    # `rank` is that of the points, which must be a matrix.
     rank = 1 + len(body.input[1].type.tensor_type.shape.dim) if points is None else len(points.dims)
     copied_from = {n.output[0]: n.input[0] for n in body.node if n.op_type == "Identity"}
     steps = [
@@ -94,6 +98,7 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
     ].input[1] == point
     if not chained or not visible_constants.keys() >= set(parameters):
         return False
+    # The reduction must remove the feature axis of a [rows, features] state.
     values = {name: numpy_helper.to_array(visible_constants[name]) for name in parameters}
     reduction = attributes(last := steps[-1])
     axes = values[last.input[1]].tolist() if last.input[1:] else reduction.get("axes")

@@ -16,7 +16,9 @@ class Builder:
         """Start an empty list of ONNX nodes. Generated tensor names begin with `prefix`."""
         self._prefix = prefix
         self.opset = opset
+        # The nodes of the new graph so far, in order.
         self.kept: list[Any] = []
+        # The number of names generated so far.
         self._fresh = 0
 
     def add(self, operator: str, *inputs: str, output: str = "", **attributes: Any) -> str:

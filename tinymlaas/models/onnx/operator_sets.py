@@ -67,6 +67,7 @@ def walk_nodes(nodes: Iterable[Any]) -> Iterable[Any]:
 
 
 def _functions_by_key(model: Any) -> dict[Function, Any]:
+    """Return the model's own functions. Refuse duplicates, and those in a standard domain."""
     functions: dict[Function, Any] = {}
     for function in model.functions:
         key = (function.domain, function.name, function.overload)
@@ -84,6 +85,10 @@ def _functions_by_key(model: Any) -> dict[Function, Any]:
 
 
 def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
+    """Refuse a domain that is imported in two versions, and unsupported versions of ONNX's own.
+
+    `versions` is false for a function, whose imports may be empty or older than `OLDEST_OPSET`.
+    """
     import onnx
 
     newest = onnx.defs.onnx_opset_version()
@@ -114,6 +119,7 @@ def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
 
 
 def _check_known_operator(node: Any, functions: Mapping[Function, Any]) -> None:
+    """Refuse `node` unless it is of a known domain, a QONNX quantiser, or calls a function."""
     if node.domain in _OF_ONE_PROCESSOR:
         raise InvalidModel(
             f"operator {node.op_type!r} of domain {node.domain!r} was added by onnxruntime for the "

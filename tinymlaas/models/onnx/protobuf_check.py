@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 
 from tinymlaas.contract.errors import InvalidModel
 
+# Protobuf's wire types.
 VARINT = 0
 FIXED64 = 1
 BYTES = 2
@@ -80,10 +81,17 @@ def check_wire_format(data: bytes, schema: Schema, root: str, limits: WireLimits
 
 
 class _WireChecker:
+    """Walks the bytes of one file.
+
+    In its methods, `name` is the type of the current message, and `place` a byte offset. `end` is
+    the offset at which the message ends, and `after` that at which the field ends.
+    """
+
     def __init__(self, data: bytes, schema: Schema, limits: WireLimits) -> None:
         self.data = data
         self.schema = schema
         self.limits = limits
+        # How many more packed varints the file may have.
         self.packed = limits.packed
         self.walked = WireSummary()
 
@@ -166,6 +174,7 @@ class _WireChecker:
     def check_field_content(
         self, wire_field: WireField, name: str, place: int, after: int
     ) -> object:
+        """Check a length-delimited field that is no message; return its text, if it is text."""
         field_label = f"field {wire_field.name} of {name}"
         if wire_field.kind == "packed":
             self.check_packed_elements(wire_field, field_label, place, after)
@@ -182,6 +191,7 @@ class _WireChecker:
     def check_packed_elements(
         self, wire_field: WireField, field_label: str, place: int, after: int
     ) -> None:
+        """Check that a packed field holds only whole numbers, and count its varints."""
         if wire_field.wire != VARINT:
             if (after - place) % _WIDTHS[wire_field.wire]:
                 raise _error(f"{field_label} is truncated", place)
@@ -207,6 +217,7 @@ class _WireChecker:
         return start + length, start
 
     def read_varint(self, place: int, end: int, bits: int) -> tuple[int, int]:
+        """Return the varint at `place`, which must fit in `bits`, and the offset after it."""
         data = self.data
         value = 0
         shift = 0

@@ -68,6 +68,7 @@ def rewrite_quantisers(model: Any) -> bool:
 
 
 def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
+    """Return the grid of a quantiser, whose inputs are x, scale, zero point and bit width."""
     settings = attributes(node)
     rounding = _ROUNDING.get(str(settings.get("rounding_mode", "ROUND")).upper())
     parameters = [
@@ -102,6 +103,7 @@ def _write_weights(real: Array, grid: _Grid, output: str, nodes: Builder) -> Non
         levels = np.where(steps >= 0, 1, -1) - grid.zero
     else:
         levels = getattr(np, grid.rounding.lower())(steps.clip(grid.low, grid.high)) - grid.zero
+    # Find the axes of the weights along which the scale varies. DequantizeLinear allows only one.
     first = levels.ndim - grid.scale.ndim
     axes = [axis for axis, size in enumerate(grid.scale.shape, first) if size > 1]
     if levels.ndim < 2 or len(axes) > 1 or (levels.clip(-128, 127).round() != levels).any():

@@ -10,11 +10,14 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.onnx.graph import runtime_inputs
 
+# The operators that round to integers with a given scale. `ROUNDING` also has the one that
+# computes its scale from its input.
 STATIC_ROUNDING = frozenset(("QuantizeLinear", "QLinearConv", "QLinearMatMul"))
 ROUNDING = STATIC_ROUNDING | {"DynamicQuantizeLinear"}
 # The keys under which onnx.proto's TensorAnnotation names a tensor's quantisation parameters.
 SCALE = "SCALE_TENSOR"
 ZERO_POINT = "ZERO_POINT_TENSOR"
+# A smaller float input or output is not worth the advice to make it int8.
 _MIN_ADVISED_IO_BYTES = 2048
 _CONVERSIONS = ("DequantizeLinear", "QuantizeLinear")
 

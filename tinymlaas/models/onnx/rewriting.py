@@ -81,7 +81,7 @@ def rewrite_to_standard(model: Any) -> bool:
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
     constants = {tensor.name: tensor for tensor in model.graph.initializer}
-    with suppress(*_MALFORMED):  # the trees say so themselves
+    with suppress(*_MALFORMED):  # a malformed tree is reported when it is rewritten below
         join_trees(model)
 
     def replace(node: Any, nodes: Builder) -> bool:
@@ -91,13 +91,14 @@ def rewrite_to_standard(model: Any) -> bool:
 
     changed = rewrite_nodes(model.graph, replace, Builder(default_opset(model) or OPSET))
     if changed:
-        if default_opset(model) is None:  # as of XGBoost's trees
+        if default_opset(model) is None:  # XGBoost's exports, for example, have none
             model.opset_import.add(domain="", version=OPSET)
         remove_unused_nodes(model.graph)  # for example a class that nobody asks for
     return changed
 
 
 def _rewrite_node(node: Any, nodes: Builder) -> bool:
+    """Add standard nodes for `node`; return False if it has no rewrite and no workaround."""
     from onnx import helper
 
     attributes = {

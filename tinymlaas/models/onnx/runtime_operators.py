@@ -3,6 +3,9 @@
 onnxruntime's tools write them to the files that they save: fused operators when optimising, and
 ``QLinear…`` when quantising in the QOperator format. They are defined in onnxruntime's
 ContribOperators.md.
+
+`nodes` is a `Builder`: its `add` appends an ONNX node and returns the name of the result. A rewrite
+returns False to leave its node as it is.
 """
 
 from __future__ import annotations
@@ -93,6 +96,7 @@ _PARAMETERS = {"LeakyRelu": ("alpha",), "HardSigmoid": ("alpha", "beta"), "Elu":
 
 
 def _activate(node: Any, nodes: Builder, value: str, activation: str, numbers: list[float]) -> bool:
+    """Add the fused `activation` of `value`, with the parameters `numbers`, as the output."""
     if activation == "Clip":
         limits = [nodes.constant(limit) for limit in numbers]
         nodes.add("Clip", value, *limits, output=node.output[0])
@@ -129,6 +133,7 @@ def _fast_gelu(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
 
 
 def _add_gelu_product(node: Any, nodes: Builder, x: str, inner: str) -> bool:
+    """Write x / 2 × (1 + `inner`) to the output of `node`."""
     half = nodes.add("Mul", x, nodes.constant(0.5))
     nodes.add("Mul", half, nodes.add("Add", inner, nodes.constant(1)), output=node.output[0])
     return True

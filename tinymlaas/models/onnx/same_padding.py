@@ -39,6 +39,7 @@ def explicit_pads(graph: Any, shapes: Shapes) -> dict[str, list[int]]:
         strides = attributes["strides"].ints
         if not len(sizes) == len(kernel) == len(strides) == len(dilations) or min(strides) < 1:
             continue
+        # SAME's total padding for each axis, before negative amounts are raised to 0.
         axes = zip(sizes, kernel, strides, dilations, strict=True)
         totals = [
             (taps - 1) * dilation - (size - 1) % stride for size, taps, stride, dilation in axes

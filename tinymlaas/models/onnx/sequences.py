@@ -24,6 +24,7 @@ OPERATORS = frozenset(
         "SplitToSequence",
     )
 )
+# The most tensors that a sequence may have if it is to be unpacked.
 _MAX_LENGTH = 4096
 
 
@@ -36,6 +37,7 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
     from onnx import numpy_helper
 
     constants = {tensor.name: tensor for tensor in graph.initializer}
+    # The names of the tensors in each sequence that is known so far.
     members: dict[str, list[str]] = {}
 
     def unpack(node: Any, nodes: Builder) -> bool:

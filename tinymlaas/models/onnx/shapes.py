@@ -50,6 +50,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data, notes, reference = upgrade_model(data)
     model = parse_onnx(data)
     refuse_random_outputs(model.graph)
+    # Give the inputs their static shapes.
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
     resolved, shape_notes = resolve(declared, shapes)
     notes = (*notes, *shape_notes)
@@ -58,6 +59,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
     check_trip_counts(model)
+    # Rewrite what shape inference cannot follow, or gets wrong.
     if inlined := inline_branches_and_sequences(model, _lenient_shapes):
         reference = reference or data
     set_pads(
@@ -68,6 +70,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if has_nms := has_unpadded_nms(model):
         notes = (*notes, pad_nms_rows(model, lambda m: static_shapes(infer(m, forget=True).graph)))
     inferred = infer(model, forget=True)
+    # Check the layers against the inferred shapes.
     names = [graph_input.name for graph_input in declared]
     inferred_shapes = static_shapes(inferred.graph)
     check_kernels(inferred.graph, inferred_shapes, names)
@@ -79,6 +82,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         if reference is not None:
             set_pads((original := parse_onnx(reference)).graph, pads)
             reference = original.SerializeToString()
+    # Give the outputs their static shapes.
     outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
     if None in outputs.values() and any(node.op_type == "Loop" for node in model.graph.node):
         outputs |= _measure_outputs(model, inferred)
@@ -86,6 +90,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         _settle_shape(value, outputs[value.name], inferred, trust=inputs_were_static)
     if has_nms:
         reference = with_padded_outputs(reference or data, static_shapes(model.graph))
+    # A model that needed no change keeps its bytes.
     changed = not inputs_were_static or model.graph.output != parse_onnx(data).graph.output
     has_dynamic_value_info = not static_shapes(model.graph).keys() >= {
         value_info.name for value_info in model.graph.value_info
@@ -157,6 +162,7 @@ def _lenient_shapes(model: Any) -> dict[str, tuple[int, ...]]:
 
 
 def _infer_leniently(model: Any) -> Any:
+    """Return a copy of `model` with the shapes that can be inferred, ignoring all errors."""
     import onnx
 
     copy = with_stand_ins(_without_declared_shapes(model))
@@ -176,7 +182,8 @@ def infer(model: Any, *, forget: bool) -> Any:
         InvalidModel: operators, types and shapes contradict each other.
     """
     copy = _without_declared_shapes(model) if forget else _copy_model(model)
-    # `row` names a vector that is too long for onnx's data propagation, which is then left off.
+    # If a vector is too long for onnx's data propagation, that is left off.
+    # `row` is the name of such a vector, or None.
     row = _find_oversized_vector(_run_shape_inference(copy, propagate=False).graph)
     try:
         inferred, is_complete = _infer_until_stable(copy, propagate=row is None)
@@ -188,6 +195,7 @@ def infer(model: Any, *, forget: bool) -> Any:
             f"{row!r} has more than {_MAX_ROW_LENGTH} elements in one dimension, which is too many "
             "when other shapes must be computed from values"
         )
+    # Inference has worked on folded nodes and substitutes, so put the model's own back.
     inferred.graph.ClearField("node")
     inferred.graph.node.extend(model.graph.node)
     inferred.graph.ClearField("initializer")
@@ -381,6 +389,7 @@ def _find_data_dependent_op(output: str, model: Any) -> str | None:
 
 
 def _upstream_values(output: str, graph: Any) -> set[str]:
+    """Return the names of `output` and of all values that it is computed from."""
     needed = {output}
     for node in reversed(graph.node):
         if needed.intersection(node.output):

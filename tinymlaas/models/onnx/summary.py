@@ -54,12 +54,14 @@ def summarise_onnx(model: bytes, digest: str) -> ModelSummary:
     proto = infer(parse_onnx(model), forget=False)
     graph = proto.graph
     values = _collect_tensor_info(graph)
+    # The number of activation elements of each type, from which the model's own type is chosen.
     elements: Counter[DType] = Counter()
     for name, dtype in values.dtypes.items():
         if name not in values.constants:
             elements[dtype] += prod(values.shapes.get(name, (0,)))
     trees, tree_parameters = summarise_trees(graph.node)
     svm_parameters = sum(map(support_vectors.count_parameters, graph.node))
+    # Trees and SVMs keep their parameters in node attributes, and not in constant tensors.
     attribute_parameters = svm_parameters + tree_parameters
     weight_bytes = sum(values.constants.values()) + attribute_parameters * DType.FLOAT32.itemsize
     tree_structure_bytes = trees.nodes * _TREE_NODE_BYTES if trees else 0
@@ -170,6 +172,7 @@ def _node_dtype(node: Any, values: _TensorInfo) -> DType:
 
 
 def _needed_weight_bytes(graph: Any) -> int:
+    """Return the bytes of the distinct weights that convolutions and matrix products need."""
     from onnx import numpy_helper
 
     tensors = [*graph.initializer, *_constant_node_tensors(graph)]

@@ -82,6 +82,7 @@ def shape_inference_stand_in(node: Any) -> Any:
         attribute.name: len(attribute.ints) + len(attribute.floats) for attribute in node.attribute
     }
     classes = sizes.get("vectors_per_class", 1)
+    # With more than two classes and no probabilities, there is a score for each pair of classes.
     columns = classes if sizes.get("prob_a") or classes <= 2 else sizes.get("rho", 1)
     # LinearClassifier has a class output first, which a regressor lacks.
     outputs = [f"{node.output[0]} class", *node.output][-2:]

@@ -58,6 +58,7 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         for counts in (dict.fromkeys(rows, 2), dict.fromkeys(rows, 3), rows)
     )
     nodes = Builder(OPSET, f"{_NAME_PREFIX}_mask")
+    # Maps each output that is blanked to the new name of its contents before blanking.
     masked = {}
     for value in (output for output in model.graph.output if output.name in origins):
         name = value.name
@@ -92,6 +93,7 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
 
 
 def _max_boxes(model: Any, node: Node, shapes: Shapes) -> int:
+    """Return the most boxes that the NonMaxSuppression `node` can select, over all classes."""
     per_class = _evaluate_constant(model, input_at(node, 2), _MAX_CONSTANT_DEPTH)
     if per_class is None or per_class.size != 1 or per_class.item() < 1:
         raise UnsupportedModel(
@@ -108,6 +110,7 @@ def _max_boxes(model: Any, node: Node, shapes: Shapes) -> int:
 
 
 def _evaluate_constant(model: Any, name: str, depth: int) -> Array | None:
+    """Return the value of `name` if a chain of at most `depth` nodes computes it from constants."""
     from onnx import numpy_helper
 
     for tensor in model.graph.initializer:
@@ -138,6 +141,7 @@ def _copy_with_padded_nms(model: Any, rows: Mapping[str, int]) -> Any:
                 nodes.constant(numbers, np.int64)
                 for numbers in ([0, 0, rows[name], 0], [0], [rows[name]], [rows[name], 3])
             )
+            # Append the full number of rows, and cut to that number. Reshape makes it static.
             longer = nodes.add("Pad", node.output[0], margin, nodes.constant(-1, np.int64))
             nodes.add("Reshape", nodes.add("Slice", longer, start, end), shape, output=name)
             if any(name in reader.input for reader in model.graph.node):
@@ -160,7 +164,11 @@ def _add_fill_constant(nodes: Builder, value: Any) -> str:
 def _mask(
     nodes: Builder, value: Any, unmasked: str, selected: str, shape: Sequence[int], axis: int
 ) -> None:
-    """Add nodes that blank the rows of a model output for which no box was selected."""
+    """Add nodes that blank the rows of a model output for which no box was selected.
+
+    `value` is that output, and `unmasked` names its contents before blanking. `selected` names the
+    padded result of NonMaxSuppression. `axis` of `shape` has a row for each box.
+    """
     mask_shape = [size if dimension == axis else 1 for dimension, size in enumerate(shape)]
     start, end, column = (
         nodes.constant(n, np.int64) for n in ([0, 0], [shape[axis], 1], mask_shape)

@@ -7,7 +7,9 @@ from typing import Any
 from tinymlaas.models import class_names
 from tinymlaas.models.onnx.graph import remove_unused_nodes
 
+# The operator that turns a row of scores into a dictionary by class label.
 _ZIP_MAP = "ZipMap"
+# The number of classes that a note lists.
 _LISTED = 20
 # The operators that pass a value on, and are looked through in the search for its producer.
 _PASSING = ("Identity", "Reshape", "Squeeze", "Cast")
@@ -42,6 +44,7 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
         node.domain = ""
         value.type.Clear()
         value.type.tensor_type.elem_type = _FLOAT
+    # A text output becomes a class index if the scores do not show the class, and else is dropped.
     text = [output for output in graph.output if output.type.tensor_type.elem_type == _TEXT]
     classifiers = [_find_label_classifier(graph, value.name) for value in text]
     if len(text) == len(graph.output) and not any(classifiers):

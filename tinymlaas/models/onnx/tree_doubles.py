@@ -91,6 +91,7 @@ def round_doubles(model: Any) -> None:
 
 
 def _round_thresholds(node: Node) -> None:
+    """Round a tree node's thresholds to float32, and drop the set members that float32 lacks."""
     tensors = _double_tensors(node)
     thresholds = tensors.get("nodes_splits") or tensors.get("nodes_values_as_tensor")
     if thresholds is None:

@@ -204,6 +204,7 @@ def _read_opset5(attributes: Mapping[str, Any]) -> _StoredTrees:
     for index, (nan, mode, feature, split, *ends) in enumerate(zip(missing, *lists, strict=True)):
         values = list(_take_until_nan(members)) if MODES[mode] == "BRANCH_MEMBER" else [split]
         # A node's key is (whether it is a leaf, its index among the leaves or the branches).
+        # `ends` holds that pair for the true child, and then for the false child.
         true = (bool(ends[0]), ends[1])
         false = (bool(ends[2]), ends[3])
         tests[False, index] = _StoredBranch(MODES[mode], feature, values, bool(nan), true, false)
@@ -220,6 +221,7 @@ def _take_until_nan(values: Iterator[float]) -> Iterator[float]:
 
 
 def _base_scores(base_values: Sequence[float] | None, columns: int) -> tuple[float, ...]:
+    """Return one base value for each of the `columns`; zeros if the node has none."""
     if columns > MAX_COLUMNS:
         raise UnsupportedModel(f"the trees have {columns:,} outputs; the limit is {MAX_COLUMNS:,}")
     if columns < 1 or (base_values and len(base_values) != columns):
@@ -228,6 +230,7 @@ def _base_scores(base_values: Sequence[float] | None, columns: int) -> tuple[flo
 
 
 def _build_classifier(stored: _StoredTrees, attributes: Mapping[str, Any]) -> Ensemble:
+    """Build the ensemble of a TreeEnsembleClassifier. Text labels become their indices."""
     labels = tuple(
         attributes.get("classlabels_int64s") or range(len(attributes["classlabels_strings"]))
     )
@@ -266,6 +269,8 @@ def _build_binary_classifier(stored: _StoredTrees, ensemble: Ensemble, positive:
     threshold = 0.5 if positive else 0.0
     two_bases = len(ensemble.base) == 2
     base: tuple[float, ...]
+    # A `BinaryDecision` chooses the second class if the score in a column is above a threshold.
+    # With a `complement` c, there is only one score s, and the output is (c − s, s).
     if voted == {0} and not two_bases:
         base = (first,)
         decision = BinaryDecision(0, threshold, complement=2 * threshold)
@@ -337,6 +342,7 @@ class _TreeBuilder:
         self._ensemble = ensemble
         self._leaves: dict[VotingLeaf, VotingLeaf] = {}
         self._branches: dict[tuple[Any, ...], Branch] = {}
+        # For each branch, the number of set members in its whole subtree.
         self._members: dict[Branch, int] = {}
         extremes: dict[str, Callable[[list[float]], float]] = {"min": min, "max": max}
         self._combine = extremes.get(ensemble.aggregate, sum)
@@ -416,6 +422,7 @@ class _TreeBuilder:
         left: Tree,
         right: Tree,
     ) -> Tree:
+        """Return the one shared branch with these fields, or the child if both are the same."""
         if left is right:
             return left
         size = 1 + left.size + right.size

@@ -16,6 +16,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import remove_unused_nodes
 
 _TREE = "TreeEnsembleRegressor"
+# The element-wise operators that may lie between a tree and the Sum.
 _POINTWISE = """
     Add Cast Div Equal Greater Identity LabelEncoder Less Log Max Min Mul Neg Reshape Sub
 """
@@ -26,7 +27,11 @@ _OF_NODES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
 
 @dataclass(frozen=True)
 class _Summand:
-    """One operand of an ONNX Sum: a decision `tree`, and the `nodes` applied to its result."""
+    """One operand of an ONNX Sum: a decision `tree`, and the `nodes` applied to its result.
+
+    `attributes` are those of `tree`. `source` names the feature matrix, and `columns` are the
+    indices that a Gather selects from it for this tree, or None for all.
+    """
 
     tree: Any
     attributes: dict[str, Any]
@@ -62,6 +67,7 @@ class _GraphIndex:
     def __init__(self, model: Any) -> None:
         self._model = model
         self._nodes = list(model.graph.node)
+        # The index of the node that computes each value.
         self._places = {name: n for n, node in enumerate(self._nodes) for name in node.output}
         self._constants = {tensor.name: tensor for tensor in model.graph.initializer}
 
@@ -160,6 +166,7 @@ class _GraphIndex:
 
 
 def _make_ensemble_node(terms: list[_Summand], weights: list[Array], output: str) -> Any:
+    """Return one regressor with the trees of all `terms`, whose leaves have the new `weights`."""
     from onnx import helper
 
     joined = defaultdict[str, list[Any]](list)

@@ -104,6 +104,7 @@ def shape_inference_stand_in(node: Node) -> Node:
 
     if node.op_type == _OF_OPSET_5:
         return node
+    # The number of scores is the integer n_targets, or else the length of a list of labels.
     sizes = (
         attribute.i + len(attribute.ints) + len(attribute.strings)
         for attribute in node.attribute

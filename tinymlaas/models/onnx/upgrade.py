@@ -1,4 +1,8 @@
-"""Converts ONNX files of other versions to one that all libraries here can read."""
+"""Converts ONNX files of other versions to one that all libraries here can read.
+
+A `StaticModel` holds the new file, notes for the user, and optionally a reference file whose
+results the new one must reproduce. `OPSET` is the oldest opset that is compiled.
+"""
 
 from __future__ import annotations
 
@@ -236,6 +240,7 @@ def _failing_ops(model: Any) -> str:
 
 
 def _unconvertible_operators(model: Any, types: dict[str, Any]) -> Iterator[str]:
+    """Yield the type of each node on which the opset converter fails when given it alone."""
     from onnx import helper
 
     constants = {tensor.name: tensor for tensor in model.graph.initializer}

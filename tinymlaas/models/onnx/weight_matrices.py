@@ -1,4 +1,8 @@
-"""Replaces the weights of an ONNX model's dense, recurrent and pointwise layers."""
+"""Replaces the weights of an ONNX model's dense, recurrent and pointwise layers.
+
+A layer may get *factors*, one for each input feature. Its input is then multiplied by them, and its
+weights are divided by them, which leaves the product the same.
+"""
 
 from __future__ import annotations
 

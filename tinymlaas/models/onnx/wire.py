@@ -27,6 +27,7 @@ _WATCHED = frozenset((_LOCATION, _EXTERNAL))
 _FIXED64_TYPES = (1, 6, 16)
 _FIXED32_TYPES = (2, 7, 15)
 _KINDS = {9: "text", 11: "message", 12: "bytes", 14: "enum"}
+# FieldDescriptor.label of a repeated field.
 _REPEATED = 3
 
 
@@ -45,6 +46,7 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
     walked = check_wire_format(data, onnx_schema(), ROOT, wire)
     watched = walked.watched
     counts = walked.messages
+    # The location 0 is DEFAULT, which means that the data are in the file.
     if _EXTERNAL in watched or watched.get(_LOCATION, set()) - {0}:
         raise InvalidModel(
             "a tensor keeps its data in another file (external data): keep both files in one "

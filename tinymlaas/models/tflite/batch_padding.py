@@ -1,6 +1,9 @@
 """Moves the padding of a quantised SPACE_TO_BATCH_ND into a separate PAD operator.
 
 TensorFlow Lite Micro does not pad with the zero point there, as LiteRT does. Its PAD does.
+
+`tree` is the whole file, unpacked into editable objects. A *place* is an operator's index in its
+subgraph.
 """
 
 from __future__ import annotations

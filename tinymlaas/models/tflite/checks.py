@@ -93,6 +93,7 @@ def _reject_audio_front_end(model: TfliteModel) -> None:
 
 
 def _check_indices(model: TfliteModel) -> None:
+    """Check that all indices refer to what exists, and that inputs have distinct names."""
     if any(buffer >= model.buffers for buffer in model.metadata_buffers):
         raise _error("metadata refers to a buffer that does not exist")
     for subgraph, tensor in model.bound:
@@ -112,6 +113,7 @@ def _check_indices(model: TfliteModel) -> None:
 
 
 def _check_operator_indices(operator: TfliteOperator, tensors: int, graphs: int) -> None:
+    """Check an operator's options, and its indices against the counts `tensors` and `graphs`."""
     inputs_exist = all(_LEFT_OUT <= index < tensors for index in operator.inputs)
     if not inputs_exist or not all(0 <= index < tensors for index in operator.outputs):
         raise _error(f"{operator.name} refers to a tensor that does not exist")
@@ -133,6 +135,7 @@ def _reject_recursive_calls(model: TfliteModel) -> None:
         {callee for operator in graph.operators for callee in operator.subgraphs}
         for graph in model.graphs
     ]
+    # A subgraph is settled once all that it calls are, which never happens within a circle.
     settled: set[int] = set()
     for _ in calls:  # each round settles at least one subgraph, unless there is a circle
         settled |= {number for number, called in enumerate(calls) if called <= settled}
@@ -143,6 +146,7 @@ def _reject_recursive_calls(model: TfliteModel) -> None:
 def _check_tensor(
     index: int, tensor: TfliteTensor, model: TfliteModel, limits: ModelLimits
 ) -> None:
+    """Check one tensor's buffer, shape, size, quantisation and sparsity."""
     tensor_label = f"tensor {index} ({tensor.name!r})"
     if tensor.buffer >= model.buffers:
         raise _error(f"{tensor_label} refers to a buffer that does not exist")
@@ -173,6 +177,7 @@ def _check_shape_signature(tensor_label: str, tensor: TfliteTensor) -> None:
 
 
 def _check_quantization(tensor_label: str, tensor: TfliteTensor) -> None:
+    """Check that the scales are finite, the zero points in range, and their numbers right."""
     parameters = tensor.quantization
     scales = len(parameters.scales)
     if not all(math.isfinite(scale) for scale in parameters.scales):

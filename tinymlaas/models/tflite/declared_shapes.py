@@ -64,6 +64,7 @@ def _find_runtime_shape_convs(graph: TfliteGraph) -> list[int]:
 
 
 def _set_constant_output_shape(tree: Any, graph: TfliteGraph, place: int) -> None:
+    """Give the TRANSPOSE_CONV at index `place` its declared output shape as its first input."""
     shape = graph.tensors[graph.operators[place].outputs[0]].shape
     subgraph = tree.subgraphs[0]
     constant = Appender(tree, subgraph).add_constant(shape, "int32", f"declared shape {place}")

@@ -23,6 +23,7 @@ from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
 _CONVOLUTIONS = ("CONV_2D", "DEPTHWISE_CONV_2D")
 _INTEGERS = {"INT32": "<i4", "INT64": "<i8"}
+# The codes of the schema's Padding enum.
 _SAME = 0
 _VALID = 1
 
@@ -91,6 +92,7 @@ class _DilationFuser:
         return None
 
     def _constant_int_input(self, place: int, position: int, *shape: int) -> Array | None:
+        """Return an operator's input `position` if it is an integer constant of `shape`."""
         inputs = self._graph.operators[place].inputs
         if position >= len(inputs) or inputs[position] < 0:
             return None
@@ -118,6 +120,8 @@ class _DilationFuser:
         first = None if conv is None else self._find_upstream_operator(places, "SPACE_TO_BATCH_ND")
         if conv is None or first is None or not self._is_unit_stride_valid(conv):
             return None
+        # `axes` is the number of spatial axes. The first and the last operator have the block sizes
+        # as input 1, and their padding or crops as input 2.
         axes = len(self._io_tensors(first)[0].shape) - 2
         blocks, output_blocks = (
             self._constant_int_input(place, 1, axes) for place in (first, last)
@@ -133,6 +137,8 @@ class _DilationFuser:
         def image(shape: tuple[int, ...]) -> tuple[int, ...]:
             return tuple(map(int, np.insert(shape, added_axis, 1))) if added_axis else shape
 
+        # The convolution must have the shapes between those two operators, which must use the same
+        # blocks. No operator but the convolution may rescale.
         inner = image(self._io_tensors(first)[1].shape), image(self._io_tensors(last)[0].shape)
         shapes_fit = axes in (1, 2) and inner == tuple(
             tensor.shape for tensor in self._io_tensors(conv)
@@ -191,12 +197,14 @@ class _DilationFuser:
         def add_step(name: str, source: int, numbers: Any, result: int) -> int:
             return new.add_operator(name, source, new.add_constant(numbers, "int32"), result=result)
 
+        # A sequence is reshaped to an image before the convolution, and back after it.
         input_shape, output_shape = split.shapes
         source = split.source
         if len(tensors[source].shape) != len(input_shape):
             source = add_step("RESHAPE", source, input_shape, new.add_like(source, input_shape))
         options = conv.builtinOptions
         options.dilationHFactor, options.dilationWFactor = map(int, split.dilation)
+        # Padding that keeps the size and is centred is SAME. Any other needs a PAD.
         total_padding = split.padding.sum(axis=1)
         if (
             total_padding.any()

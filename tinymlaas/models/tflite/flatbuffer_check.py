@@ -74,9 +74,12 @@ def root_vector_length(data: bytes, slot: int) -> int:
 
 
 class _Verifier:
+    """Follows the offsets of one file. A `position` is a byte offset from its start."""
+
     def __init__(self, data: bytes, schema: Schema, limits: ModelLimits) -> None:
         self.data = data
         self.schema = schema
+        # How many more tables and vector elements may be visited.
         self.left = limits.visited
         self.seen: set[tuple[str, int]] = set()
 
@@ -118,6 +121,7 @@ class _Verifier:
         return start, vtable_bytes, table_bytes
 
     def check_table(self, name: str, position: int, depth: int) -> None:
+        """Check the table of type `name` at `position`, and all that its fields refer to."""
         if (name, position) in self.seen:
             return
         self.seen.add((name, position))
@@ -145,6 +149,7 @@ class _Verifier:
             self.check_field(field, present, depth)
 
     def check_field(self, field: Field, present: Mapping[int, int], depth: int) -> None:
+        """Check what `field` refers to. `present` has the positions of the table's slots so far."""
         position = present[field.slot]
         match field.kind:
             case "scalar":
@@ -164,6 +169,7 @@ class _Verifier:
                 self.check_union(field, present, depth)
 
     def check_union(self, field: Field, present: Mapping[int, int], depth: int) -> None:
+        """Check a union's table, if the schema knows the type code in the slot before it."""
         code_at = present.get(field.slot - 1)
         code = 0 if code_at is None else self.data[code_at]
         table = self.schema.unions[field.table].get(code)

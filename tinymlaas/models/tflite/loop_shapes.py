@@ -2,6 +2,9 @@
 
 Keras writes a recurrent layer as a WHILE. If its batch or its length is open, the file has
 placeholders for these shapes, and LiteRT too computes them only during an inference.
+
+A shape is *open* if its signature has -1 for a size. An `Appender` adds tensors and operators to
+one subgraph of the unpacked file, `tree`. A WHILE's `subgraphs` are its condition and its body.
 """
 
 from __future__ import annotations
@@ -67,6 +70,7 @@ def _shorten_loops(data: bytes) -> bytes:
 
 
 def _end_at_zero(condition: Appender) -> None:
+    """Give a loop's condition the remaining steps as a last input, and make it false at 0."""
     graph = condition.graph
     (original,) = graph.outputs
     steps_left = condition.add_tensor((), "int32")
@@ -81,6 +85,7 @@ def _end_at_zero(condition: Appender) -> None:
 
 
 def _count_down(body: Appender) -> None:
+    """Give a loop's body the remaining steps as a last variable, from which it subtracts 1."""
     graph = body.graph
     before = body.add_tensor((), "int32")
     after = body.add_tensor((), "int32")

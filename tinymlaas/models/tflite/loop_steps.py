@@ -123,6 +123,7 @@ class LoopAnalysis:
         condition, body = (self._graphs[number] for number in loop.subgraphs)
         constants = self._follow(body, {})
         writers = {index: op for op in body.operators for index in op.outputs}
+        # The loop variables that are counters, by their tensor index in either subgraph.
         in_body: dict[int, LoopCounter] = {}
         in_condition: dict[int, LoopCounter] = {}
         variables = zip(loop.inputs, condition.inputs, body.inputs, body.outputs, strict=False)
@@ -189,6 +190,7 @@ def _find_increment(
 
 def _count_steps(condition: TfliteGraph, counters: dict[int, LoopCounter]) -> float | None:
     """Return the first step at which a loop's `condition` is false; None if that is not known."""
+    # For each boolean tensor, by index, the first step at which it is false.
     ends: dict[int, float] = {}
     for operator in condition.operators:
         match operator.name, operator.inputs, operator.outputs:

@@ -195,11 +195,14 @@ class _Reader:
     def __init__(self, model: Any, limits: ModelLimits) -> None:
         self.model = model
         self.limits = limits
+        # How many more elements may be read.
         self.left = limits.elements
+        # `read` fills these in: the bytes of each buffer, and the name of each operator code.
         self.sizes: list[int] = []
         self.names: list[str] = []
 
     def read(self, external: bool) -> TfliteModel:
+        """Return the whole model. `external` says that it lists external buffers."""
         model = self.model
         buffers = [model.Buffers(index) for index in range(model.BuffersLength())]
         self.sizes = [buffer.DataLength() for buffer in buffers]
@@ -347,6 +350,7 @@ class _Reader:
         )
 
     def read_signature_tensors(self) -> tuple[tuple[int, int, str], ...]:
+        """Return (subgraph, tensor, name) for each input and output of each signature."""
         bound = []
         for index in range(self.model.SignatureDefsLength()):
             signature = self.model.SignatureDefs(index)
@@ -380,6 +384,7 @@ def _option_table_names(operator: Any) -> tuple[str, ...]:
 
 
 def _called_subgraphs(operator: Any) -> tuple[int, ...]:
+    """Return the indices of the subgraphs that the options of `operator` name."""
     import tflite
 
     readers = {

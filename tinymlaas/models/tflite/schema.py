@@ -202,6 +202,7 @@ IDENTIFIER = b"TFL3"
 
 
 def _parse_field(slot: int, word: str) -> Field | None:
+    """Return the field that `word` stands for in the notation above; None for a removed slot."""
     rest = word[1:]
     fields = {
         "_": None,

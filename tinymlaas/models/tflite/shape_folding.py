@@ -4,6 +4,9 @@ TFLiteConverter turns Keras' Flatten and Reshape into SHAPE â†’ STRIDED_SLICE â†
 other exporters compute sizes in similar ways. Compilers then never see these operators.
 
 A *place* is an operator's index in the main subgraph.
+
+`tree` is the whole file, unpacked into editable objects. `graph` is a read-only view of its main
+subgraph.
 """
 
 from __future__ import annotations
@@ -74,6 +77,8 @@ def find_foldable(
     from_shapes = set[int]()
     pure_operators = set(_PURE.split())
     moving_operators = set(_MOVING.split())
+    # The candidates are the shape queries, and the small operators that read only constants or
+    # the results of other candidates.
     candidates: list[int] = []
     for place, operator in enumerate(graph.operators):
         pure = (

@@ -58,6 +58,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if has_lists := has_tensor_lists(model):
         data = replace_tensor_lists(data, input_shapes)
         notes = (*notes, Code.TENSOR_LISTS_REPLACED())
+    # LiteRT finds the shapes in loops only by running them. Otherwise allocating is enough.
     if has_lists or (resized and len(model.graphs) > 1) or has_open_loop(graph):
         data = set_shapes_by_running(data, input_shapes)
         graph = read_tflite(data).graphs[0]
@@ -87,6 +88,7 @@ def _has_stale_shape(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[
 
 
 def _declared_input(tensor: TfliteTensor, shapes: Shapes) -> DeclaredInput:
+    """Return an input with its dynamic dimensions marked as open; see `fix_tflite_shapes`."""
     dims: list[int | str] = list(tensor.shape)
     for axis, dim in enumerate(tensor.signature):
         batch_of_one = axis == 0 and tensor.shape[0] == 1 and tensor.name not in shapes

@@ -16,8 +16,10 @@ from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteModel, read_tflite
 from tinymlaas.models.user_names import pair_names
 
+# A message lists at most this many names, and cuts each to this many characters.
 _LISTED = 8
 _MAX_NAME = 80
+# The length to which `read_signature_names` cuts a name.
 _MAX_KEPT_CHARS = 200
 # The option fields that hold the index of a subgraph.
 _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")

@@ -45,6 +45,7 @@ def densify_weights(data: bytes) -> bytes:
             )
             tensor.buffer = add_buffer(tree, values.tobytes())
             tensor.sparsity = None
+        # A DENSIFY has nothing left to do. Its output becomes a constant with its input's buffer.
         remaining_operators = []
         for parsed_op, operator in zip(graph.operators, edited.operators or (), strict=True):
             operands = [graph.tensors[n] for n in (*parsed_op.inputs, *parsed_op.outputs) if n >= 0]

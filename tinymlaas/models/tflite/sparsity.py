@@ -56,6 +56,8 @@ def dense_positions(shape: Sequence[int], sparsity: TfliteSparsity) -> Array:
     for block, axis in enumerate(sparsity.blocks):
         strides.append(strides[axis])
         strides[axis] *= sizes[rank + block]
+    # Expand the positions one stored dimension at a time. A dense one gives each position all its
+    # indices, and a compressed one only those of that position's segment.
     flat_indices = np.zeros(1, np.int64)
     for position, dimension in zip(sparsity.order, sparsity.dimensions, strict=True):
         if dimension.dense:

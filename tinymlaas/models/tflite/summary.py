@@ -51,6 +51,7 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
         for index, tensor in enumerate(graph.tensors)
         if tensor.data_bytes is None and tensor.type != _HANDLE
     ]
+    # The number of activation elements of each type, from which the model's own type is chosen.
     elements: Counter[DType] = Counter()
     for index in activations:
         elements[dtypes[index]] += graph.tensors[index].size
@@ -94,6 +95,8 @@ def _find_inner_integer_type(graphs: Sequence[TfliteGraph]) -> DType | None:
 
 
 def _needed_weight_bytes(graph: TfliteGraph, buffers: Sequence[bytes]) -> int:
+    """Return the bytes of the distinct weights that convolutions and matrix products need."""
+
     def names(indices: Iterable[int]) -> tuple[str, ...]:
         return tuple(map(str, indices))
 
@@ -132,6 +135,7 @@ def _tensor_spec(tensor: TfliteTensor) -> TensorSpec:
 def _operator_dtype(
     operator: TfliteOperator, graph: TfliteGraph, dtypes: dict[int, DType]
 ) -> DType:
+    """Return the type of the first computed input, or else of any of the operator's tensors."""
     for index in operator.inputs:
         if index in dtypes and graph.tensors[index].data_bytes is None:
             return dtypes[index]

@@ -30,6 +30,7 @@ from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, read_tflite
 
 _LIST = "VARIANT"
 _PREFIX = "CUSTOM.FlexTensorList"
+# The limits on the numbers in one list, and in all lists together.
 _MAX_ELEMENTS = 1 << 22
 _MAX_TOTAL_ELEMENTS = 1 << 23
 _MAX_LOOPS = 64  # that fill lists; each takes a trial
@@ -101,6 +102,7 @@ def _refusal(reason: str, change: str = _UNROLL) -> UnsupportedModel:
 
 
 def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]:
+    """Return the places of the list operators of `kind`, such as "Stack", that read `tensor`."""
     return tuple(
         place
         for place, operator in enumerate(graph.operators)
@@ -109,6 +111,7 @@ def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]
 
 
 def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
+    """Yield the lists of the main graph's loops; refuse one that is not just read or filled."""
     main = model.graphs[0]
     writers = {x: place for place, operator in enumerate(main.operators) for x in operator.outputs}
     for place, loop in enumerate(main.operators):
@@ -131,6 +134,7 @@ def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
 
 
 def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> None:
+    """Refuse the model if anything but the operators recorded in `lists` touches a list."""
     main = model.graphs[0]
     if any(main.tensors[x].type == _LIST for x in (*main.inputs, *main.outputs)):
         raise _refusal("are among its inputs or outputs")
@@ -175,6 +179,7 @@ def _measure_lists(
 def _find_largest_index(
     body: TfliteGraph, tensor_list: _LoopList, loop_count: CountedLoop
 ) -> float:
+    """Return the highest index at which the loop writes the list, which must be a counter."""
     if (
         tensor_list.write is None
         or body.operators[tensor_list.write].inputs[1] not in loop_count.counters
@@ -236,6 +241,7 @@ class _Rewriter:
         body.declare(body.graph.outputs[tensor_list.position], shape, dtype)
 
     def _replace_reads(self, tensor_list: _LoopList) -> None:
+        """Pass the tensor that the list was made from to the loop, and read it with GATHERs."""
         main = self._graphs[0]
         rows = main.operators[tensor_list.source].inputs[0]
         self._pass_to_loop(tensor_list, rows, main.tensors[rows].type, main.tensors[rows].shape)
@@ -250,6 +256,11 @@ class _Rewriter:
             self._replacements[number, place] = [gather]
 
     def _replace_write(self, tensor_list: _LoopList, place: int, shape: Shape | None) -> None:
+        """Replace the SetItem at `place` in the loop's body by a write to one row of a tensor.
+
+        `shape` is (length, item shape). It is None in a trial, where the tensor holds only the
+        latest item.
+        """
         number = self._graphs[0].operators[tensor_list.loop].subgraphs[1]
         body = self._editors[number]
         write = self._graphs[number].operators[place]
@@ -286,6 +297,7 @@ class _Rewriter:
         self._replacements[number, place] = operators
 
     def _replace_stacks(self, tensor_list: _LoopList, shape: Shape) -> None:
+        """Replace each Stack by a RESHAPE, since the loop's result is a tensor already."""
         main = self._editors[0]
         operators = self._graphs[0].operators
         for place in tensor_list.stacks:

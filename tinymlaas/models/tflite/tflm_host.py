@@ -2,6 +2,9 @@
 
 These are the kernels that a TFLM module has on the device, compiled for the host. Its integer
 kernels give the same bits on every machine.
+
+TFLM is TensorFlow Lite for Microcontrollers. Its *arena* is the one block of memory in which it
+places all tensors and its own records.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ DISTRIBUTION = "tflite-micro"
 _ALIGNMENT = 16
 _MIN_ARENA_BYTES = 1 << 10
 _MAX_ARENA_BYTES = 256 << 20
+# How much of TFLM's log goes into an error message.
 _MAX_LOG_BYTES = 400
 _NO_ROOM = 3  # the exit status of a fork that could not allocate the arena
 

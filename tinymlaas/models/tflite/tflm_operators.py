@@ -1,4 +1,7 @@
-"""The TFLite operators that TFLM supports, with the ``Add…`` method that registers each of them."""
+"""The TFLite operators that TFLM supports, with the ``Add…`` method that registers each of them.
+
+TFLM is TensorFlow Lite for Microcontrollers. The methods are those of its C++ operator resolver.
+"""
 
 from __future__ import annotations
 

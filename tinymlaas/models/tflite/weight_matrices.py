@@ -1,4 +1,11 @@
-"""Replaces the weights of a TFLite model's dense, recurrent and pointwise layers."""
+"""Replaces the weights of a TFLite model's dense, recurrent and pointwise layers.
+
+A layer may get *factors*, one for each input feature. Its input is then multiplied by them, and its
+weights are divided by them, which leaves the product the same.
+
+`tree` is the whole file, unpacked into editable objects. `graph` is a read-only view of one
+subgraph.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +80,7 @@ def change_tflite_matrices(
                 layer.inputs[0] = _multiply_input(new, layer, *factors)
         used = {n for op in edited.operators or () for n in op.inputs} | set(graph.outputs)
         for old in {number for number, _ in replaced} - used:
+            # Buffer 0 is the empty one, so the old weights can be dropped.
             edited.tensors[old].buffer = 0
     if len(tree.buffers) == first_new_buffer:
         return None
@@ -86,6 +94,7 @@ def _multiply_input(new: Appender, layer: Any, name: str, factors: Array) -> int
     source = layer.inputs[0]
     tensors = new.graph.tensors
     shape = [*map(int, tensors[source].shape)]  # a dense layer flattens its last axes
+    # The factors span the fewest last axes that hold a whole number of input rows.
     first = max(axis for axis in range(len(shape)) if prod(shape[axis:]) % len(factors) == 0)
     constant = new.add_constant(np.resize(factors, shape[first:]), name=name)
     result = new.add_tensor(shape)

@@ -1,4 +1,8 @@
-"""Rewrites of If, Loop and Scan: chooses branches and unrolls loops at compile time."""
+"""Rewrites of If, Loop and Scan: chooses branches and unrolls loops at compile time.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,7 @@ from tinymlaas.models.onnx.nodes import rename_in_node
 if TYPE_CHECKING:
     import onnx
 
+# Before this opset, Scan had a batch axis and other inputs.
 _SCAN_OPSET = 9
 
 
@@ -36,6 +41,7 @@ def loop(node: Node, rewriter: Rewriter) -> None:
     initial_condition = input_at(node, 1)
     if node.input[0] and count is None:
         raise UnsupportedModel("Loop: its trip count depends on input values")
+    # A Loop's inputs are the trip count, the condition, and the values that it carries.
     states = list(node.input[2:])
     condition = initial_condition or rewriter.const(np.array(True))
     rows: list[list[str]] = []  # the scan outputs of each step

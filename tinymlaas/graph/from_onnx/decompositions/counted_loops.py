@@ -23,8 +23,10 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 ROLLED_BODY = "rolled_body"
 """The attribute with the body's graph. Such a Loop has the operands and options of a LOOP."""
+# A loop with fewer iterations is unrolled.
 _MIN_TURNS = 8
 
+# The tensors whose values are known at compile time, by name.
 _Known = dict[str, Array]
 
 
@@ -81,15 +83,18 @@ def roll_loop(node: Node, rewriter: Rewriter, rewrites: Mapping[str, Rewrite]) -
         return
     invariants = {x: y for x, y in fixed.items() if x in read and x not in constants}
     sequences = {x: fixed[gather.input[0]] for x, gather in rows.items()}
+    # The new body's inputs in the order of a LOOP, each with its name outside the loop.
     operands = {x: initial[x] for x in states} | sequences | invariants
     for inner, outer in operands.items():
         shape = rewriter.shape(outer)
         if inner in rows:
             shape = (*turns[0][rows[inner].input[1]].shape, *shape[1:])
         graph.input.append(helper.make_value_info(inner, _type_like(rewriter, outer, shape)))
+    # Infer the body's shapes, and give up if a state changes its shape.
     body_rewriter = Rewriter(serialise_body(graph, rewriter), rewrites)
     if any(body_rewriter.shape(x) != body_rewriter.shape(next_value_names[x]) for x in states):
         return
+    # Add the new Loop. Its outputs are the final states, and then the stacked scan outputs.
     names = [name or rewriter.fresh_name() for name in node.output]
     finals = dict(zip(carried, names, strict=False))
     outputs = [*(finals[x] for x in states), *names[len(carried) :]]

@@ -1,4 +1,8 @@
-"""Rewrites the ONNX operators DFT and STFT as multiplications by a constant matrix."""
+"""Rewrites the ONNX operators DFT and STFT as multiplications by a constant matrix.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +42,7 @@ def dft(node: Node, rewriter: Rewriter) -> None:
     sample_count = min(size, shape[axis])  # zero padding adds nothing to the sums
     cosine, sine = (rewriter.const(wave) for wave in _dft_matrices(size, sample_count, bins))
     parts = _split_real_imaginary(rewriter, x, axis, sample_count)
+    # (a + ib)(cos − i sin) = (a cos + b sin) + i(b cos − a sin), where `parts` is [a] or [a, b].
     real = rewriter.add_op("MatMul", parts[0], cosine)
     imaginary = rewriter.add_op("MatMul", parts[0], sine)
     imaginary = rewriter.add_op("Neg", imaginary)
@@ -115,6 +120,7 @@ def _split_real_imaginary(rewriter: Rewriter, x: str, axis: int, sample_count: i
 
 
 def _swap_order(rank: int, axis: int) -> list[int]:
+    """Return the permutation of `rank` axes that exchanges `axis` with the last one."""
     order = list(range(rank))
     order[axis], order[-1] = order[-1], order[axis]
     return order

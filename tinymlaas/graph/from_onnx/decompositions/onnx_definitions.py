@@ -7,7 +7,9 @@ from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs
 from tinymlaas.models.onnx.nodes import rename_in_node
 
+# The index of Attention's optional output qk_matmul_output.
 _QK_OUTPUT = 3
+# The values of qk_matmul_output_mode that take it after the mask or after the soft cap.
 _DISPUTED_MODES = (1, 2)
 
 

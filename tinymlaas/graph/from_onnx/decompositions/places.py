@@ -1,4 +1,9 @@
-"""Rewrites ONNX operators that read or write at given indices in terms of Gather."""
+"""Rewrites ONNX operators that read or write at given indices in terms of Gather.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
+operators, usually to be quantised.
+"""
 
 from __future__ import annotations
 
@@ -168,6 +173,7 @@ def _scatter(rewriter: Rewriter, x: str, indices: str, updates: str, axis: int) 
     last = reduce(
         rewriter, "ReduceMax", op("Where", op("Equal", indices, old), new, old), [axis + 1]
     )
+    # Adding zeros broadcasts the indices to the full shape of `x`.
     sources = op(
         "Add",
         op("Squeeze", last, add_ints(rewriter, axis + 1)),

@@ -1,4 +1,9 @@
-"""Decompositions of operators that are matrix products: Gemm, Einsum and AffineGrid."""
+"""Decompositions of operators that are matrix products: Gemm, Einsum and AffineGrid.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
+operators, usually to be quantised.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +53,7 @@ def affine_grid(node: Node, rewriter: Rewriter) -> None:
         node, [np.eye(rank, rank + 1, dtype=np.float32)[None], size], rewriter.opsets
     )
     if unmoved is not None:
+        # Append a 1 to each point (homogeneous coordinates), so that theta's last column shifts it.
         points = np.insert(unmoved[0][0].reshape(-1, rank), rank, 1, axis=1).astype(np.float32)
         moved = rewriter.add_op("MatMul", node.input[0], rewriter.const(points.T))
         last = rewriter.add_op("Transpose", moved, perm=[0, 2, 1])
@@ -72,6 +78,7 @@ def einsum(node: Node, rewriter: Rewriter) -> None:
         t.replace("...", digits[len(digits) - n :])
         for t, n in zip(inputs_text.split(","), ellipsis_ranks)  # noqa: B905
     ]
+    # Without "->", the output has the indices that occur once, in alphabetical order.
     if not arrow:
         output_indices = "..." + "".join(
             sorted(c for c in inputs_text if c.isalpha() and inputs_text.count(c) == 1)
@@ -118,6 +125,7 @@ def _sum_out_indices(rewriter: Rewriter, x: str, x_indices: str, needed: str) ->
 def _transpose_indices(
     rewriter: Rewriter, x: str, x_indices: str, new_indices: Sequence[str]
 ) -> str:
+    """Transpose `x`, whose axes have the letters `x_indices`, into the order `new_indices`."""
     return (
         rewriter.add_op("Transpose", x, perm=[x_indices.index(letter) for letter in new_indices])
         if x_indices

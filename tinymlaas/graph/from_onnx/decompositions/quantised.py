@@ -1,4 +1,10 @@
-"""Rewrites ONNX's dynamic and blocked quantisation operators, which have no integer kernel."""
+"""Rewrites ONNX's dynamic and blocked quantisation operators, which have no integer kernel.
+
+In *blocked* quantisation, each run of ``block_size`` elements along one axis has its own scale.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +45,7 @@ def dynamic_quantize_linear(node: Node, rewriter: Rewriter) -> None:
         "Add", rewriter.add_op("Round", rewriter.add_op("Div", x, scale)), offset
     )
     results = (rewriter.add_op("Clip", value, *limits), scale, offset)
+    # The outputs are the uint8 values, the float32 scale and the uint8 zero point.
     for name, result, kind in zip(node.output, results, ("u1", "f4", "u1"), strict=False):
         if name:
             rewriter.cast(result, kind, [name])

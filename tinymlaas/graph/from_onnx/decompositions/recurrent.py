@@ -78,6 +78,7 @@ class _Direction:
         # `way` is the index of the direction: 1 for the backward half of a bidirectional layer.
         self.way = way
         self.attrs = attributes(node)
+        # `hidden` is the number of units, and `width` is that times the number of gates.
         _, width, self.hidden = rewriter.shape(node.input[2])
         # ONNX's inputs are X, W, R, B, sequence_lens, initial_h, initial_c and P (the peepholes).
         self.weights = rewriter.add_op("Transpose", self.input(1), perm=[1, 0])
@@ -85,7 +86,8 @@ class _Direction:
         self.bias, self.recurrent_bias = self.split_last_axis(self.input(3), [width] * 2)
         self.peepholes = self.split_last_axis(self.input(7), [self.hidden] * 3)
         defaults = _DEFAULT_ACTIVATIONS[node.op_type]
-        # The lists hold values only for functions that take them.
+        # `activations` holds (name, parameters) for f, g and h, from this direction's on. ONNX
+        # lists an alpha or a beta only for a function that takes it, so they are used up in order.
         unused = {key: list(self.attrs.get(f"activation_{key}", ())) for key in ("alpha", "beta")}
         self.activations = [
             (name, {key: unused[key].pop(0) for key in _PARAMETERS.get(name, ()) if unused[key]})
@@ -189,6 +191,7 @@ class _Direction:
         cells: dict[str, Callable[..., list[str]]]
         cells = {"RNN": self.rnn_step, "GRU": self.gru_step, "LSTM": self.lstm_step}
         zero = rewriter.const(np.zeros((batch, self.hidden), dtype=np.float32))
+        # These are the positions of initial_h and initial_c.
         initial_state_inputs = (5, 6) if self.node.op_type == "LSTM" else (5,)
         states = [
             self.input(index, self.attrs.get("layout", 0)) or zero for index in initial_state_inputs

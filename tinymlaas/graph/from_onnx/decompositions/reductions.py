@@ -1,4 +1,8 @@
-"""Decompositions of reductions and of LogSoftmax."""
+"""Decompositions of reductions and of LogSoftmax.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is.
+"""
 
 from __future__ import annotations
 

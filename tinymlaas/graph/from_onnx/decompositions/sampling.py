@@ -2,6 +2,10 @@
 
 Along one axis, a point is interpolated from a few indices, its *taps*. Its *neighbours* are the
 pixels at all combinations of its taps, and a neighbour's weight is the product of its taps'.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
+operators, usually to be quantised.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ def grid_sample(node: Node, rewriter: Rewriter) -> None:
     else:
         pixel_indices, weights = _computed_neighbours(node, rewriter)
     batch, channels = rewriter.shape(node.input[0])[:2]
+    # Make each pixel a row of channels, gather the rows of the neighbours, and sum them by weight.
     channels_last = rewriter.add_op(
         "Transpose", reshape(rewriter, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
     )
@@ -154,6 +159,7 @@ def _grid_sample_taps(
     """
     from onnx import TypeProto, helper, numpy_helper
 
+    # Channel i of this image is 1 in column i, and 0 elsewhere. All points lie in its middle row.
     inputs = {
         node.input[0]: np.repeat(np.eye(size, dtype=FLOAT)[None, :, None], 3, axis=2),
         node.input[1]: np.stack([coordinates, 0 * coordinates], axis=1)[None, None].astype(FLOAT),
@@ -184,6 +190,7 @@ def deform_conv(node: Node, rewriter: Rewriter) -> None:
     shape = offsets.shape[2:]
     strides, dilations = (attrs.get(key, [1] * rank) for key in ("strides", "dilations"))
     taps, starts = (np.indices(dims).reshape(rank, -1).T for dims in (extent, shape))
+    # The position that an ordinary convolution reads, as [tap, output position, axis].
     undeformed = (
         (taps * dilations)[:, None] + starts * strides - attrs.get("pads", [0] * rank)[:rank]
     )
@@ -191,6 +198,7 @@ def deform_conv(node: Node, rewriter: Rewriter) -> None:
     # GridSample takes coordinates from -1 to 1, with the last axis first.
     grid = rewriter.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
     samples = rewriter.add_op("GridSample", reshape(rewriter, x, [groups, -1, *sizes]), grid)
+    # Input 4 is the optional mask, which weights each sample. Input 3 is the bias.
     if input_at(node, 4):
         samples = rewriter.add_op(
             "Mul", samples, reshape(rewriter, node.input[4], [groups, 1, len(taps), -1])

@@ -1,6 +1,9 @@
 """The table of ONNX decompositions, and which of them our compiler and the quantiser apply.
 
 TVM's selection is in `workers.compilers.tvm.onnx_rewrites`.
+
+A *decomposition* replaces an ONNX node by simpler ONNX nodes. A *reader* then translates a node
+into operators of our own graph.
 """
 
 from __future__ import annotations
@@ -41,6 +44,7 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operat
 
 QLINEAR = tuple(qlinear.REWRITES)
 TREES = tuple(trees.REWRITES)
+# These are replaced by the function with which ONNX itself defines them.
 _BY_DEFINITION = ("CenterCropPad", "RMSNormalization", "RotaryEmbedding", "Swish")
 
 DECOMPOSITIONS: dict[str, Rewrite] = {
@@ -141,6 +145,7 @@ def _is_dense_with_computed_bias(node: Node, rewriter: Rewriter) -> bool:
 
 
 def _is_short_product(node: Node, rewriter: Rewriter) -> bool:
+    """Return whether a ReduceProd has one axis, and few enough factors for a layer each."""
     axes = reductions.reduced_axes(node, rewriter)
     return len(axes) == 1 and rewriter.shape(node.input[0])[axes[0]] <= reductions.MAX_FACTORS
 

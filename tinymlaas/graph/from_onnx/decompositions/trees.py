@@ -48,12 +48,15 @@ class _TreeTable:
         self.rows = [
             _NodeRow(0, -inf, inf, False, index, index) for index in range(len(self.leaves))
         ]
+        # For each row, the largest number of tests from there to a leaf.
         self._depths = [0] * len(self.rows)
+        # The row of each subtree that is in the table already.
         self._places: dict[Tree, int] = {leaf: index for index, leaf in enumerate(self.leaves)}
         self.roots = [self._row_index(tree) for tree in ensemble.trees]
         self.depth = max(self._depths)
 
     def _row_index(self, node: Tree) -> int:
+        """Return the row at which the subtree `node` begins; add its rows if they are new."""
         if isinstance(node, VotingLeaf) or node in self._places:
             return self._places[node]
         left, right = self._row_index(node.left), self._row_index(node.right)
@@ -123,6 +126,7 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
     scores. The second is for choosing the label: a class that must not be chosen has −∞ there.
     """
     table = _TreeTable(ensemble)
+    # A leaf that has no vote for a column gets the value that leaves the aggregate unchanged.
     neutral = {"min": inf, "max": -inf}.get(ensemble.aggregate, 0.0)
     weights = np.full((len(table.leaves), ensemble.columns), neutral, np.float32)
     voted = np.zeros_like(weights)
@@ -154,6 +158,7 @@ def _add_scores(rewriter: Rewriter, x: str, ensemble: Ensemble) -> tuple[str, st
 
 
 def _rewrite_level_by_level(node: Node, rewriter: Rewriter) -> None:
+    """Replace a tree ensemble by nodes that compute its scores and, for a classifier, its label."""
     x = node.input[0]
     shape = rewriter.shape(node.input[0])
     ensemble = read_ensemble(node)
@@ -171,6 +176,7 @@ def _rewrite_level_by_level(node: Node, rewriter: Rewriter) -> None:
         rewriter.add_op(
             "Gather", add_ints(rewriter, *ensemble.labels), winner, outputs=node.output[:1]
         )
+    # A binary classifier with the single score s outputs the two scores (complement − s, s).
     if ensemble.complement is not None:
         other = rewriter.add_op("Sub", add_float(rewriter, ensemble.complement), scores)
         scores = rewriter.add_op("Concat", other, scores, axis=1)

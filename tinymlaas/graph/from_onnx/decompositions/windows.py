@@ -2,6 +2,9 @@
 
 A *tap* is one element of a window. An array of `taps` gives, for one spatial axis, the input index
 that each tap reads at each output position. Gathering by it makes the windows an axis of their own.
+
+`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
+nothing leaves its node as it is.
 """
 
 from __future__ import annotations
@@ -45,6 +48,8 @@ def explicit_pool_pads(node: Node, rewriter: Rewriter) -> None:
     counts = np.array(rewriter.infer_shape(node)[2:])
     window_spans = (np.array(attrs["kernel_shape"]) - 1) * attrs.get("dilations", 1) + 1
     total_pads = np.maximum((counts - 1) * attrs.get("strides", 1) + window_spans - sizes, 0)
+    # `declared` is the padding that the node states for the end of each axis, and `after` the
+    # padding that its last window needs there.
     before, declared = np.reshape(attrs.pop("pads", [0] * 2 * len(sizes)), (2, -1))
     if scheme.startswith("SAME"):
         before = (total_pads + (scheme == "SAME_LOWER")) // 2
@@ -102,6 +107,7 @@ def col2im(node: Node, rewriter: Rewriter) -> None:
     size = int(block.prod())
     strides, dilations = (np.array(attrs.get(key, [1] * rank)) for key in ("strides", "dilations"))
     pads = np.reshape(attrs.get("pads", [0] * 2 * rank), (2, rank))
+    # For each axis: the index of the last block, and the number of elements that lie beyond it.
     last_window, output_padding = np.divmod(
         image + pads.sum(axis=0) - dilations * (block - 1) - 1, strides
     )
@@ -180,6 +186,7 @@ def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
         is_read = places >= 0
         if len(places) != size or (places != np.arange(size))[is_read].any():
             x = _gather_or_zero(rewriter, x, 2 + axis, places)
+    # ConvTranspose's weights are [input, output of the group, ...], and Conv's the other way round.
     by_output = weights.reshape(groups, -1, *weights.shape[1:]).swapaxes(1, 2)
     mirrored = np.flip(by_output.reshape(-1, *by_output.shape[2:]), tuple(range(2, weights.ndim)))
     rewriter.add_op(
@@ -259,6 +266,7 @@ def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, places: Array) -> str
 
 
 def _sum_windows(rewriter: Rewriter, x: str, axis: int, taps: Array) -> str:
+    """Add nodes that sum each window of `x` along `axis`; return the name of the sums."""
     return rewriter.add_op(
         "ReduceSum", _gather_or_zero(rewriter, x, axis, taps), add_ints(rewriter, axis), keepdims=0
     )
