@@ -316,9 +316,9 @@ components: {store-gc: true, node-seccomp: true}
     assert all(policy == {"Never"} for policy in ours.values()), ours
 
 
-def test_the_overlay_dev_never_pulls_our_names_either():
+def test_the_overlay_dev_leaves_no_pull_policy_for_other_overlays_to_inherit():
     for image, policy in pull_policies(render.render(FOLDERS["dev"])).items():
-        assert policy == {"Never" if image.startswith("tinymlaas/") else None}, image
+        assert policy == {None}, image
 
 
 @pytest.mark.parametrize("is_release", [False, True])
