@@ -1,7 +1,8 @@
 """Calls a compiler that comes with tinymlaas. Only sandbox jobs read the model.
 
 A plugin's "heavy" modules are libraries that are slow to import, such as TVM. A fork server is a
-process that has imported them once, and from which sandbox jobs are forked.
+process that has imported them once, and from which sandbox jobs are forked. A task's variants are
+the same task with other options. A description's `build` identifies the compiler's exact code.
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ if TYPE_CHECKING:
 Hint = Estimate | Rejection | None
 """An estimate, the reasons why there can be no module, or nothing."""
 
+# The package of our own compiler. Its sources count towards the `build` of every plugin.
 _PROGRAM = "tinymlaas.compiler"
+# The Python module that a job needs to read a model of each format.
 _FORMAT_LIBRARIES = {ModelFormat.ONNX: "tinymlaas.models.onnx.warm", ModelFormat.TFLITE: "tflite"}
 _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
 
@@ -60,6 +63,7 @@ def preload_imported_compilers() -> None:
 
 
 def _digest_sources(plugin: str) -> str:
+    """Return a digest of the package that holds the module `plugin`, and of our own compiler."""
     return digest_of([source_digest(plugin.rpartition(".")[0]), source_digest(_PROGRAM)])
 
 
@@ -85,7 +89,7 @@ class BuiltInCompiler:
         """
         self._module = module
         self._preload = preload
-        self._compiles_ahead = False
+        self._compiles_ahead = False  # whether the next estimate's job also compiles
         # The task, the model, and the files that the job of its estimate has compiled from them.
         self._compiled_ahead: tuple[CompileTask, bytes, Files | None] | None = None
 
@@ -167,6 +171,7 @@ class BuiltInCompiler:
     def _estimate_in_sandbox(
         self, tasks: Sequence[CompileTask], model: bytes
     ) -> list[EstimateOrRefusal]:
+        """Estimate all `tasks` in one sandbox job, without compiling them."""
         from tinymlaas.workers.compilers.sandbox_jobs import estimate_built_in
 
         return sandbox.call(
@@ -195,7 +200,11 @@ class BuiltInCompiler:
     def _generate(
         self, task: CompileTask, model: bytes, variants: Sequence[dict[str, str]] | None = None
     ) -> GeneratedCode:
-        """Run the compiler, or take what it made for a board whose memory made no difference."""
+        """Compile `task` in a sandbox job, or reuse the result of an equal job.
+
+        A result for a board that differs only in its memory is reused if it fits this board.
+        With `variants`, the job also estimates the task, and the task with each of these options.
+        """
         from tinymlaas.workers.compilers.sandbox_jobs import CompileJob, compile_built_in
 
         description = self.describe()
@@ -203,7 +212,8 @@ class BuiltInCompiler:
         heavy_modules = self._preload if needs_preload is None or needs_preload(task) else ()
         # A fork server with the heavy modules pays off from the second job on. The first job
         # imports them itself.
-        # A plain process is never used again after a job with `preload`, as these libraries need.
+        # Without isolation (`plain`), `preload` is always passed: a process is then not reused
+        # after the job, which these libraries require.
         settings = sandbox.settings()
         uses_fork_server = (
             heavy_modules in _IMPORTED or settings.folder is not None or settings.plain
@@ -212,7 +222,7 @@ class BuiltInCompiler:
         job = CompileJob(
             self._module, task, model, self._job_environment(), heavy_modules, variants
         )
-        # With these tools a module gets other kernels.
+        # With these tools a module gets other kernels, so they are part of the result's key.
         chip_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []
         chip_tools += ["p4-pie"] if esp32_p4.can_verify_vector_unit(task.target) else []
         for_any_board = task.model_copy(update={"target": task.target.without_memory()})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+# The slow imports that are done once for all jobs of a compiler: see `BuiltInEntry.preload`.
 _TVM_MODULES = (
     "tinymlaas.workers.compilers.tvm.without_torch",
     "tinymlaas.workers.compilers.tvm.onnx_rewrites",
@@ -24,10 +25,13 @@ class BuiltInEntry:
     requires: str  # the library it needs
     extra: str  # the extra of tinymlaas that installs this library
     preload: tuple[str, ...] = ()  # modules that its jobs find already imported
-    without: str = ""  # what else changes where that library is missing
+    without: str = ""  # for the user: what else changes where `requires` is missing
     may_use: str = ""  # a library without which it does less
-    package: str = ""  # the vendor's, if `module` is a program that uses only the plugin interface
-    simulation_file_bytes: int | None = None  # if its simulator needs more than the step's limit
+    # The vendor's Python package. It is set only if `module` is run as a separate program, through
+    # the same interface as an external compiler.
+    package: str = ""
+    # The largest file that its simulator may write, if the sandbox's usual limit is too small.
+    simulation_file_bytes: int | None = None
 
 
 BUILT_IN = {
@@ -80,4 +84,5 @@ FOR_ACCELERATORS = {
         "tinymlaas.workers.compilers.xmos", "xmos_ai_tools", "xmos", package="xmos-ai-tools"
     ),
 }
-"""Compilers that are looked for only if an order or a pool names them, or its board needs them."""
+"""Compilers that are looked for only if a request or worker pool names them, or a board needs them.
+"""

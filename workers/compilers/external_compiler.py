@@ -38,7 +38,7 @@ from tinymlaas.workers.compilers.output_check import (
 )
 
 CONFIG_FILE = "compiler.toml"
-_ASK_SECONDS = 30.0
+_ASK_SECONDS = 30.0  # the time limit of describe, supports and estimate
 
 
 class CommandConfig(Model):
@@ -58,7 +58,8 @@ class CommandConfig(Model):
 class CommandCompiler:
     """An external compiler plugin: a program in its own folder, run in the sandbox."""
 
-    simulation_file_bytes: int | None = None  # if its simulator needs more than the step's limit
+    # The largest file that its simulator may write, if the sandbox's usual limit is too small.
+    simulation_file_bytes: int | None = None
 
     def __init__(
         self, folder: Path, config: CommandConfig, compile_seconds: float | None = None
@@ -71,7 +72,8 @@ class CommandCompiler:
         self._config = config
         self._compile_seconds = compile_seconds
         self._described: CompilerDescription | None = None
-        self._described_digest = ""  # of the folder when described; empty if edits are ignored
+        # The folder's digest when the compiler was described; empty if edits are ignored.
+        self._described_digest = ""
         # The last TFLite model, and what `strip` made of it: None if it needed no change.
         self._last_stripped: tuple[bytes, bytes | None] | None = None
 
@@ -119,6 +121,7 @@ class CommandCompiler:
         return folder_digest(self._folder, [pattern.strip("/") for pattern in self._config.ignore])
 
     def _query_description(self) -> CompilerDescription:
+        """Run ``describe``, and check its name and version against compiler.toml."""
         subject = f"{self.name}: describe"
         description = parse(CompilerDescription, self._query_program("describe"), subject)
         if (description.name, description.version) != (self._config.name, self._config.version):
@@ -169,7 +172,8 @@ class CommandCompiler:
         self._check_exit_status(ended, "compile")
         output = read_compiled(ended.files, self.describe())
         compiled = output.compiled
-        # A compiler need not declare what the model shows, unless its init has the reset's name.
+        # If the model has state and the compiler gives an init function, the module is marked
+        # stateful without the compiler saying so. An init named `<name>_reset` is the exception.
         if task.summary.stateful and compiled.init not in (None, f"{task.name}_reset"):
             return CompilerOutput(compiled.model_copy(update={"stateful": True}), output.files)
         return output
@@ -192,6 +196,7 @@ class CommandCompiler:
         sandbox.start_fork_server(readable=(self._folder,))
 
     def _query_program(self, verb: str, task: Files | None = None) -> bytes:
+        """Run one of the short commands, such as ``describe``, and return its stdout."""
         ended = self._run(verb, WorkKind.ESTIMATE, _ASK_SECONDS, task)
         self._check_exit_status(ended, verb)
         return ended.output
@@ -225,6 +230,7 @@ class CommandCompiler:
                 seconds=seconds,
                 files=self.simulation_file_bytes if step is WorkKind.SIMULATE else None,
                 readable=(self._folder,),
+                # The program reports its progress in the lines that it prints.
                 hears=plugin_progress.ProgressParser().feed,
             )
         except CompilerCrashed as error:

@@ -21,12 +21,13 @@ from tinymlaas.system.host import system_environment
 from tinymlaas.system.inputs import read_at_most
 from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, RUN_FILE, TASK_FILE
 
+# The folders for the program's input and output, relative to the job's working directory.
 TASK = Path("task")
 OUT = Path("out")
 MAX_OUTPUT_BYTES = 512 << 20
 MAX_OUTPUT_FILES = 20_000
-_MAX_LINE_CHARS = 400
-_DRAIN_SECONDS = 1.0
+_MAX_LINE_CHARS = 400  # of the line of stderr that an error message quotes
+_DRAIN_SECONDS = 1.0  # how long to wait for the rest of stderr after the program has ended
 
 
 @dataclass(frozen=True)
@@ -75,6 +76,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
             guardian.kill_group(process.pid)
     complaint = stderr_forwarder.last_line()
     with stdout_path.open("rb") as file:
+        # One byte more than the limit, so that the caller can tell an answer that is too long.
         output_bytes = read_at_most(file, MAX_JSON_BYTES + 1)
     return ProgramEnd(
         status, output_bytes, complaint, {} if answers_on_stdout else read_output_files()
@@ -90,7 +92,7 @@ class _StderrForwarder:
     def __init__(self, pipe: IO[bytes] | None) -> None:
         assert pipe is not None  # noqa: S101 - for the type checker: we asked for a pipe
         self._pipe = pipe
-        self._end = b""
+        self._end = b""  # the last bytes of stderr so far
         self._thread = threading.Thread(target=self._forward_output, daemon=True)
         self._thread.start()
 

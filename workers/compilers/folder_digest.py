@@ -15,6 +15,7 @@ from tinymlaas.system import files
 
 # What appears beside a compiler while its author works, and changes no module.
 _IGNORED = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")
+# A smaller folder is hashed anew every time.
 _MIN_CACHED_FOLDER_BYTES = 8 << 20
 
 
@@ -25,6 +26,7 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     if a file's size or time has changed.
     """
     cache = settings.cache_folder(os.environ)
+    # Our own cache and store may lie inside the folder, and change with every build.
     tinymlaas_folders = (cache, os.environ.get(settings.STORE_VARIABLE))
     skipped = {
         os.path.realpath(skipped_folder) for skipped_folder in tinymlaas_folders if skipped_folder
@@ -32,6 +34,7 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     entries = list(_walk_files(str(folder), "", (*_IGNORED, *ignored), skipped))
     if cache is None or sum(status.st_size for _, status in entries) < _MIN_CACHED_FOLDER_BYTES:
         return _hash_file_contents(folder, entries)
+    # The cache file holds a digest of all names, sizes and times, and then that of the contents.
     stamps = [
         (path, file_status.st_size, file_status.st_mtime_ns, file_status.st_ctime_ns)
         for path, file_status in entries
@@ -52,7 +55,10 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
 def _walk_files(
     folder: str, below: str, ignored: Sequence[str], skipped: set[str]
 ) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield the relative path and stat of each file below `folder`, following file symlinks."""
+    """Yield the relative path and stat of each file below `folder`, following file symlinks.
+
+    `below` is the relative path of `folder` itself. `skipped` are real paths of folders to omit.
+    """
     if os.path.realpath(folder) in skipped:
         return
     try:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from tinymlaas.sandbox.job_files import Files
 
-if TYPE_CHECKING:  # see `external_job`
+if TYPE_CHECKING:  # sandbox jobs import this module, and must stay small: see `external_job`
     from tinymlaas.contract.module.compiler import (
         Compiled,
         CompilerDescription,
@@ -16,13 +16,15 @@ if TYPE_CHECKING:  # see `external_job`
         Support,
     )
 
+# The files through which a compiler gets its task and answers. RUN_FILE, RAN_FILE and OUTPUTS_FILE
+# are the request, the report and the results of a run in the compiler's own simulator.
 TASK_FILE = "task.json"
 COMPILED_FILE = "compiled.json"
 UNSUPPORTED_FILE = "unsupported.json"
 RUN_FILE = "run.json"
 RAN_FILE = "ran.json"
 OUTPUTS_FILE = "outputs.bin"
-EXIT_UNSUPPORTED = 3
+EXIT_UNSUPPORTED = 3  # the exit status of a refusal, whose reasons are in UNSUPPORTED_FILE
 MAX_JSON_BYTES = 8 << 20
 
 

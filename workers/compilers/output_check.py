@@ -37,6 +37,8 @@ _PATH = TypeAdapter(RelativePath)
 def parse(model: type[M], data: bytes, subject: str) -> M:
     """Parse an external compiler's JSON answer `data` into the pydantic class `model`.
 
+    `subject` names the answer in error messages.
+
     Raises:
         CompilerCrashed: it is too large or breaks the schema; the message names the first mistake.
     """
@@ -90,6 +92,7 @@ def read_compiled(files: Files, description: CompilerDescription) -> CompilerOut
                 f"{subject} names {path}, which is not a regular file in its output"
             )
     _check_names(files, description.name)
+    # Taps and visible tensors are intermediate results that can be read from the arena.
     inner_tensors = (tap.tensor for tap in (*compiled.taps, *compiled.visible))
     for tensor in (*compiled.inputs, *compiled.outputs, *inner_tensors):
         _check_tensor_placement(tensor, compiled, subject)

@@ -23,7 +23,7 @@ from tinymlaas.contract.module.compiler import (
 )
 from tinymlaas.contract.tensors import TensorSpec
 
-_EXIT_UNSUPPORTED = 3
+_EXIT_UNSUPPORTED = 3  # the exit status with which a plugin refuses a model
 
 
 def serve(
@@ -35,6 +35,7 @@ def serve(
 
     `compile_model` gets the model's file and ``OUT/``, `run` the task's folder and ``OUT/``.
     """
+    # All verbs but describe get the task's JSON file. Compile and run also get the folder OUT.
     verb, *paths = sys.argv[1:]
     if verb == "run" and run is not None:
         task_file, out = map(Path, paths)
@@ -63,6 +64,7 @@ def serve(
 
 @contextmanager
 def _report_unsupported(out: Path) -> Iterator[None]:
+    """Turn an UnsupportedModel into the file and the exit status that the interface asks for."""
     try:
         yield
     except UnsupportedModel as error:

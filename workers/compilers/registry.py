@@ -1,4 +1,8 @@
-"""Finds compilers: the built-in ones, and those in folders that the user names."""
+"""Finds compilers: the built-in ones, and those in folders that the user names.
+
+A pool is the set of workers that run one compiler, and has that compiler's name. A built-in entry
+with a `package` runs as a separate program, and a user's compiler of the same name replaces it.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,7 @@ class CompilerRegistry:
         Raises:
             UsageError: see `get`; or none can be used.
         """
+        # RACES are the choices, such as "all", that compare several compilers.
         if choice not in RACES:
             return {name: self.get(name) for name in compilers_of(choice)}
         if not self.compilers:
@@ -67,7 +72,7 @@ def discover(folders: Iterable[Path] = ()) -> CompilerRegistry:
     replaceable = {name for name, entry in BUILT_IN.items() if entry.package}
     for folder in folders:
         compiler = external_compiler.load(folder.resolve())
-        if compiler.name in replaceable:  # users had plugins of these names before we did
+        if compiler.name in replaceable:  # a user's plugin takes precedence
             replaceable.remove(compiler.name)
             compilers.pop(compiler.name, None)
             unavailable.pop(compiler.name, None)
@@ -90,7 +95,7 @@ def _duplicate_name_error(folder: Path, name: str) -> UsageError:
 
 
 def source_trees(compiler: Compiler) -> tuple[TreeUse, ...]:
-    """Return the vendor's source trees that `compiler` looks for, the one that it needs first.
+    """Return the vendor's source trees that `compiler` looks for; the first is the main one.
 
     Raises:
         ToolchainError: a variable names a folder without such a tree.
@@ -104,6 +109,7 @@ def discover_accelerators() -> CompilerRegistry:
 
 
 def _load_installed(table: dict[str, BuiltInEntry]) -> tuple[dict[str, Compiler], dict[str, str]]:
+    """Return the compilers of `table` that are installed, and for each other one the reason."""
     compilers: dict[str, Compiler] = {}
     unavailable: dict[str, str] = {}
     for name, entry in table.items():
@@ -149,6 +155,7 @@ def get_pool_compiler(pool: str, folders: Sequence[Path] = ()) -> dict[str, Comp
         UsageError: see `load_single_compiler`; or ours would run in place of a user's compiler
             of the same name.
     """
+    # Only the pool of our own compiler checks for a user's compiler with its name.
     for folder in folders if pool == NATIVE else ():
         try:
             name = external_compiler.load(folder.resolve()).name
@@ -165,6 +172,7 @@ def load_single_compiler(name: str, folders: Sequence[Path] = ()) -> Compiler:
     Raises:
         UsageError: there is none, or a folder holds no valid ``compiler.toml``.
     """
+    # The folders are searched first, unless `name` is a built-in that cannot be replaced.
     for folder in folders if name not in BUILT_IN or BUILT_IN[name].package else ():
         compiler = external_compiler.load(folder.resolve())
         if compiler.name == name:

@@ -32,6 +32,7 @@ class CompileJob:
     """A task for the built-in compiler `module`, which needs the modules `heavy` imported first.
 
     Unless `variants` is None, the task is estimated too, and so is each of these sets of options.
+    `variables` are the environment variables that the compiler needs.
     """
 
     module: str
@@ -115,6 +116,7 @@ def compile_folder(plugin: Any, folder: Path, out: Path) -> Compiled | Unsupport
 
 
 def _write_output(compile_task: Callable[[], Compiled], out: Path) -> Compiled | Unsupported:
+    """Call `compile_task`, and write its description or its refusal as JSON into `out`."""
     answer: Compiled | Unsupported
     try:
         answer = compile_task()

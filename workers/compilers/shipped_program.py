@@ -22,6 +22,7 @@ class ShippedProgram(CommandCompiler):
     def __init__(
         self, name: str, module: str, package: str, simulation_file_bytes: int | None
     ) -> None:
+        """Wrap `module`. `simulation_file_bytes` is the largest file its simulator may write."""
         spec = importlib.util.find_spec(module)
         assert spec is not None and spec.origin is not None  # noqa: S101, PT018 - it is our own
         # A plugin's environment is bare, so it would not see the user's site or PYTHONPATH.

@@ -76,6 +76,9 @@ def generate(
 ) -> Kernels:
     """Generate each layer's CMSIS-NN call, which includes `header`.
 
+    `entry` is the module's run function, after which the layers' functions are named. `tree` is a
+    CMSIS-NN source tree on this machine, or stands for the user's own copy of unknown release.
+
     Scratch sizes come from a tree's own size functions; for the user's copy they are bounds.
 
     Raises:
@@ -126,8 +129,8 @@ def _fallback(
     code = generic_kernel(layer, site.function, context)
     if not any(name.startswith("arm_") for name in code.library):
         return code
-    # The first specialised kernel is taken, if there is one. Its context has no switches, so that,
-    # like Arm's kernels, it is the same for every objective.
+    # A specialised kernel is generated for one layer. The first is taken, if there is one. It is
+    # given no options, so that, like Arm's kernels, it is the same for speed and for size.
     for specialised_code in specialised_kernels(layer, site.function, KernelContext(site.target)):
         return specialised_code
     remedy = "name a newer release" if isinstance(site.tree, CmsisNnTree) else "name a source tree"
@@ -135,7 +138,10 @@ def _fallback(
 
 
 def fallback_notes(stand_ins: Iterable[tuple[str, str]]) -> tuple[str, ...]:
-    """Return notes that say which layers use our kernels instead of CMSIS-NN's, and why."""
+    """Return notes that say which layers use our kernels instead of CMSIS-NN's, and why.
+
+    `stand_ins` has a pair for each such layer: the model's operator that it came from, and why.
+    """
     grouped: dict[str, list[str]] = {}
     for origin, reason in stand_ins:
         grouped.setdefault(reason, []).append(origin)

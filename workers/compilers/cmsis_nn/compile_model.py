@@ -49,7 +49,9 @@ def build(
     """Compile a model to calls of the CMSIS-NN in a `tree`, or of the user's own copy.
 
     A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
-    With a `summary` the module includes its features, its stream and its state.
+    With a `summary` of the model, the module also has what that describes around the network:
+    feature extraction, a sliding window over streamed input, and state between inferences.
+    `entry` names the module's run function, and `switches` are the compiler's options.
 
     Raises:
         InvalidModel: the file is damaged.
@@ -65,6 +67,7 @@ def build(
         [step.layer for step in program.steps], entry, context, tree, header
     )
     built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
+    # The steps that the module really runs. A kernel's `external` names the Arm functions it calls.
     live_steps = built.module.live_steps()
     fallback_reasons = kernels.ours
     notes = arm_kernels.fallback_notes(

@@ -35,7 +35,9 @@ ARM = "arm"
 _NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 _NO_VERSION = "none"
+# The cores for which the kernel library `CMSIS_NN_SOURCE` is offered.
 _SOURCE_FAMILIES = (CoreFamily.CORTEX_M, CoreFamily.RV32)
+# The supported TFLite operators by element type. Integer models may also have loops.
 _TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
 PRELOADED_MODULES = (
     "tinymlaas.compiler.warm",
@@ -70,8 +72,10 @@ def describe() -> CompilerDescription:
         unavailable={ARM: tree_problem} if tree_problem else {},
         options=OPTIONS,
         # Arm's kernels are the same for every objective, so there is one variant, without options.
+        # A race builds every variant of each compiler, and keeps the best module.
         # With no variant at all, a race between compilers would compile once for each objective.
         variants=({},),
+        # It can keep copies of intermediate tensors, for a comparison layer by layer.
         taps=True,
         abilities=Abilities(
             features=True,
@@ -153,6 +157,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     compiled = built.to_record(task, NAME, version).model_copy(update={"notes": notes})
     if isinstance(library, UsersCmsisNn):
         return complete_module(compiled, task, module.reserved_buffers, out)
+    # Copy the sources of the Arm functions that the layers call into the module.
     copied = library.copy(
         {name for _, _, code in built.module.live_steps() for name in code.external}, out
     )

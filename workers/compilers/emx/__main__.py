@@ -10,9 +10,10 @@ from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, Co
 from tinymlaas.workers.compilers.plugin_program import serve
 
 _DTYPES = ("float32", "int8", "uint8", "int16", "int32", "int64", "bool")
-# Its C takes an int for 32 bits and reads weights from RAM; a vendor's core has its own compiler.
+# The cores that are not supported. emx's C assumes a 32-bit int, and reads weights as if from RAM,
+# which rules out AVR and MSP430. A custom core has its vendor's own compiler.
 _LEFT_OUT = ("avr", "msp430", "custom")
-# Those of ONNX's own domain that emx lowers, except those with subgraphs, randomness or
+# The standard ONNX operators that emx lowers, except those with subgraphs, randomness or
 # data-dependent shapes. Asking emx would cost every first compile a second.
 # Tree ensembles are listed too, because we rewrite them into standard operators for emx.
 _OPERATORS = """
@@ -48,6 +49,7 @@ def describe() -> CompilerDescription:
             "version": version("emx-onnx-cgen"),
             "cores": [core for core in Core if core not in _LEFT_OUT],
             "operators": [{"format": "onnx", "dtype": d, "operators": names} for d in _DTYPES],
+            # When, and why, it is left out of the compilers that are tried by default.
             "sits_out": [
                 {"why": "plain loops, a buffer for each tensor", "objectives": ["latency", "ram"]},
                 {"why": "it gets trees as tables that it walks to their full depth", "trees": True},

@@ -108,13 +108,15 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
         model_name=name,
         large_weight_threshold=0,  # else they go into a file
         large_temp_threshold_bytes=_MAX_STACK_TENSOR_BYTES,
-        restrict_arrays=False,  # `alloc` reaches the whole arena through an input
+        restrict_arrays=False,  # `take` reaches the whole arena through an input
     )
     try:
         tensors = Compiler(options).shape_inference_report(proto)["tensors"]
         (out / f"{name}.h").write_text(Compiler(options).compile(proto), newline="\n")
     except CompilerError as error:
         raise UnsupportedModel(f"emx cannot compile it: {error}") from None
+    # The arena holds the inputs, the outputs, the allocator's struct, and then its heap. The heap
+    # has room for every intermediate tensor that is too large for the stack.
     arena = Arena(_ALIGNMENT)
     inputs = arena.place(task.summary.inputs)
     outputs = arena.place(task.summary.outputs)
@@ -147,6 +149,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
 
 def _tensor_bytes(inferred: dict[str, Any] | None) -> int:
+    """Return a tensor's size, given the type and shape that emx has `inferred` for it."""
     if inferred is None:  # computed while compiling
         return 0
     if not all(isinstance(size, int) for size in inferred["dims"]):
@@ -163,6 +166,7 @@ def _strip_names_and_docs(model: onnx.ModelProto, task: CompileTask) -> onnx.Mod
     numbers = {spec.name: f"t{number}" for number, spec in enumerate(task.summary.inputs)}
 
     def numbered(name: str) -> str:
+        # An empty name marks an omitted optional input, and must stay empty.
         return name and numbers.setdefault(name, f"t{len(numbers)}")
 
     graph = model.graph

@@ -2,6 +2,9 @@
 
 Vela is Arm's compiler for the Ethos-U NPU. It replaces the operators that the NPU can run by NPU
 operators, each with a command stream. Our kernels compute the rest on the CPU, "the core".
+
+A tensor is "placed" if Vela has fixed its offset in the arena. An operator's `origin.place` is its
+index in the graph. A hop is the new input that a streaming module takes in one call.
 """
 
 from __future__ import annotations
@@ -37,7 +40,8 @@ _DRIVER_INPUTS = 4  # of an NPU operator: payload, weights, arena, fast memory
 class NpuModule:
     """A compiled Ethos-U module: steps on the CPU, some of which call the NPU.
 
-    The NPU can access the first `shared` bytes of the arena.
+    The NPU can access the first `shared` bytes of the arena. `built` is the CPU's part, and
+    `optimised` is Vela's result.
     """
 
     name: str
@@ -67,6 +71,7 @@ class NpuModule:
             name=self.name,
             accelerator=self.accelerator,
             steps=self.built.module.entry,
+            # The arena offset of the driver's failure flag, just behind the NPU's part.
             flag=self.shared,
             calls=[
                 (
@@ -97,6 +102,7 @@ def build(
         UnsupportedModel: neither takes an operator, or the NPU takes none.
     """
     graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
+    # Run Vela, with the operators that must stay on the CPU disguised ("masked") as custom ones.
     cpu_program, switches = _lower_for_cpu(graph)
     folds = switches.is_on("constant-folding")
     masked = mask_operators(data, graph, cpu_operators(graph, target.accelerator, folds=folds))
@@ -105,17 +111,20 @@ def build(
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
     optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
+    # Lower Vela's graph, keep its offsets, and add the steps around the network.
     network = _lower_vela_graph(optimised, name, switches)
     offsets = {n: offset for n, offset in optimised.offsets.items() if n in network.values}
     program = add_stream_and_features(network, summary, placed=True)
     if not overlap:
         program, offsets = placed.move_outputs_off_inputs(program, offsets)
-    # Samples and hops are read before the network starts, so they can borrow its memory.
+    # Samples and hops are read before the network starts, so they can borrow its memory. A value
+    # that is marked `last` cannot: it must lie at the arena's end.
     for number in program.inputs:
         if number not in network.values and not program.values[number].last:
             live_values = (*network.inputs, *program.inputs, *program.outputs)
             offsets[number] = placed.first_free_offset(program, offsets, number, live_values)
     # An NPU operator's third input is its part of the arena; see `_DRIVER_INPUTS`.
+    # Our own tensors and scratch memory go behind all that the NPU can reach.
     npu_arena_sizes = [operator.inputs[2].shape[0] for operator in optimised.npu_operators]
     shared_bytes = placed.round_up_to_cache_lines(
         max(*npu_arena_sizes, placed.placed_end_offset(program, offsets))
@@ -146,6 +155,8 @@ def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:
 
 def _available_ram(network: Program, summary: ModelSummary | None, target: CapabilityClass) -> int:
     """Return the RAM bytes left for Arm's Vela compiler after features, window and state."""
+    # The tensors that these steps add need RAM of their own, unless they are constants, or inputs
+    # that can borrow the network's memory.
     full_program = add_stream_and_features(network, summary, placed=True)
     inputs_in_network_memory = {
         number for number in full_program.inputs if not full_program.values[number].last
@@ -154,6 +165,7 @@ def _available_ram(network: Program, summary: ModelSummary | None, target: Capab
     added_bytes = sum(
         full_program.values[n].nbytes for n in added_values if full_program.values[n].data is None
     )
+    # The added steps come from no operator of the model. Their kernels need scratch memory too.
     added_steps = replace(
         full_program, steps=tuple(step for step in full_program.steps if step.operator is None)
     )
@@ -187,6 +199,7 @@ def _lower_vela_graph(optimised: vela.VelaOutput, name: str, switches: Switches)
     program = to_program(graph, switches, foreign=npu_labels_by_index, placed=True)
 
     def called(step: Step) -> Step | None:
+        """Return the driver call that replaces an NPU operator's step; None for other steps."""
         if not isinstance(step.layer, DelegatedLayer):
             return None
         if step.layer.index not in npu_labels_by_index:

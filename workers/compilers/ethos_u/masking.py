@@ -1,6 +1,7 @@
 """Keeps chosen operators off the Ethos-U by disguising them to Vela as custom operators.
 
-Vela's own switch takes all operators of a kind, and still reads each of them.
+Vela is Arm's compiler for the Ethos-U NPU. Its own option to ignore operators applies to all of a
+kind, and it still reads each of them. An operator's `origin.place` is its index in the graph.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from dataclasses import replace
 from tinymlaas.graph import ABSENT, Graph, Operator, Tensor
 from tinymlaas.models.tflite.editing import pack, unpack
 
-_MASK = "tinymlaas:"  # and the operator's index
+_MASK = "tinymlaas:"  # a placeholder's name is this prefix and the operator's index
 _SETUP = "CALL_ONCE"  # gives variables their first values; Vela sees neither it nor its subgraph
 
 
@@ -46,12 +47,14 @@ def mask_operators(data: bytes, graph: Graph, indices: Iterable[int]) -> bytes:
 
 def unmask_operators(optimised: Graph, original: Graph) -> Graph:
     """Restore the original operators and their constants in the graph that Vela optimised."""
-    # Without the numbers that they have in the user's file, which mean other tensors in Vela's.
+    # The original tensors lose their numbers, which mean other tensors in Vela's file. ABSENT
+    # marks an omitted optional input, and stays as it is.
     unnumbered_tensors = {x: replace(x, number=None, source=None) for x in original.tensors()} | {
         ABSENT: ABSENT
     }
 
     def restored(mask: Operator) -> Operator:
+        """Return the operator that a placeholder stands for, connected to Vela's tensors."""
         if not mask.name.startswith(f"CUSTOM.{_MASK}"):
             return mask
         original_operator = original.operators[int(mask.name.rpartition(":")[2])]
@@ -79,4 +82,5 @@ def unmask_operators(optimised: Graph, original: Graph) -> Graph:
 
 
 def _activation_inputs(operator: Operator) -> list[Tensor]:
+    """Return the inputs that are computed at run time: neither constants nor variables."""
     return [x for x in operator.inputs if x is not ABSENT and x.data is None and not x.variable]

@@ -11,14 +11,19 @@ from tinymlaas.graph import Graph, Operator, from_tflite
 from tinymlaas.models.library_output import first_line, suppress_output
 
 NPU_OPERATOR = "CUSTOM.ethos-u"
-"""Its first inputs are the driver's payload, the weights, and its part of the arena."""
+"""The operator that Vela puts in place of those that the NPU runs.
+
+Its first inputs are the driver's payload, the weights, and its part of the arena.
+"""
 # Arm's reference systems in Vela's vela.ini: how fast the memories are beside the NPU's clock.
 _SYSTEMS = {
     "u55": "Ethos_U55_High_End_Embedded",
     "u65": "Ethos_U65_High_End",
     "u85": "Ethos_U85_SYS_DRAM_Mid",
 }
-_PLAN = b"OfflineMemoryAllocation"  # TFLM's docs/memory_management.md: three words, then offsets
+# The metadata entry with Vela's memory plan. It has a header of three int32 words, and then an
+# offset for each tensor (TFLM's docs/memory_management.md).
+_PLAN = b"OfflineMemoryAllocation"
 
 
 @dataclass(frozen=True, eq=False)
@@ -42,6 +47,7 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
     Raises:
         UnsupportedModel: Vela refuses it.
     """
+    # Regor is Vela's compiler core. It takes its settings as the text of two INI files.
     from ethosu import regor
 
     # A name such as "ethos-u55-128" ends with the multiply-accumulates per cycle of all its cores.
@@ -72,6 +78,7 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
 
 
 def _offsets(file: bytes) -> dict[int, int]:
+    """Return each tensor's arena offset by its number, except for those that Vela did not place."""
     import tflite
 
     model = tflite.Model.GetRootAs(file, 0)

@@ -27,6 +27,7 @@ def describe() -> CompilerDescription:
     """Describe the FPGA compiler: its operators, its options, and any tools that are missing."""
     missing_programs = [program for program in _PROGRAMS if shutil.which(program) is None]
     remedy = f"not installed: apt-get install {' '.join(missing_programs)}"
+    # The tools' versions go into the compiler's `build`, which identifies its exact code.
     tools = [version(f"yowasp-nextpnr-{family}") for family in ("ecp5", "ice40")]
     if not missing_programs:
         tools.append(subprocess.run(["yosys", "-V"], capture_output=True, check=False).stdout.hex())
@@ -44,9 +45,11 @@ def describe() -> CompilerDescription:
                 {"format": "tflite", "dtype": "float32", "operators": ["QUANTIZE"]},
             ],
             "options": {
+                # The first value of an option is its default.
                 "multipliers": ["8", "4", "16", "32"],
                 "until": ["bitstream", "netlist", "verilog"],
             },
+            # Further sets of options to try, each only for models that meet its conditions.
             "conditional_variants": [
                 {"options": {"multipliers": count}, "least_macs": macs, **conditions}
                 for count, macs in _MIN_MACS.items()

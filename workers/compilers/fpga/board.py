@@ -16,7 +16,8 @@ from tinymlaas.contract.wire import format_error_list
 
 _Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9]{1,16}$")]
 _Hertz = Annotated[int, Field(ge=1_000_000, le=400_000_000)]
-# Lattice FPGA-DS-02012, "sysCLOCK PLL"
+# The PLL's lowest frequency after its input divider, and the frequency at which we aim to run its
+# internal oscillator (VCO). See Lattice FPGA-DS-02012, "sysCLOCK PLL".
 _MIN_PHASE_DETECTOR_HZ = 10_000_000
 _VCO_HZ = 600_000_000
 _MIN_CLOCKS_PER_BIT = 24  # so that rounding costs the UART at most 2%
@@ -55,7 +56,11 @@ DEVICES = {
 
 @dataclass(frozen=True)
 class Pll:
-    """The dividers of an ECP5's PLL, whose feedback is its output."""
+    """The dividers of an ECP5's PLL, whose feedback is its output.
+
+    It generates `hertz` = oscillator × `feedback` / `reference`. Its internal oscillator runs at
+    `output` times that.
+    """
 
     hertz: int
     reference: int

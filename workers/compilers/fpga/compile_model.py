@@ -21,13 +21,15 @@ from tinymlaas.workers.compilers.fpga.tools import BLOCK_RAMS, resources_fit
 from tinymlaas.workers.compilers.plugin_program import print_progress
 
 CLOCK_FILE = "clock.json"
-_MAX_ROUTINGS = 3
+_MAX_ROUTINGS = 3  # attempts at place and route, each for a slower clock
 _CLOCK_MARGIN = 0.97  # share of the clock reached, since the next routing may be slower
 _MAX_LUT_MEMORY_BITS = 1 << 14  # yosys may make a smaller memory of LUTs
 
 
 @dataclass(frozen=True)
 class _Design:
+    """An FPGA design's files by name, the resources that it needs, and a note for the user."""
+
     files: Mapping[str, str | bytes]
     resources: tuple[Resource, ...] = ()
     note: str = ""
@@ -42,11 +44,13 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
         UnsupportedModel: the engine cannot compute the model, or the design cannot be routed.
     """
     board = read_fpga_board(task.target)
+    # A lane is one multiplier with its accumulator. The lanes work in parallel.
     lanes = int(task.options["multipliers"])
     network = lower(tflite_file.read(model.read_bytes()), lanes)
     tables = build_tables(network.layers, lanes)
     driver = Driver(task, network)
     design = _build_design(driver, tables, board, task.options["until"])
+    # Unpacking gives the names of the two files, of which the first is the driver's C source.
     source, _ = driver.render_files()
     _write_files(out, driver.render_files())
     _write_files(out / FOLDER, design.files)
@@ -73,6 +77,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
 def _min_block_rams(tables: Tables, board: FpgaChip) -> int:
     """Return the block RAMs that the memories need even if synthesis wastes none."""
+    # Each large memory takes whole block RAMs.
     large = (bits for bits in tables.memory_bits if bits > _MAX_LUT_MEMORY_BITS)
     return sum(-(-bits // board.has.block_ram_bits) for bits in large)
 

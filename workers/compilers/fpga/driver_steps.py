@@ -25,11 +25,13 @@ def make_driver_step(operator: FileOperator) -> DriverStep:
     output = operator.output
     name = operator.name
     size = prod(source.shape)
+    # A tensor's `zero` is its zero point. QUANTIZE from int8 only changes the scale.
     if name == "QUANTIZE" and source.dtype == "int8":
         factor = to_fixed_point(source.scale / output.scale, max_shift=20)
         return DriverStep("REQUANTIZE", (size, source.zero, *factor, output.zero))
     if name in ("QUANTIZE", "DEQUANTIZE"):
         integers = output if name == "QUANTIZE" else source
+        # The scale is written as a hexadecimal C float, which is exact.
         return DriverStep(name, (size, f"{integers.scale.hex()}f", integers.zero))
     if (output.scale, output.zero) != (1 / 256, -128):
         raise EngineRefusal("its output must have scale 1/256 and zero point -128")
@@ -42,6 +44,7 @@ def make_driver_step(operator: FileOperator) -> DriverStep:
         return DriverStep(name, (size, source.zero, multiplier, shift, (15 << 27) >> shift))
     # SOFTMAX: likewise, but with 5 integer and 26 fractional bits.
     real = operator.options.beta * source.scale * 2**26
+    # The length of the last axis, or 1 for a scalar.
     classes = (1, *source.shape)[-1]
     if not real > 1 or classes > _MAX_CLASSES:
         raise EngineRefusal(

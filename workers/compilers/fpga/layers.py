@@ -3,7 +3,8 @@
 Every layer is one loop nest: rows, columns and channels of the output, and in these a window.
 
 The engine has several lanes, each a multiplier with an accumulator, which work in parallel. A word
-of its memory has one byte for each lane. A tap is one position of a filter.
+of its memory has one byte for each lane. A tap is one position of a filter. To requantise is to
+turn a sum into an int8 result, with a bias, a multiplier and shifts that are together one "scale".
 """
 
 from __future__ import annotations
@@ -26,8 +27,9 @@ PADDING = -1
 class EngineBuffer:
     """A tensor buffer of `size` bytes in FPGA memory; every `run` bytes start a new word.
 
-    `read` holds the index arrays by which layers read it. Once the parallel lanes read it, `run` is
-    `settled` and cannot change.
+    `read` holds the index arrays by which layers read it. A layer in which each lane has a channel
+    needs every pixel to start a word. Once such a layer reads the buffer, `run` is the number of
+    channels, and is `settled`: it cannot change.
     """
 
     size: int
@@ -81,8 +83,8 @@ def strides(offsets: Array) -> tuple[int, ...] | None:
 class EngineOperation(IntEnum):
     """The operation that a layer of the FPGA engine performs; the Verilog uses the same names."""
 
-    LOAD = 0  # takes bytes from the stream
-    SEND = 1  # gives bytes to the stream
+    LOAD = 0  # stores an input, which the host sends as a stream of bytes
+    SEND = 1  # sends an output to the host
     ACROSS = 2  # each lane has a filter over all channels
     LANEWISE = 3  # each lane has a channel
     MAXIMUM = 4  # likewise, but keeps the largest
@@ -92,9 +94,14 @@ class EngineOperation(IntEnum):
 class ScaleMode(IntEnum):
     """How the FPGA engine selects one of a layer's requantisation scales for each output."""
 
+    # By the output channel, for layers with weights.
     CHANNEL = 0
-    COUNT = 1  # of taps inside the image
-    LOW_BYTE = 2  # of the sum
+    # By the number of taps inside the image, by which a padded average pool must divide.
+    COUNT = 1
+    # By the sum's low byte. In an ADD that byte is one of the inputs, whose rescaled value is
+    # then part of the selected bias.
+    LOW_BYTE = 2
+    # The layer has only one scale.
     NONE = 3
 
 
@@ -108,7 +115,8 @@ class EngineLayer:
         source: The image that it reads, as [H, W, C].
         target: The buffer that it writes, if it has one.
         output: The rows, columns and channels of its result.
-        weights: Its weights, as [channels, KH, KW, taps]. With one row, all channels share them.
+        weights: Its weights, as [output channels, window height, window width, input channels
+            that one filter reads]. If the first size is 1, all output channels share them.
         scales: The biases, multipliers and shifts that requantise its sums.
         pick: How the engine selects one of the `scales` for each result.
         stride: The pixels from one window to the next.
@@ -117,8 +125,8 @@ class EngineLayer:
         pad_value: The value of all bytes outside the image.
         zero: The zero point of its result.
         limits: The lowest and the highest value of its result.
-        other: A second image. The window's two rows are then the same place in `source` and in
-            that.
+        other: The second input of an ADD. The window then has two rows: the first reads an
+            element of `source`, and the second the same element of `other`.
         flat: Whether it reads all of a buffer as one pixel.
     """
 

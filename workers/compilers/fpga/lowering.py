@@ -1,7 +1,9 @@
 """Lowers a TFLite graph to FPGA engine layers, and to C driver steps before and after them.
 
-The driver is the C code on the host that exchanges bytes with the FPGA. Lanes, words, runs and
-views are explained in `layers`. A tensor's `zero` is its quantisation zero point.
+The driver is the C code on the host that exchanges bytes with the FPGA. The engine has parallel
+multipliers, its lanes, and a word of its memory has one byte for each. In a buffer, every `run`
+bytes start a new word. A view maps each element of a tensor to a byte of a buffer, or to PADDING.
+A tensor's `zero` is its quantisation zero point. A layer's `scales` turn its sums into int8.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from tinymlaas.workers.compilers.fpga.tflite_file import (
     FileTensor,
 )
 
-_VALID = 1  # of the schema's Padding
+_VALID = 1  # the code of VALID (no padding) in TFLite's schema
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,7 @@ def lower(graph: FileGraph, lanes: int) -> EngineNetwork:
                 lowering.lower(operator)
             except EngineRefusal as refusal:
                 reasons.append(f"operator {operator.index} ({operator.name}): {refusal}")
+                # Go on with a dummy result, so that later operators can add their reasons.
                 lowering.views[operator.output] = View.allocate(operator.output.shape)
         outputs = tuple(lowering.lower_output(number) for number in range(len(graph.outputs)))
     except EngineRefusal as refusal:
@@ -93,6 +96,7 @@ class _Lowering:
         self._last: tuple[FileTensor, int] | None = None
 
     def lower_input(self, number: int) -> InputOrOutput:
+        """Add the layer that loads input `number`. The driver quantises a float input first."""
         tensor = self._graph.inputs[number]
         steps: tuple[DriverStep, ...] = ()
         if tensor.dtype != "int8":
@@ -111,6 +115,7 @@ class _Lowering:
         return InputOrOutput(size, steps)
 
     def lower_output(self, number: int) -> InputOrOutput:
+        """Add the layer that sends output `number` to the driver."""
         tensor = self._graph.outputs[number]
         if tensor not in self.views:
             raise EngineRefusal(
@@ -141,6 +146,7 @@ class _Lowering:
         return self.views[tensor]
 
     def _append_layer(self, operator: FileOperator, layer: EngineLayer) -> None:
+        """Add `layer`, giving it its title and a new buffer for the operator's output."""
         view = self.views[operator.output] = View.allocate(operator.output.shape)
         if view.buffer.size != prod(layer.output):
             raise EngineRefusal(f"its output {operator.output.shape} does not match its input")
@@ -191,6 +197,7 @@ class _Lowering:
         """Lay out `image` so that each pixel starts an FPGA memory word, copying it if needed."""
         buffer = image.buffer
         run = image.index.shape[2]
+        # The buffer's layout may change only if its earlier readers keep constant strides.
         can_change_run = (buffer.run == run or not buffer.settled) and not any(
             strides(buffer.offsets(index, self._lanes, run)) is None for index in buffer.read
         )
@@ -203,7 +210,11 @@ class _Lowering:
     def _window_layer(
         self, operator: FileOperator, size: Pair, *, lanewise: bool, fill: int
     ) -> EngineLayer:
-        """Return an FPGA layer with a convolution's or pool's window, padded with `fill`."""
+        """Return an FPGA layer with a convolution's or pool's window, padded with `fill`.
+
+        If `lanewise`, each lane reads one channel; otherwise every lane reads all channels.
+        `_append_layer` fills in the title and the target.
+        """
         source = operator.input()
         output = operator.output
         options = operator.options
@@ -224,6 +235,7 @@ class _Lowering:
         )
         view = self._view_of(source)
         view = View(view.buffer, view.index[0])
+        # An earlier PAD can join the layer's own padding only if both have the same value.
         image, explicit_padding = _unpad(
             view if fill == source.zero else self._fill_padding(view, source.zero)
         )
@@ -248,6 +260,7 @@ class _Lowering:
     # Operators
 
     def convolution(self, operator: FileOperator) -> None:
+        """Lower CONV_2D or DEPTHWISE_CONV_2D, both as a convolution in groups."""
         weights = _get_int8_weights(operator, 4)
         source = operator.input()
         if operator.name == "DEPTHWISE_CONV_2D":
@@ -265,6 +278,7 @@ class _Lowering:
         self._append_layer(operator, _attach_weights(layer, operator, weights))
 
     def dense(self, operator: FileOperator) -> None:
+        """Lower FULLY_CONNECTED as a 1×1 convolution, with one pixel for each input row."""
         weights = _get_int8_weights(operator, 2)
         source = operator.input()
         view = self._view_of(source)
@@ -289,6 +303,7 @@ class _Lowering:
         self._append_layer(operator, _attach_weights(layer, operator, weights[:, None, None, :]))
 
     def pool(self, operator: FileOperator) -> None:
+        """Lower a max or average pool, as a window whose weights are all 1."""
         size = operator.options.filterHeight, operator.options.filterWidth
         ones = np.ones((1, *size, 1), np.int8)
         if operator.name == "MAX_POOL_2D":
@@ -296,17 +311,20 @@ class _Lowering:
             self._append_layer(operator, replace(layer, kind=EngineOperation.MAXIMUM, weights=ones))
             return
         source = operator.input()
-        # Its own padding does not count, but that of an operator before it does.
+        # An average leaves out its own padding, but counts that of an earlier PAD. So the latter
+        # is written into memory.
         padded_view = self._fill_padding(self._view_of(source), source.zero)
         self.views[source] = View(padded_view.buffer, padded_view.index.reshape(source.shape))
         layer = replace(self._window_layer(operator, size, lanewise=True, fill=0), weights=ones)
         scales = [scaling.average_params(ones.size)]
         if operator.options.padding != _VALID:
+            # One divisor for each number of elements that a window may have inside the image.
             scales = [scaling.average_params(max(count, 1)) for count in range(ones.size + 1)]
             layer = replace(layer, pick=ScaleMode.COUNT)
         self._append_layer(operator, replace(layer, scales=scales))
 
     def mean(self, operator: FileOperator) -> None:
+        """Lower MEAN as a sum over a window that spans the reduced axes."""
         source = operator.input()
         output = operator.output
         rank = len(source.shape)
@@ -329,7 +347,11 @@ class _Lowering:
         self._append_layer(operator, layer)
 
     def add(self, operator: FileOperator) -> None:
-        # The two inputs are read as one window, whose sum `scaling.addition_params` explains.
+        """Lower ADD as a window over both inputs, whose sum is finer + 256 × coarser.
+
+        The finer input has the smaller scale. It is the sum's low byte, and so selects one of 256
+        biases that hold its rescaled value: see `scaling.addition_params`.
+        """
         finer, coarser = sorted(map(operator.input, (0, 1)), key=lambda tensor: tensor.scale)
         if finer.shape != coarser.shape:
             raise EngineRefusal("its inputs must have the same shape: the FPGA does not broadcast")
@@ -345,6 +367,7 @@ class _Lowering:
         self._append_layer(operator, layer)
 
     def rescale(self, operator: FileOperator) -> None:
+        """Lower RELU, or QUANTIZE from int8: convert to the output's scale, and clamp."""
         source = operator.input()
         output = operator.output
         if source in self._steps and operator.name == "QUANTIZE":
@@ -383,6 +406,7 @@ class _Lowering:
             self._append_layer(operator, replace(self._identity_layer(source), limits=limits))
 
     def reshape(self, operator: FileOperator) -> None:
+        """Lower a change of shape to a new view, copying only if it may lose constant strides."""
         source = operator.input()
         output = operator.output
         if source in self._steps:
@@ -392,6 +416,7 @@ class _Lowering:
         only_unit_axes_change = [n for n in source.shape if n > 1] == [
             n for n in output.shape if n > 1
         ]
+        # `dense` copes with any order of its input.
         readers = [reader.name for reader in self._consumers_of(output)]
         if not (view.in_order or only_unit_axes_change or readers == ["FULLY_CONNECTED"]):
             view = self._copy_view(view, source.zero)
@@ -413,6 +438,7 @@ class _Lowering:
         self.views[operator.output] = View(view.buffer, index)
 
     def lower_to_driver_step(self, operator: FileOperator) -> None:
+        """Leave `operator` to the driver, which applies it to the bytes that the FPGA sends."""
         source = operator.input()
         if source not in self.views:
             raise EngineRefusal("for the FPGA's driver, its input must be int8, and no constant")

@@ -46,6 +46,7 @@ def to_fixed_point(real: float, max_shift: int = 30) -> tuple[int, int]:
         raise EngineRefusal(f"the ratio of its scales is {real:g}, which the FPGA cannot represent")
     fraction, shift = math.frexp(real)
     multiplier = math.floor(fraction * 2**31 + 0.5)
+    # Rounding has reached 1.0, which does not fit in 31 bits.
     if multiplier == 1 << 31:
         multiplier = 1 << 30
         shift = shift + 1
@@ -53,7 +54,7 @@ def to_fixed_point(real: float, max_shift: int = 30) -> tuple[int, int]:
 
 
 def make_scale(bias: int, multiplier: int, shift: int) -> RequantParams:
-    """Return the scale of TFLite's MultiplyByQuantizedMultiplier(sum + `bias`)."""
+    """Return the parameters that compute TFLite's MultiplyByQuantizedMultiplier(sum + `bias`)."""
     left = max(shift, 0)
     return RequantParams(bias << left, multiplier, left, left - shift)
 
@@ -90,6 +91,7 @@ def average_params(count: int) -> RequantParams:
 def mean_params(count: int, source: FileTensor, output: FileTensor) -> RequantParams:
     """Return requantiser parameters for MEAN; as in TFLite, 1/`count` goes into the multiplier."""
     multiplier, shift = to_fixed_point(source.scale / output.scale)
+    # Scaling up by 2^bits before the division keeps the multiplier's precision.
     bits = min(count.bit_length() - 1, 31 + shift)
     return make_scale(-count * source.zero, (multiplier << bits) // count, shift - bits)
 

@@ -27,6 +27,7 @@ def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
         print_progress("building the simulation with Verilator")
         bench = _compile_test_bench(task.name, module, folder)
         samples = (task_folder / task.samples_file).read_bytes()
+        # A sample holds all inputs one after another. The bench wants one file for each input.
         start = 0
         sample_bytes = sum(tensor.spec.nbytes for tensor in task.inputs)
         for number, size in enumerate(tensor.spec.nbytes for tensor in task.inputs):
@@ -37,6 +38,7 @@ def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
             (folder / f"input_{number}.bin").write_bytes(b"".join(parts))
             start += size
         print_progress(f"simulating {task.samples:,} samples")
+        # The bench takes the inputs' folder, a serial port (none here), and the output file.
         command = [str(bench), scratch, "none", str(out / "outputs.bin")]
         printed = run_tool([*command, "reset"] if task.reset else command, design)
     clock = design / CLOCK_FILE
@@ -51,6 +53,7 @@ def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
 def _compile_test_bench(name: str, module: Path, folder: Path) -> Path:
     """Compile the bench without `make`, which cannot start programs in the sandbox."""
     design = module / "src" / FOLDER
+    # Translate the engine to C++. The last Verilog file, the top level, is not simulated.
     verilate = ["verilator", "--cc", "--prefix", "Vdesign", "--Mdir", str(folder)]
     verilate += ["--x-initial", "unique", "-Wno-fatal", "--top-module", f"{name}_engine"]
     run_tool([*verilate, *(f"{name}_{file_name}" for file_name in VERILOG[:-1])], design)
@@ -62,6 +65,7 @@ def _compile_test_bench(name: str, module: Path, folder: Path) -> Path:
         for include_folder in (headers, headers / "vltstd", folder, module / "include")
     ]
     _compile_as_one_unit(model, ["-O1", *includes], folder)
+    # Compile the bench and the module's C driver, and link everything.
     driver = [design / f"{name}_bench.c", *sorted((module / "src").glob("*.c"))]
     run_tool(["gcc", "-c", "-O1", "-ffp-contract=off", *includes, *map(str, driver)], folder)
     run_tool(["g++", "-pthread", "-o", "bench", *map(str, sorted(folder.glob("*.o")))], folder)

@@ -20,7 +20,7 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 FOLDER = "fpga"
 VERILOG = ("lane.v", "requantiser.v", "engine.v", "top.v")
 _ALIGNMENT = 16
-_REQUANTISER_MULTIPLIERS = 4
+_REQUANTISER_MULTIPLIERS = 4  # hardware multipliers that the rescaling of sums to int8 takes
 _UART_BITS_PER_BYTE = 10  # with the start and stop bits
 
 
@@ -50,11 +50,14 @@ class Driver:
         self.outputs = self.arena.place(task.summary.outputs)
         # An "end" is one of the network's inputs or outputs.
         ends = (*network.inputs, *network.outputs)
+        # The names of the operators that the driver computes itself, such as SOFTMAX.
         self.steps = list(dict.fromkeys(step.name for end in ends for step in end.steps))
         self.bytes_in = sum(end.size for end in network.inputs)
         self.bytes_out = sum(end.size for end in network.outputs)
+        # The arena offsets of the bytes that go to the FPGA, and of those that come back.
         self.sent = self.arena.alloc(self.bytes_in)
         self.received = self.arena.alloc(self.bytes_out)
+        # The C calls before and after the exchange with the FPGA.
         self.before = list(_io_calls(network.inputs, self.inputs, self.sent, sending=True))
         self.after = list(_io_calls(network.outputs, self.outputs, self.received, sending=False))
 
@@ -97,8 +100,10 @@ def render_design(
     verilog = [f"{name}_{template}" for template in VERILOG]
     flow = BitstreamFlow(name, board, verilog, clock_hz)
     lane_bits = tables.lanes.bit_length() - 1
-    # Several times what it takes, also where the other end of a stream stalls.
+    # A generous bound on the cycles of one inference, for timeouts. It also holds where the other
+    # end of a stream stalls. Each row is a layer, whose loop counts multiply to its steps.
     most_cycles = sum(16 * prod(row.counts) * (1 + row.pause) + 1000 for row in tables.rows)
+    # The variables of the templates. A lane is one of the engine's parallel multipliers.
     facts = vars(driver) | {
         "t": tables,
         "board": board,
@@ -129,6 +134,7 @@ def render_design(
     files = {f"{name}_{template}": _render(template, facts) for template in prefixed_templates}
     files |= {template: _render(template, facts) for template in ("Makefile", "README.md")}
     files[flow.pins] = _render("pins", facts)
+    # A line is one memory word. Its bytes are reversed, so that lane 0 gets the lowest bits.
     files[f"{name}_weights.hex"] = "".join(f"{w[::-1].tobytes().hex()}\n" for w in tables.weights)
     # From the highest bit down: bias (32 bits), multiplier (31), left shift (5), right shift (5).
     files[f"{name}_scales.hex"] = "".join(

@@ -1,8 +1,10 @@
 """Lays out tensors, weights and scales in the FPGA's memories, and builds its layer table.
 
 The engine runs every layer as the same six nested loops (`Loops`), with the counts and address
-jumps of that layer's table entry. Lanes, words and runs are explained in `layers`. `places` always
-maps a buffer to its address in bytes.
+jumps of that layer's table entry. It has parallel multipliers, its lanes, which compute one group
+of output channels at a time. A word of memory has one byte for each lane, and in a buffer every
+`run` bytes start a new word. A scale is the bias, multiplier and shifts that turn a sum into int8.
+`places` always maps a buffer to its address in bytes.
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ from tinymlaas.workers.compilers.fpga.tflite_file import Array
 
 SCALE_BITS = 32 + 31 + 5 + 5  # bias, multiplier, left shift and right shift
 _ONE_LANE_KINDS = (EngineOperation.LOAD, EngineOperation.SEND, EngineOperation.COPY)
-Loops = tuple[int, ...]  # innermost first: tap, window's column and row, channels, column, row
+# One number for each loop, innermost first: input channel, window column, window row, group of
+# output channels, output column, output row.
+Loops = tuple[int, ...]
 
 
 @dataclass(frozen=True)
@@ -110,6 +114,7 @@ def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
     # Each memory is padded to at least two entries.
     weights.append(np.zeros((max(2 - sum(map(len, weights)), 0), lanes), np.int8))
     scales += [RequantParams(0, 0, 0, 0)] * (2 - len(scales))  # an address has at least one bit
+    # An int8 input has a magnitude of at most 128.
     largest_sum = max(
         128 * int(np.abs(any_layer.weights.astype(np.int16)).sum(axis=(1, 2, 3)).max())
         for any_layer in layers
@@ -183,6 +188,7 @@ def _input_span(layer: EngineLayer) -> list[int]:
 
 
 def _is_padded(layer: EngineLayer) -> bool:
+    """Return whether a window of `layer` reaches outside its input image."""
     if layer.flat or layer.other or layer.kind is EngineOperation.LOAD:
         return False
     beyond = (
@@ -212,6 +218,7 @@ def _make_row(
     taps = prod(window)
     group_step = taps if len(layer.weights) > 1 else 0  # one row of weights serves all channels
     weight_strides = (1, window[0], window[0] * window[1], group_step, 0, 0)
+    # Without padding, the position stays at (0, 0) of a 1×1 image, so it is never outside.
     y = x = AddressCounter(0, (0,) * len(counts))
     height = width = 1
     if _is_padded(layer):
@@ -229,6 +236,7 @@ def _make_row(
         width,
         lanes=active_lanes,
         last_lanes=(channels - 1) % active_lanes + 1,
+        # A group takes `taps` cycles to compute, and one cycle for each result to requantise.
         pause=max(active_lanes - taps, 0),
         scale=scale,
         target=places[layer.target] if layer.target else 0,
@@ -246,11 +254,14 @@ def _read_pattern(
     if layer.kind is EngineOperation.LOAD:
         return (1, 1, 1), 0, (0,) * 6
     if layer.flat:
+        # The whole buffer is one window: a loop over a run's bytes, inside a loop over the runs.
         runs = buffer.size // buffer.run
         return (buffer.run, runs, 1), start, (1, buffer.words(lanes) // runs * lanes, 0, 0, 0, 0)
     offsets = buffer.offsets(layer.source.index, lanes)
     row_stride, column_stride, channel_stride = strides(offsets) or ()
     start += int(offsets.flat[0]) - layer.before[0] * row_stride - layer.before[1] * column_stride
+    # From one group of output channels to the next, the input address stays if filters read all
+    # channels. It moves by one channel if only one lane works, and otherwise by a word.
     group_stride = {
         EngineOperation.ACROSS: 0,
         EngineOperation.SEND: channel_stride,
@@ -258,6 +269,7 @@ def _read_pattern(
     }.get(layer.kind, lanes)
     window_strides = layer.dilation[1] * column_stride, layer.dilation[0] * row_stride
     if layer.other:
+        # An ADD: the window's second row is the same element of the other input.
         window_strides = 0, places[layer.other.buffer] - places[buffer]
     steps = (
         channel_stride,

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 Array = NDArray[Any]
 _OPERATORS = {code: name for name, code in vars(schema.BuiltinOperator).items() if name.isupper()}
 _TYPES = {code: name.lower() for name, code in vars(schema.TensorType).items() if name.isupper()}
-_PLAIN = ("int8", "int32", "int64")
+_PLAIN = ("int8", "int32", "int64")  # the types of constants whose values are read
 
 
 class EngineRefusal(Exception):
@@ -43,7 +43,7 @@ class FileTensor:
 
     @property
     def constant_values(self) -> Array:
-        """The values of this constant tensor as int64; raises Refusal if it is not constant."""
+        """The values of this constant tensor as int64. EngineRefusal is raised for any other."""
         if self.data is None:
             raise EngineRefusal("its weights and settings must be integer constants")
         return self.data.astype(np.int64)
@@ -60,7 +60,7 @@ class FileOperator:
     options: Any
 
     def input(self, number: int = 0) -> FileTensor:
-        """Return the operator's input tensor `number`; raises Refusal if it is missing."""
+        """Return the operator's input tensor `number`; raise EngineRefusal if it is missing."""
         tensor = self.inputs[number] if number < len(self.inputs) else None
         if tensor is None:
             raise EngineRefusal(f"the operator's input {number} is missing")
@@ -82,6 +82,7 @@ def read(data: bytes) -> FileGraph:
     graph = model.subgraphs[0]
     tensors = [_parse_tensor(tensor, model.buffers[tensor.buffer].data) for tensor in graph.tensors]
     names = [
+        # The schema has an old and a new field for the code, and the larger one is valid.
         _OPERATORS[max(code.builtinCode, code.deprecatedBuiltinCode)]
         for code in model.operatorCodes or ()
     ]
@@ -100,6 +101,7 @@ def read(data: bytes) -> FileGraph:
 
 
 def _parse_tensor(tensor: Any, content: Any) -> FileTensor:
+    """Convert a tensor of the schema; `content` is the data of its buffer, if it has any."""
     shape = () if tensor.shape is None else tuple(map(int, tensor.shape))
     dtype = _TYPES[tensor.type]
     data = None

@@ -29,6 +29,7 @@ _COUNTED = {
     BLOCK_RAMS: {"DP16KD": 1, "PDPW16KD": 1, "SB_RAM40_4K": 1, "ICESTORM_RAM": 1},
     "multipliers": {"MULT18X18D": 1, "SB_MAC16": 1, "ICESTORM_DSP": 1},
 }
+# The yosys script for each FPGA family. That for iCE40 maps multiplications to DSP cells itself.
 # Not `synth_ice40 -dsp`: that moves registers into the multipliers, which yosys 0.23 then loses.
 _SYNTHESIS = {
     "ecp5": "synth_ecp5 -top {top}",
@@ -38,7 +39,7 @@ _SYNTHESIS = {
 }
 # A line of nextpnr's utilisation report: a cell's name, used / available, and a percentage.
 _USED = re.compile(r"^Info:\s+(\w+):\s+(\d+)/\s*\d+\s+\d+%$", re.MULTILINE)
-_SHOWN_LINES = 30
+_SHOWN_LINES = 30  # how much of the end of a failed tool's output goes into the log
 
 
 class ToolFailed(Exception):
@@ -86,6 +87,7 @@ class BitstreamFlow:
         """Assemble the yosys, nextpnr and packer command lines for an FPGA `board`."""
         self._board = board
         family = board.has.family
+        # The names of the file that assigns the pins, and of the bitstream's file.
         self.pins = f"{name}.lpf" if family == "ecp5" else f"{name}.pcf"
         self.bitstream = f"{name}.bit" if family == "ecp5" else f"{name}.bin"
         synthesis = _SYNTHESIS[family].format(top=f"{name}_top")
@@ -101,7 +103,7 @@ class BitstreamFlow:
             pack = ["yowasp-icepack"]
         # The three commands synthesise, place and route, and pack, in this order.
         self.commands = (
-            # After a conflict of drivers it would go on, and leave logic out.
+            # -e makes a warning of conflicting drivers fatal: yosys would go on without some logic.
             ["yosys", "-q", "-e", "conflict", "-p", script, *verilog],
             route,
             [*pack, _ROUTED, self.bitstream],
@@ -143,6 +145,7 @@ class BitstreamFlow:
         return (folder / self.bitstream).read_bytes()
 
     def _resources_from_cells(self, cells: dict[str, int | str]) -> tuple[Resource, ...]:
+        """Return how much of each resource is used, given the number of `cells` of each type."""
         has = self._board.has
         return tuple(
             Resource(

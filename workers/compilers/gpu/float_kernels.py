@@ -1,7 +1,8 @@
 """Generates the GPU kernels for float layers, and for quantising and dequantising.
 
 Each function adds statements to the kernel builder `k`. `x` is a layer's input and `y` its output.
-`item` is a thread's index, which is also that of the output element that it computes.
+`item` is a thread's index, which is also that of the output element that it computes. `k.let` names
+a value so that it is computed once, and `k.declare` makes a variable. WGSL is WebGPU's language.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ _ACTIVATIONS: dict[str, Callable[..., Expr]] = {
 
 
 def _clamp(k: GpuKernel, value: Expr, bounds: layers.Bounds) -> Expr:
+    """Return `value` limited to `bounds`, a pair (lowest, highest) that may be infinite."""
     for kind, bound in zip(("maximum", "minimum"), bounds, strict=True):
         if isfinite(bound):
             value = _BINARY[kind](k.let(value), k.float_constant(bound))
@@ -63,6 +65,8 @@ def convolution(
     item = k.set_thread_count(prod(layer.output_shape))
     coordinates = k.unravel_index(item, layer.output_shape)
     value = emit_convolution_loops(k, layer, x, coordinates).astype("float32")
+    # Dynamic-range quantisation: the sum is of integers, with a scale for each output channel and
+    # each sample. `in_turn` selects the order of the products, which changes the rounding.
     if layer.scales is not None:
         weight_scale = k.constant(layer.scales)[coordinates[3]]
         input_scale = other_tensors[0][coordinates[0]]
@@ -148,7 +152,8 @@ def quantize_rows(
 ) -> None:
     """Generate the GPU kernel for dynamic-range quantisation, with one thread per row.
 
-    It matches ``nn_quantize_*_f32.c``.
+    Each row gets its own scale from its range. `steps` receives the int8 values less the row's zero
+    point, and `scales` the scale. It matches our C kernels ``nn_quantize_*_f32.c``.
     """
     row = k.set_thread_count(layer.rows)
     low, high, scale, inverse, zero = map(k.declare, (0.0, 0.0, 1.0, 0.0, 0))

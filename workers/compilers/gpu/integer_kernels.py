@@ -63,6 +63,7 @@ def _rescale(k: GpuKernel, value: Expr, multiplier: Expr, shift: Expr) -> Expr:
 def _requantise_accumulator(
     k: GpuKernel, layer: layers.Convolution | layers.DenseLayer, total: Expr, channel: Expr
 ) -> Expr:
+    """Return the int8 result for the sum `total`: add the bias, rescale, and clamp."""
     quant = layer.quant
     bias, multiplier, shift = (
         k.constant(array.astype(np.int32))[channel if array.size > 1 else 0]
@@ -132,6 +133,7 @@ def elementwise(
     elif kind == "prelu":
         value = select(a >= 0, _rescale(k, a, *factors[0]), _rescale(k, a * b, *factors[1]))
     else:
+        # Both inputs are brought to a common scale. The third factor leads to the output's.
         a, b = (_rescale(k, v * (1 << layer.left_shift), *factors[n]) for n, v in enumerate((a, b)))
         sum_or_difference = k.let(a + b if kind == "add" else a - b)
         value = _rescale(
@@ -148,6 +150,7 @@ def table(k: GpuKernel, layer: layers.LutLayer, x: GpuTensor, y: GpuTensor) -> N
     """Generate the GPU kernel for an 8-bit lookup table, also used between int8 and uint8."""
     item = k.set_thread_count(layer.size)
     entries = layer.table.view(np.uint8) if y.dtype.kind == "u" else layer.table
+    # The table is in the order of int8, from -128. The mask wraps a uint8 input into that order.
     y[item] = k.constant(entries)[x[item] + 128 & 255]
 
 
@@ -171,6 +174,7 @@ def softmax(k: GpuKernel, layer: layers.SoftmaxLayer, x: GpuTensor, y: GpuTensor
     It matches ``nn_softmax.h``, but takes the exponentials from a table.
     """
     # The table has exp() in Q0.31 for each distance from the row's maximum. Its argument is Q5.26.
+    # Inputs further below the maximum than `diff_min` count as 0.
     powers = np.zeros(256, np.int32)
     for distance_from_max in range(min(255, -layer.diff_min) + 1):
         powers[distance_from_max] = exp_negative(

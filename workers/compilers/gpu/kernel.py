@@ -1,7 +1,7 @@
 """Builds one GPU kernel in TVM's loop language (TIR), statement by statement.
 
-WGSL has only 32-bit types. So every kernel sees two arrays of words, `memory` and `constants`, and
-an element of a tensor between layers takes a word, whatever its type.
+WGSL, WebGPU's shader language, has only 32-bit types. So every kernel sees two arrays of words,
+`memory` and `constants`, and an element of a tensor between layers takes a word, whatever its type.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class ConstantBuffer:
 
     def __init__(self) -> None:
         self.data = bytearray(4)  # no API takes an empty buffer
-        self._places: dict[bytes, int] = {}
+        self._places: dict[bytes, int] = {}  # the word offset of each array, by its bytes
 
     def add(self, array: Array) -> int:
         """Add `array` to the GPU's constant buffer, unless it is there; return its word offset."""
@@ -50,6 +50,7 @@ class GpuTensor:
     dtype: np.dtype[Any]
 
     def __getitem__(self, index: Expr) -> Expr:
+        """Return an expression that reads element `index`, as an int32 or a float32."""
         bits = 8 * self.dtype.itemsize
         if bits == 32:
             word = tirx.BufferLoad(self.buffer, [to_expression(self.start + index)])
@@ -93,10 +94,10 @@ class GpuKernel:
         self._buffers = [
             _make_buffer(_WORDS, "int32", buffer_name) for buffer_name in ("memory", "constants")
         ]
-        self._thread = tirx.Var("item", "int32")
-        self._threads = 0
-        self._scopes: list[list[Any]] = [[]]
-        self._numbers = count()
+        self._thread = tirx.Var("item", "int32")  # a thread's index
+        self._threads = 0  # how many threads have work
+        self._scopes: list[list[Any]] = [[]]  # the statements of each open block, outermost first
+        self._numbers = count()  # makes the names of variables unique
 
     @property
     def blocks(self) -> int:
@@ -158,6 +159,7 @@ class GpuKernel:
         before = self.iterations
         self.iterations = 0
         yield counter
+        # Count the earlier loops, the tests of this loop's condition, and the loops inside it.
         self.iterations = before + (extent + 1) + extent * self.iterations  # one more ends it
         body = tirx.stmt_seq(*self._scopes.pop())
         self._scopes[-1].append(tirx.For(counter, 0, extent, tirx.ForKind.SERIAL, body))
@@ -178,6 +180,7 @@ class GpuKernel:
 
     def to_prim_func(self) -> Any:
         """Return the finished GPU kernel as a TVM PrimFunc, ready for code generation."""
+        # Whole blocks are launched, so threads beyond the count must do nothing.
         extents = {"blockIdx.x": self.blocks, "threadIdx.x": BLOCK}
         block, thread = axes = [tvm.te.thread_axis((0, n), tag) for tag, n in extents.items()]
         body = tirx.stmt_seq(

@@ -1,7 +1,9 @@
 """Turns a program into a sequence of GPU kernel launches, and plans their memory.
 
 The memory begins with the inputs and outputs as the caller has them. A runner copies those bytes
-and launches the kernels; it needs to know nothing else.
+and launches the kernels; it needs to know nothing else. Behind them, each element of a tensor takes
+a 32-bit word, so extra kernels unpack the inputs and pack the outputs. Tensors are known by their
+`number` in the program, and `k` is the builder of one kernel.
 """
 
 from __future__ import annotations
@@ -56,6 +58,7 @@ _WRITERS: dict[type, Callable[..., None]] = {
     float_layers.ReduceF32Layer: float_kernels.reduce,
     float_layers.SoftmaxF32Layer: float_kernels.softmax,
 }
+# The type of the word that holds an element. All other elements are held as int32.
 _WORD_TYPES = {DType.FLOAT32: "float32", DType.UINT8: "uint32"}
 # What every WebGPU device allows (its specification, "Limits").
 _MAX_ELEMENTS = 65535 * BLOCK
@@ -109,8 +112,10 @@ class LaunchPlan:
         return prod(self._values[number].shape)
 
     def _add_step_kernels(self, step: Step) -> None:
+        """Add the kernels that compute one step of the program."""
         layer = step.layer
         if isinstance(layer, layers.ReshapeLayer):
+            # A reshape is one copy of `size` words from input 0, with the stride 1 on both sides.
             size = self._element_count(step.outputs[0])
             layer = layers.MoveLayer(size, 4, (layers.Region(0, (size,), (1,), (1,)),))
         if isinstance(layer, layers.MoveLayer):
@@ -121,6 +126,7 @@ class LaunchPlan:
         write(k, layer, *(self._get_tensor(k, n) for n in (*step.inputs, *step.outputs)))
 
     def _add_move_kernels(self, layer: layers.MoveLayer, step: Step) -> None:
+        """Add a kernel that fills the output, if the layer pads, and one for each copied region."""
         (target,) = step.outputs
         if layer.fill is not None:
             k = self._new_kernel("fill")
@@ -134,6 +140,7 @@ class LaunchPlan:
             y[region.target_offset + offset(coordinates, region.target_strides)] = value
 
     def _record_intermediate(self, step: int, number: int) -> None:
+        """Copy a result of `step` to the memory's end, if it stands for a tensor of the model."""
         value = self._values[number]
         if value.source is not None:
             self.kept.append(TensorDebugCopy(step, number, 4 * self.words, value.source))
@@ -163,6 +170,7 @@ class LaunchPlan:
 
 
 def _check_program_supported(program: Program) -> None:
+    """Raise UnsupportedModel, with all reasons, if a GPU cannot compute a layer or tensor."""
     supported_types = {*_WRITERS, layers.MoveLayer, layers.ReshapeLayer}
     reasons = [
         f"{s.origin}: no GPU kernel" for s in program.steps if type(s.layer) not in supported_types
@@ -191,6 +199,7 @@ def _check_no_live_overlap(program: Program, places: dict[int, int], words: int)
 
     Each element takes a word. The caller's input and output buffers are not part of the plan.
     """
+    # Reuse the check of the CPU's arenas: with every tensor as int32, and kernels without scratch.
     wide = {number: replace(value, dtype=DType.INT32) for number, value in program.values.items()}
     layout = Layout({n: 4 * word for n, word in places.items()}, {}, 4 * words, frozenset(), {})
     codes = [KernelCode("", Body())] * len(program.steps)

@@ -28,6 +28,7 @@ from tinymlaas.sandbox import job_files
 
 NAME = "gpu"
 _TVM = "apache-tvm"
+# Operators that our compiler can lower, but for whose layers there is no GPU kernel.
 _WITHOUT_KERNEL = {
     *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "SVDF", "GRU", "LSTM"),
     *("RESIZE_BILINEAR", "RESIZE_NEAREST_NEIGHBOR", "TRANSPOSE_CONV", "ConvTranspose", "Resize"),
@@ -36,6 +37,7 @@ _WITHOUT_KERNEL = {
 
 
 def _list_operators() -> tuple[OperatorSupport, ...]:
+    """Return the operators that our own compiler lowers, less those without a GPU kernel."""
     tflite = ModelFormat.TFLITE
     onnx = ModelFormat.ONNX
     float32 = DType.FLOAT32
@@ -94,6 +96,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
 
     switches = parse(compile_task_options(task))
     program = to_program(unroll_while_loops(to_graph(model, task.format, switches)), switches)
+    # The GPU computes only the bare network, so the program must have its inputs and outputs.
     network = task.summary.unstreamed()
     specs = (*network.inputs, *network.outputs)
     input_count = len(program.inputs)
@@ -105,6 +108,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None
     prefix = f"{task.name}_net" if wrapper_file else task.name
     files = generate_files(task.name, launches, input_count, prefix=prefix, core=wrapper_file)
+    # `launches.ends` has the offset of each input and output, in words of 4 bytes.
     io_tensors = [
         ArenaTensor(spec=s, offset=4 * word_offset)
         for s, word_offset in zip(specs, launches.ends, strict=False)
@@ -120,6 +124,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         sources=(f"{task.name}_cpu.c",),
         cflags=("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off"),
         weight_bytes=len(launches.constants.data),
+        # Taps are copies of intermediate tensors, for a comparison layer by layer.
         taps=tuple(describe_debug_copies(tuple(launches.kept), program)),
         extras=tuple(path for path in files if "/" in path),
     )

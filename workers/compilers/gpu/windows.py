@@ -51,21 +51,27 @@ def emit_convolution_loops(
     place: Sequence[Expr],
     zero: int = 0,
 ) -> Expr:
-    """Generate the GPU loops that accumulate one convolution output; return the accumulator."""
+    """Generate the GPU loops that accumulate one convolution output; return the accumulator.
+
+    `zero` is the input's zero point. The weights' last axis, `depth`, is the output channels of a
+    depthwise layer. Otherwise it is the input channels of one group.
+    """
     _, rows, columns, depth = layer.weights.shape
     weights = k.constant(layer.weights)
     channel = place[3]
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     with loop_over_window(k, layer, place, (rows, columns), layer.dilation) as (tap, pixel):
         if isinstance(layer, DepthwiseLayer | DepthwiseF32Layer):
-            source = tirx.truncdiv(channel, depth // layer.input_shape[3])
-            total.value += (x[pixel + source] - zero) * weights[tap * depth + channel]
+            input_channel = tirx.truncdiv(channel, depth // layer.input_shape[3])
+            total.value += (x[pixel + input_channel] - zero) * weights[tap * depth + channel]
         else:
-            first = k.let((channel * (rows * columns) + tap) * depth)
-            in_group = len(layer.weights) * depth // layer.input_shape[3]  # output channels
-            start = k.let(pixel + tirx.truncdiv(channel, in_group) * depth)
+            filter_start = k.let((channel * (rows * columns) + tap) * depth)
+            outputs_per_group = (
+                len(layer.weights) * depth // layer.input_shape[3]
+            )  # output channels
+            input_start = k.let(pixel + tirx.truncdiv(channel, outputs_per_group) * depth)
             with k.loop(depth) as i:
-                total.value += (x[start + i] - zero) * weights[first + i]
+                total.value += (x[input_start + i] - zero) * weights[filter_start + i]
     return total.value
 
 
@@ -79,6 +85,7 @@ def emit_pool(
     with loop_over_window(k, layer, place, layer.window) as (_, pixel):
         value = k.let(x[pixel + place[3]])
         if layer.kind == "max":
+            # The first pixel starts the maximum.
             with k.if_block(tirx.any(pixels.value < 1, value > total.value)):
                 total.value = value
         else:
@@ -91,6 +98,7 @@ def emit_sum(
     k: GpuKernel, layer: ReduceLayer | ReduceF32Layer, x: GpuTensor
 ) -> tuple[Expr, Expr, int]:
     """Generate a GPU reduction; return a thread's output index, its sum, and the term count."""
+    # `kept` and `reduced` list the axes that remain and that are summed, as (count, stride).
     output_shape, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
     item = k.set_thread_count(prod(output_shape))
     place = k.unravel_index(item, output_shape)

@@ -42,6 +42,7 @@ def describe() -> CompilerDescription:
             "version": version("iree-base-compiler"),
             "build": version("tosa-converter-for-tflite") if tflite else "",
             "cores": CORES,
+            # Why it is left out of the compilers that are tried by default.
             "sits_out": [{"why": "slower than native on all models measured"}],
             "abilities": {"wrapped": True, "converted_int8": True},
             "operators": [

@@ -1,4 +1,9 @@
-"""Compiles a model with IREE to an object of kernels, and C that calls them."""
+"""Compiles a model with IREE to an object of kernels, and C that calls them.
+
+iree-compile runs in two parts. After its phase ``stream`` we take the packed weights. After its
+phase ``hal`` we take the host program, which calls the kernels, and write it as C. So the module
+needs none of IREE's runtime.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +28,7 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 
 _OBJECT = "kernels.o"
 _SOURCE = "model.c"
+# These ask for a static object of CPU kernels that run on one thread, in the least memory.
 _FLAGS = (
     "--iree-hal-target-device=local",
     "--iree-hal-local-target-device-backends=llvm-cpu",
@@ -36,7 +42,8 @@ _FLAGS = (
     "--iree-llvmcpu-disable-distribution",
     "--mlir-disable-threading",
 )
-# Only IREE's runtime reads its tables of kernels, and nothing unwinds.
+# Sections to remove: the tables of kernels, which only IREE's runtime reads, and the tables for
+# unwinding the stack.
 _UNUSED_SECTIONS = (".text.*_library_query", ".data.rel.ro*", ".ARM.ex*", ".eh_frame")
 _NOTICE = """\
 kernels.o was made by IREE {version} (https://iree.dev). It holds parts of IREE's built-in
@@ -116,6 +123,7 @@ def _export_kernel_symbols(
 ) -> None:
     """Copy IREE's object file with objcopy, renaming its kernels and making them global."""
     command = [objcopy, "--strip-debug", *(f"--remove-section={n}" for n in _UNUSED_SECTIONS)]
+    # `supplied` are the functions that the kernels call and that our C defines.
     command += [f"--redefine-sym={a}={b}" for a, b in (program.kernels | program.supplied).items()]
     command += [f"--globalize-symbol={symbol}" for symbol in program.kernels.values()]
     subprocess.run([*command, str(source), str(destination)], check=True)

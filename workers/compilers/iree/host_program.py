@@ -18,6 +18,7 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 
 ALIGNMENT = 64  # IREE's kernels rely on it for every buffer
 _WEIGHTS = "weights"
+# MLIR operations that need no C statement.
 _WITHOUT_EFFECT = (
     *("arith.constant", "hal_inline.buffer_view.assert", "hal_loader.executable.lookup.function"),
     "util.optimization_barrier",
@@ -84,6 +85,9 @@ class HostProgram:
     """
 
     def __init__(self, hal: Any, entry: str, arena: Arena, inputs: Sequence[ArenaTensor]) -> None:
+        """Translate the MLIR module `hal` into the body of the C function `entry`.
+        Its buffers are allocated in `arena`, which already holds the `inputs`.
+        """
         self.kernels: dict[str, str] = {}
         self.supplied = {name: f"{entry}_{name}" for name in _MIN_MAX_COMPARISONS}
         self.output_offsets: list[int] = []
@@ -91,6 +95,7 @@ class HostProgram:
         self._arena = arena
         self._lines: list[str] = []
         self._reads_weights = False
+        # IREE marks the model's public function with this attribute.
         (main,) = (op for op in _find_ops(hal, "util.func") if "iree.abi.stub" in op.attributes)
         first, *later_blocks = main.regions[0].blocks
         if later_blocks:
@@ -133,6 +138,7 @@ class HostProgram:
         return "\n".join((*parts, f"\n{signature};\n{signature}\n{{\n{body}}}\n"))
 
     def _handle_allocate(self, op: Any) -> None:
+        # Operand 1 is the size in bytes.
         offset = self._arena.alloc(_constant_value(op.operands[1]))
         self._places |= dict.fromkeys(op.results, offset)
 
@@ -140,9 +146,11 @@ class HostProgram:
         self._places[op.result] = self._places[op.operands[0]]
 
     def _handle_global_load(self, op: Any) -> None:
+        # The only global buffer is that of the weights.
         self._places[op.result] = None
 
     def _handle_buffer_view(self, op: Any) -> None:
+        # The operands begin with the buffer, and the view's offset in it.
         base = self._places[op.operands[0]]
         self._places[op.result] = None if base is None else base + _constant_value(op.operands[1])
 
@@ -155,6 +163,7 @@ class HostProgram:
             self.output_offsets.append(arena_offset)
 
     def _c_address(self, buffer: Any, offset: Any) -> str:
+        """Return the C pointer to `offset` in `buffer`, which is in the arena or the weights."""
         if (base_offset := self._places[buffer]) is not None:
             return f"arena + {base_offset + _constant_value(offset)}"
         self._reads_weights = True
@@ -176,6 +185,7 @@ class HostProgram:
         self._lines.append(f"memmove({addresses}, {_constant_value(length)});")
 
     def _emit_kernel_dispatch(self, op: Any) -> None:
+        """Add the C call of one kernel, for a grid of x × y × z workgroups."""
         # MLIR has the operands in one flat list, and the length of each group in an attribute.
         operands = iter(op.operands)
         _, function, x, y, z, constants, buffers, offsets, _ = (

@@ -53,7 +53,8 @@ def build(
     """Compile the model file `data` to a C module that uses only our own kernels.
 
     A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
-    With a `summary` the module has its inputs and outputs.
+    With a `summary` of the model, the module also has what that describes around the network, such
+    as feature extraction. `entry` names its run function, and `switches` are the options.
 
     Raises:
         InvalidModel: the file is damaged.
@@ -67,6 +68,7 @@ def build(
         if not cached or cached[0][0] != key:
             cached.clear()  # first, so that there is only one in memory
             cached.append((key, _make_program(data, fmt, switches, summary)))
+        # The program of the cache's only (key, program) pair.
         program = cached[0][1]
     return to_c(program, entry, target, switches, tapped=tapped)
 
@@ -76,6 +78,7 @@ def encode_model(
 ) -> bytes:
     """Return the constants with which an updatable module's code computes the model file `data`.
 
+    An updatable module can take new weights without new code. `layout` says how it stores them.
     `summary` has the model's features, stream and state, as for `build`. No C is written.
 
     Raises:
@@ -86,7 +89,8 @@ def encode_model(
     try:
         return encode_constants(layout, _make_program(data, fmt, switches, summary))
     except UnsupportedModel:
-        for earlier_layers in (False, True):  # the module may be of an earlier release
+        # An earlier release may have built the module. So lower the model as those did, too.
+        for earlier_layers in (False, True):
             earlier = replace(switches, saturate=False, earlier_layers=earlier_layers)
             with suppress(UnsupportedModel):
                 return encode_constants(layout, _make_program(data, fmt, earlier, summary))
@@ -96,6 +100,10 @@ def encode_model(
 def _make_program(
     data: bytes, fmt: ModelFormat, switches: Switches, summary: ModelSummary | None
 ) -> Program:
+    """Lower the model to our layers. If an operator is unsupported, try to do without it.
+
+    ONNX operators are decomposed into simpler ones, if the options allow that.
+    """
     try:
         return to_program(to_graph(data, fmt, switches), switches, summary)
     except UnsupportedModel:
@@ -112,7 +120,7 @@ def _make_program(
 
 
 def estimate_built(built: BuiltModule, target: CapabilityClass) -> Estimate:
-    """Return the sizes of a module, and the figures by which a race compares its variants."""
+    """Return the sizes of a module, and the figures by which its variants are compared."""
     cycles = comparable_cycles(built, target)
     figures = {"code_digest": built.code_digest(), "comparable_cycles": cycles}
     return sizes(built, target).model_copy(update=figures)

@@ -1,4 +1,9 @@
-"""The compiler plugin interface for ``native``: describe, supports, compile."""
+"""The compiler plugin interface for ``native``, our own compiler: describe, supports, compile.
+
+It has two kernel libraries. PORTABLE has only our kernels. With WITH_TVM, TVM generates those that
+we lack. A variant is a set of options that is tried in competition with the others. A conditional
+one is tried only for the cores, operators and types that it names.
+"""
 
 from __future__ import annotations
 
@@ -62,6 +67,8 @@ _GENERIC = ConditionalVariant(
     operators=(*OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
     dtypes=_INTEGERS,
 )
+# Winograd's convolution is tried for large models, on cores that may have the DSP extension and
+# have no Helium. `record.dsp` lists the values that the core's `dsp` flag can take.
 _WINOGRAD = ConditionalVariant(
     options={"objective": "latency", "convolution": "winograd"},
     cores=tuple(record.name for record in RECORDS if True in record.dsp and not record.mve),

@@ -61,6 +61,8 @@ def generate(
     """Compile a model with our kernels, and TVM's for the rest; symbols begin with `name`.
 
     With the option ``integer-onnx`` off, ONNX's quantised operators are computed in float32.
+    A `tapped` module keeps copies of the tensors between its layers. With a `summary` of the model,
+    the module also has what that describes around the network, such as feature extraction.
 
     Raises:
         UnsupportedModel: it cannot be compiled; the reason names the operators.
@@ -105,6 +107,7 @@ def _list_own_reasons(parts: Parts, fmt: ModelFormat, failure: str) -> list[str]
         steps = parts.lower_with_placeholders({}).steps
     except UnsupportedModel as error:
         return [reason for reason in error.reasons if reason not in failure]
+    # A step's origin is its operator's name, a space, and its number.
     refused = [
         (step.origin.rpartition(" ")[0], step.layer)
         for step in steps
@@ -143,11 +146,13 @@ def _lower_native_layers(parts: Parts) -> Program | None:
     # Given the whole model, TVM computes a layer without inputs at compile time. As a separate
     # part, its result, often weights, would take RAM.
     has_constant_tvm_layer = any(_is_tvm_layer(step) and not step.inputs for step in program.steps)
+    # TVM cannot compile dynamic-range quantisation, so such a model is never left to it whole.
     needs_our_kernels = any(isinstance(step.layer, QuantizeRowsLayer) for step in program.steps)
     return None if has_constant_tvm_layer and not needs_our_kernels else program
 
 
 def _can_join_tvm(program: Program, step: Step) -> bool:
+    """Return whether `step` is a placeholder, or a cheap unquantised layer that TVM may fuse."""
     quantised = program.values[step.outputs[0]].dtype in (DType.INT8, DType.INT16)
     return _is_tvm_layer(step) or (isinstance(step.layer, _CheapLayer) and not quantised)
 
@@ -177,13 +182,16 @@ def _fill_with_tvm(program: Program, parts: Parts, supplier: TvmPartCompiler) ->
             *program.outputs,
             *(n for step in program.steps[steps_done:] for n in step.inputs),
         }
+        # These map the model's own key for a tensor (TFLite's number or ONNX's name) to the number
+        # of its value in `program`.
         reads: dict[int | str, int] = {}
         writes: dict[int | str, int] = {}
         for step in run:
             assert isinstance(step.layer, DelegatedLayer)  # noqa: S101 - for the type checker
             reads.update(zip(step.layer.reads, step.inputs, strict=True))
             writes.update(zip(step.layer.writes, step.outputs, strict=True))
-        # By number: behind an operator that changes nothing, one value has a second name.
+        # The part's inputs are what it reads and does not write. They are compared by number,
+        # since the result of an operator that changes nothing is one value with two keys.
         written_values = set(writes.values())
         inputs = {key: number for key, number in reads.items() if number not in written_values}
         outputs = {key: number for key, number in writes.items() if number in read_later}
@@ -208,6 +216,7 @@ def _renumber_steps(
     if sizes[0] != sizes[1]:
         raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
     numbers = dict(zip(part_boundary, boundary, strict=True))
+    # The part's inner tensors get numbers above all that are in use.
     first = max(values) + 1
     for number, value in part.values.items():
         values.setdefault(numbers.setdefault(number, first + number), value)

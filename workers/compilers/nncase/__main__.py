@@ -55,6 +55,7 @@ def describe() -> CompilerDescription:
                 for format, names in (("onnx", ONNX_OPERATORS), ("tflite", TFLITE_OPERATORS))
                 for dtype in _TYPES
             ],
+            # How calibration finds each tensor's range, and the type of quantised activations.
             "options": {"ranges": ["min-max", "kld"], "quant-type": ["uint8", "int16"]},
             "unavailable": {"generated": missing_tool_note} if missing_tool_note else {},
             "runs": True,

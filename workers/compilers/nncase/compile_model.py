@@ -16,6 +16,7 @@ from tinymlaas.workers.compilers.nncase.runtime import call_nncase
 from tinymlaas.workers.compilers.plugin_program import Arena, print_progress, read_samples
 from tinymlaas.workers.compilers.sdk_example import render_example
 
+# nncase's name for each value of our option `ranges`. Kld minimises Kullback-Leibler divergence.
 _CALIBRATION_METHODS = {"min-max": "NoClip", "kld": "Kld"}
 _NOT_RUN = (
     "it was not built with Kendryte's SDK or run on a chip; nncase states no time, and the sizes "
@@ -97,6 +98,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     kmodel = kmodel_name(task.name)
     print_progress("quantising and compiling with nncase")
     call_nncase(lambda: _write_kmodel(task, model, out / kmodel), "compile")
+    # The arena, aligned to 16 bytes, holds only the inputs and outputs.
     arena = Arena(16)
     inputs = arena.place(task.summary.inputs)
     outputs = arena.place(task.summary.outputs)
@@ -136,6 +138,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
 
 def _write_kmodel(task: CompileTask, model: Path, kmodel: Path) -> None:
+    """Quantise `model` on the task's calibration samples, and compile it to the file `kmodel`."""
     import nncase
 
     if task.calibration is None:
@@ -156,6 +159,7 @@ def _write_kmodel(task: CompileTask, model: Path, kmodel: Path) -> None:
     quantising.samples_count = len(samples)
     quantising.calibrate_method = _CALIBRATION_METHODS[task.options["ranges"]]
     quantising.quant_type = task.options["quant-type"]
+    # nncase wants one list for each input, with that input of every sample.
     quantising.set_tensor_data([list(tensors) for tensors in zip(*samples, strict=True)])
     compiler.use_ptq(quantising)
     compiler.compile()

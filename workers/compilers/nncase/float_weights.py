@@ -1,4 +1,7 @@
-"""Gives a dynamic-range TFLite model float weights again, since nncase aborts on it."""
+"""Gives a dynamic-range TFLite model float weights again, since nncase aborts on it.
+
+Such a model has int8 weights and float activations.
+"""
 
 from __future__ import annotations
 

@@ -16,7 +16,8 @@ from pathlib import Path
 from tinymlaas.contract.errors import UnsupportedModel
 
 _OWN_PREFIX = Path(sys.prefix, "dotnet")
-# A conda environment inside Python's or Python's own, and the system's: the sandbox sees no other.
+# Where .NET may be: in a conda environment inside Python's prefix, in that prefix itself, or in the
+# system's folders. The sandbox sees no other place.
 _DOTNET_ROOTS = (
     *(prefix / "lib/dotnet" for prefix in (_OWN_PREFIX, Path(sys.prefix), Path("/usr"))),
     Path("/usr/share/dotnet"),
@@ -80,12 +81,14 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
             return
         lines = _DOTNET_EXCEPTION.findall(printed) or printed.splitlines()[-1:]
         reason = lines[0] if lines else f"it ended with status {status}"
+        # A negative status is the signal that ended the child. A kill is not the model's fault.
         if not started.exists() or -status == signal.SIGKILL:
             sys.exit(reason)
         raise UnsupportedModel(f"nncase cannot {action} the model: {reason}")
 
 
 def _prepare_environment() -> None:
+    """Set the variables with which nncase finds .NET and its simulator."""
     spec = importlib.util.find_spec("_nncase")
     # The package nncase-kpu puts the simulator's program beside that module.
     programs = Path(spec.origin).parent if spec and spec.origin else ""

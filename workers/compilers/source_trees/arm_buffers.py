@@ -13,7 +13,7 @@ from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
-_TIMEOUT = 120.0
+_TIMEOUT = 120.0  # seconds, for gcc and for the program
 
 
 @dataclass(frozen=True)
@@ -27,6 +27,7 @@ class ScratchBuffer:
     def needed_structs(self) -> list[str]:
         """The declarations of only those `structs` that `size` names."""
         words = set(re.findall(r"\w+", self.size))
+        # A struct's name is the last word before its "=".
         return [struct for struct in self.structs if struct.partition(" =")[0].split()[-1] in words]
 
 
@@ -38,7 +39,8 @@ def size_function_suffix(target: CapabilityClass) -> str:
 def pad_for_helium(size: str) -> str:
     """Round the C expression for ``arm_convolve_s8``'s buffer size up to what Helium needs.
 
-    That is four rows of the window's taps, with each row a multiple of 16 and not of 4.
+    The buffer is four rows of one input window each. Arm's function rounds a row to 4 bytes, but
+    with Helium, Arm's vector extension, it needs 16. So the total is rounded to 4 × 16.
     """
     return f"({size} + 63) / 64 * 64"
 
@@ -51,6 +53,7 @@ def compute_sizes(buffers: Sequence[ScratchBuffer], tree: CmsisNnTree) -> list[i
     """
     if not buffers:
         return []
+    # One C block for each buffer defines its structs and prints its size.
     blocks = "".join(
         f'{{{"".join(buffer.structs)}printf("%ld\\n", (long)({buffer.size}));}}\n'
         for buffer in buffers

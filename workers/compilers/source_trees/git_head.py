@@ -29,6 +29,7 @@ def read_head_commit(root: Path) -> str | None:
     head = _read_or_empty(git_folder / "HEAD")
     if head.startswith("ref:"):
         name = head.removeprefix("ref:").strip()
+        # A branch is a file of its own, or a line "<hash> <name>" in packed-refs.
         packed = (line.split() for line in _read_or_empty(shared / "packed-refs").splitlines())
         head = _read_or_empty(shared / name) or next((w[0] for w in packed if w[1:] == [name]), "")
     return head if _COMMIT.fullmatch(head) else None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 UNKNOWN = "unknown"
+# These read the XML description of a CMSIS pack, Arm's format for software packages.
 _COMMENT = re.compile(r"<!--.*?-->", re.DOTALL)
 _RELEASE = re.compile(r"""<release\b[^>]*?\bversion\s*=\s*["'](\d[0-9A-Za-z.-]{0,40})""")
 
@@ -63,6 +64,7 @@ def _has_file(folder: Path, name: str) -> bool:
 
 def _release_sort_key(release: str) -> tuple[list[int], bool, bool]:
     """Return a key that sorts by number, and then ``7.0.0-rc1`` < ``7.0.0`` < ``7.0.0+later``."""
+    # Split before the first character that is neither a digit nor a dot.
     numbers, rest = re.split(r"(?![\d.])", release, maxsplit=1)
     return [int(n) for n in numbers.split(".") if n], not rest.startswith("-"), bool(rest)
 

@@ -70,6 +70,7 @@ def _plan_scratch(
     output = operator.outputs[0]
     suffix = size_function_suffix(target)
     bits = 16 if output.element_type is DType.INT16 else 8
+    # The output's channels, or 1 for a scalar.
     depth = (1, *output.shape)[-1]
     match operator.name, bits:
         case "CONV_2D", _:
@@ -91,6 +92,7 @@ def _plan_scratch(
 
 
 def _transposed_size(tree: CmsisNnTree) -> str:
+    """Return the C expression for all scratch bytes of a transposed convolution."""
     name = "arm_transpose_conv_s8_get"
     if not tree.defines(f"{name}_reverse_conv_buffer_size"):
         return f"{name}_buffer_size(&input, &filter, &output)"
@@ -100,6 +102,7 @@ def _transposed_size(tree: CmsisNnTree) -> str:
 
 def _convolution_structs(operator: Operator, kind: str) -> list[str]:
     """Return the parameters and shapes of a convolution, as far as buffers depend on them."""
+    # TRANSPOSE_CONV has its data as input 2, after the output's shape and the weights.
     data = operator.inputs[2 if kind == "transpose_conv" else 0]
     input_shape, weights, output_shape = (
         x.shape for x in (data, operator.inputs[1], operator.outputs[0])

@@ -37,6 +37,9 @@ def decline_wrong_layers(model: bytes) -> None:
 
 
 def _find_fault(operator: Operator) -> str | None:
+    """Return what TFLM would get wrong in `operator`, as part of a sentence; None if nothing.
+    A tensor's `affine` holds its scale and zero point.
+    """
     if not operator.outputs or operator.outputs[0].element_type not in _INTEGERS:
         return None
     if operator.name == _LSTM:
@@ -68,6 +71,7 @@ def _can_saturate_state(svdf: Operator) -> bool:
     if weights.data is None or not (source.affine and weights.affine and state.affine):
         return True
     input_extremes = np.array([-128, 127]) - source.affine.zero_point
+    # Each weight takes whichever extreme input drives its filter's sum furthest up, or down.
     products = weights.data[..., None] * input_extremes
     largest_sum = max(products.max(-1).sum(-1).max(), -products.min(-1).sum(-1).min())
     factor = float(source.affine.scale) * float(weights.affine.scale) / float(state.affine.scale)

@@ -1,4 +1,4 @@
-"""Writes the module's C++ source and its CMake file."""
+"""Writes the C++ source and CMake file of a module that runs in TensorFlow Lite Micro (TFLM)."""
 
 from __future__ import annotations
 
@@ -8,14 +8,19 @@ from dataclasses import dataclass, field
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType
 
-_PER_LINE = 20
-# As in our own compiler, an inference without an answer leaves NaN, and label 0.
+_PER_LINE = 20  # bytes of the model on one line of its C array
+# The byte that fills an output of each type when an input or a state is not finite. As in our own
+# compiler, floats become NaN, and labels 0.
 _NO_ANSWER_BYTES = {DType.FLOAT32: 0xFF, DType.INT32: 0, DType.INT64: 0, DType.BOOL: 0}
 
 
 @dataclass(frozen=True)
 class FloatState:
-    """A variable `tensor` of `size` floats, or one that is assigned to the resource `handle`."""
+    """A state of `size` floats that the model keeps between inferences.
+
+    If `handle` is None, the state is the variable tensor with the number `tensor`. Otherwise it is
+    a resource variable: `handle` numbers the tensor that identifies it, and `tensor` its new value.
+    """
 
     tensor: int
     size: int
@@ -277,6 +282,7 @@ def _size_checks(side: str, tensors: Sequence[ArenaTensor]) -> str:
 
 
 def _finite_helpers_code(module: TflmModule) -> str:
+    """Return the C++ helpers that the tests for NaN and infinity need, if there are such tests."""
     checks = module.finite_checks
     if not (checks.inputs or checks.states):
         return ""
@@ -296,6 +302,7 @@ def _input_check_code(tensor: ArenaTensor) -> str:
 
 
 def _state_check_code(name: str, state: FloatState) -> str:
+    """Return C++ that restarts the module, and gives no answer, if `state` is not finite."""
     handle = "" if state.handle is None else f", {state.handle}"
     return (
         f"  if (!interpreter.IsFinite({state.tensor}, {state.size}{handle})) {{ /* an overflow */\n"

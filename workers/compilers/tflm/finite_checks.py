@@ -2,6 +2,9 @@
 
 The rules are those of `compiler.layers.finite_checks`. They are applied to the file's operators,
 because TFLM also takes models that our compiler cannot lower.
+
+A NaN that enters a state which feeds back into itself would stay for ever. So float inputs and such
+states are tested, except those in which the model itself expects non-finite values.
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ def _find_recurrent_states(graph: TfliteGraph) -> list[tuple[int, int | None]]:
             states += [(n, None) for n in operator.inputs if n >= 0 and graph.tensors[n].variable]
         elif operator.name == "ASSIGN_VARIABLE":
             handle, value = operator.inputs
+            # The state is recurrent if its new value depends on arithmetic with its old one.
             readers = _find_readers(graph, _follow(graph, [handle]) - {handle})
             computed = [
                 n for reader in readers if reader.name not in _COPIES for n in reader.outputs

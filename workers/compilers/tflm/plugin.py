@@ -2,7 +2,8 @@
 
 A module of this compiler runs the model in the interpreter of TensorFlow Lite Micro (TFLM). With a
 source tree of TFLM it contains TFLM's code, and optionally CMSIS-NN's (`arm`). Without a tree it is
-"unlinked": source code that users compile with their own TFLM.
+"unlinked": source code that users compile with their own TFLM. TFLM's resolver is the object with
+which operators are registered, each by a method of its own.
 """
 
 from __future__ import annotations
@@ -170,6 +171,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
 
 
 def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
+    """Lay out the arena: inputs, outputs, TFLM's resolver and interpreter, then its tensors."""
     methods = _resolver_methods(data)
     inputs, end = _lay_out(task.summary.inputs, 0)
     outputs, end = _lay_out(task.summary.outputs, end)
@@ -211,6 +213,7 @@ def _resolver_methods(data: bytes) -> list[str]:
 def _copy_sources_and_describe(
     task: CompileTask, module: TflmModule, out: Path, tree: TflmTree | None, arm: CmsisNnTree | None
 ) -> Compiled:
+    """Copy the sources that `module` needs from the trees, if any, and return its description."""
     sources, includes = tree.copy_sources(out, module.methods, arm) if tree else ((), ())
     return Compiled(
         compiler=NAME,

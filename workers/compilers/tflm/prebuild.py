@@ -48,6 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 errors = list(filter(None, pool.map(_compile, compilations)))
                 compiled_count = len(sources) - len(errors)
                 # A kernel that gcc rejects for one core concerns only the models that need it.
+                # So up to a tenth of the files may fail.
                 if len(errors) > len(sources) // 10:
                     raise CompilerCrashed(
                         f"{len(errors)} files failed to compile; the first: {errors[0]}"

@@ -1,4 +1,8 @@
-"""A source tree of TFLM: where it is, its version, and the files of it that a module needs."""
+"""A source tree of TensorFlow Lite Micro (TFLM): its place, version, and the files a module needs.
+
+`methods` are those of TFLM's operator resolver, such as ``AddConv2D``. Each calls a ``Register_``
+function, which a kernel's source file defines.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from tinymlaas.workers.compilers.source_trees import arm_tree, git_head, search
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 VARIABLE = "TINYMLAAS_TFLM_ROOT"
-FOLDER = "tflm"
+FOLDER = "tflm"  # the folder of a module into which the sources are copied
 HOW = (
     f"set {VARIABLE} to a checkout of github.com/tensorflow/tflite-micro with its third-party "
     "downloads, or to a Zephyr workspace or a CMSIS pack folder that has it"
@@ -28,7 +32,7 @@ _PLACES = (
     "tensorflow-lite-micro/*",
     "*",
 )
-_PACK = "tensorflow.tensorflow-lite-micro.pdsc"
+_PACK = "tensorflow.tensorflow-lite-micro.pdsc"  # the description file of TFLM's CMSIS pack
 
 # Folders of sources below the root.
 _SOURCES = (
@@ -150,6 +154,7 @@ class TflmTree:
             *(p.parent if p.name == "include" else p for p in self.third_party),
         ]
         files = self._include_closure(starts)
+        # A licence is copied only if a file that it covers is.
         licences = [
             path for top in licence_folders for path in search.licences(top) if _has_any(top, files)
         ]
@@ -281,6 +286,7 @@ def digest(tree: TflmTree) -> str:
         for path in _find_headers(folder, root)
     }
     files = sorted({*headers, *_find_sources(root, (*_SOURCES, _ARM_KERNELS))})
+    # The third-party packs of a CMSIS pack lie beside it, so paths are taken from two levels up.
     top = root if all(path.is_relative_to(root) for path in files) else root.parent.parent
     return files_digest(top, files)
 

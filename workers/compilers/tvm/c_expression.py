@@ -35,6 +35,7 @@ _INFIX = {
     "LShift": "<<",
     "RShift": ">>",
 }
+# TIR's built-in calls that become C operators, with a {} for each argument.
 _CALL_FORMS = {
     "bitwise_and": "{} & {}",
     "bitwise_not": "~{}",
@@ -195,7 +196,9 @@ class ExprPrinter:
         return self._print_helper_call(f"nan{name}", a, b)
 
     def _print_call(self, op: str, dtype: str, *args: Any) -> str:
+        """Return C for a TIR call of `op`: a built-in, or a function of math.h."""
         name = op.split(".", 1)[-1]
+        # An external call has the function's name as its first argument.
         if name in ("call_pure_extern", "call_extern"):
             name = str(args[0].value)
             args = args[1:]

@@ -1,4 +1,7 @@
-"""Writes lowered loop functions as static C functions over raw pointers."""
+"""Writes TVM's lowered loop functions as static C functions over raw pointers.
+
+A workspace is a temporary buffer that a function gets as a parameter, from the scratch memory.
+"""
 
 from __future__ import annotations
 
@@ -50,18 +53,20 @@ class FunctionWriter:
 
     def __init__(self, func: Any, *, avr: bool) -> None:
         self._func = func
-        self._taken: set[str] = set(_RESERVED)
+        self._taken: set[str] = set(_RESERVED)  # the C names that are in use
         self._lines: list[CLine] = []
         # How often the current line runs; None inside a loop of unknown length.
         self._repetitions: int | None = 1
-        self._roots: dict[str, str] = {}  # the buffers that others are views of
+        self._roots: dict[str, str] = {}  # for each cast pointer, the buffer that it points to
         self._expr = ExprPrinter(avr=avr)
+        # The parameters by their C names.
         self._buffers = {self._declare_parameter(buffer): buffer for buffer in func.params}
         self._emit_statements(func.body, 1)
 
     def to_kernel(self, function: str, inputs: int, outputs: int) -> LoopFunction:
         """Return the translated TVM function as a C kernel called `function`.
 
+        `inputs` and `outputs` are the numbers of such parameters. Unused parameters are dropped.
         Pointer parameters are ``restrict`` unless they may overlap.
         """
         names = list(self._buffers)
@@ -99,6 +104,7 @@ class FunctionWriter:
             outputs,
             scratch,
             alignment=max(nbytes((), buffer.ty.dtype) for buffer in self._func.params),
+            # The inputs that the result must not overwrite.
             preserved=tuple(
                 position for position, name in enumerate(read_inputs) if name not in aliased
             ),
@@ -106,6 +112,7 @@ class FunctionWriter:
         return LoopFunction(self._func, tuple(name in used for name in names), layer)
 
     def _can_alias(self, lines: Sequence[CLine], source: str, result: str) -> bool:
+        """Return whether the parameter `result` may be computed in the memory of `source`."""
         source_buffer = self._buffers[source]
         result_buffer = self._buffers[result]
         same_size_and_type = _length(source_buffer) == _length(result_buffer) and str(
@@ -136,6 +143,9 @@ class FunctionWriter:
         return self._expr.c_type(var.ty.dtype), name
 
     def _emit(self, depth: int, text: str, target: str = "", index: str = "") -> None:
+        """Add a line of C at the indentation `depth`, with the loads printed since the last line.
+        `target` is the buffer that it declares, or into which it stores at `index`.
+        """
         root = self._roots.get(target, target)
         store = BufferElement(root, index) if index else None
         loads = frozenset(
@@ -152,6 +162,7 @@ class FunctionWriter:
             self._emit_statement(s, depth)
 
     def _emit_statement(self, s: Any, depth: int) -> None:
+        """Translate the TIR statement `s` to lines of C at the indentation `depth`."""
         expr = self._expr
         emit = partial(self._emit, depth)
         match kind := type(s).__name__:
@@ -205,6 +216,7 @@ class FunctionWriter:
             self._emit(depth, f"{c} *{name} = ({c} *){origin};", name)
 
     def _emit_loop_body(self, body: Stmt, depth: int, times: int | None) -> None:
+        """Add the `body` and closing brace of a loop that runs `times` times, None if unknown."""
         outer = self._repetitions
         self._repetitions = None if outer is None or times is None else outer * int(times)
         self._emit_statements(body, depth + 1)
@@ -213,6 +225,7 @@ class FunctionWriter:
 
 
 def _length(buffer: Var) -> int:
+    """Return the number of elements; `nbytes` of the empty shape is the size of one."""
     return buffer_bytes(buffer) // nbytes((), buffer.ty.dtype)
 
 

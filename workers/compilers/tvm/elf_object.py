@@ -22,6 +22,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.tvm.c_function import LoopFunction
 
 MSP430 = {"kind": "llvm", "mtriple": "msp430-unknown-elf", "vector-width": 16}
+# LLVM's memmove with a 16-bit length. Its arguments are target, source, length and "volatile".
 _COPY = "llvm.memmove.p0.p0.i16"
 _LLVM_TYPES = {"float32": "float", "float64": "double", "bool": "i8"}
 
@@ -42,6 +43,7 @@ def emit_object(
         tvm.ir.GlobalVar(prefix + name): _use_pointers(kernel) for name, kernel in kernels.items()
     }
     assembly = "\n".join(_llvm_assembly(module, prefix))
+    # The entry function imports that assembly, calls its `<entry>_inner`, and returns 0.
     arena = tirx.Var("arena", tvm.ir.PointerType(tvm.ir.PrimType("uint8")))
     inner = tirx.Evaluate(tirx.call_extern("int32", f"{entry}_inner", arena))
     call = tirx.SeqStmt([inner, tirx.stmt.Return(tirx.const(0, "int32"))])
@@ -97,6 +99,7 @@ def _llvm_assembly(module: ModuleSource, prefix: str) -> Iterator[str]:
             continue
         inputs, outputs = parameter_names(len(step.inputs), len(step.outputs))
         pointers_by_name = dict(zip((*inputs, *outputs), tensor_pointers, strict=True))
+        # An argument is a tensor of the step, or else lies at an offset in its scratch memory.
         start = layout.scratch.get(index, 0)
         offsets |= {start + offset for _, _, offset in step.layer.arguments}
         arguments = [

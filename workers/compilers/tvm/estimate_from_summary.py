@@ -42,7 +42,8 @@ class _CodeSizeCoefficients:
 _STACK_BYTES_SOFT_FLOAT = 150
 _STACK_BYTES_WITH_FPU = 100
 _STACK_BYTES_CONVOLUTION = 264
-# Floating-point arithmetic by an FPU, or in software on Thumb-1, on Thumb-2 and on other cores.
+# The four tables are for floating-point arithmetic by an FPU, or in software on Thumb-1, on Thumb-2
+# and on other cores. Each has a row for each objective.
 _HARD = {
     "latency": _CodeSizeCoefficients(1100, 580, 130, 220, 640),
     "flash": _CodeSizeCoefficients(1080, 140, 0, 1180, 140),
@@ -59,6 +60,7 @@ _SOFT = {
     "latency": _CodeSizeCoefficients(2900, 490, 270, 4200, 180),
     "flash": _CodeSizeCoefficients(3200, 200, 160, 4000, 200),
 }
+# By the version of the core's Thumb instruction set.
 _BY_THUMB = {1: _THUMB1, 2: _THUMB2}
 
 
@@ -95,7 +97,8 @@ def sizes(task: CompileTask) -> Estimate:
     flash = constants + code_bytes
     # The summary's figure includes a general allowance for the stack, which is replaced here.
     ram = max(activations - STACK_BYTES, io_bytes) + stack
-    # Integer layers lose the weights of channels that are constant or never read.
+    # The weights that are multiplied are a lower bound on flash. Integer layers have no such bound,
+    # since they lose the weights of channels that are constant or never read.
     integer = any(use.dtype in (DType.INT8, DType.UINT8) for use in summary.operators)
     min_flash = 0 if integer else summary.multiplied_bytes
     return Estimate(
@@ -109,7 +112,8 @@ def sizes(task: CompileTask) -> Estimate:
 def _min_io_ram_bytes(summary: ModelSummary, *, overlap: bool) -> int:
     """Return a lower bound on a module's RAM: the bytes of its inputs and its largest output.
 
-    Outputs may be parts of each other.
+    Only one output counts, since outputs may be parts of each other. With `overlap`, it may also
+    share the inputs' memory.
 
     The memory between layers is uncertain, since TVM fuses, folds and works in place.
     """

@@ -27,7 +27,8 @@ def generate(
 ) -> BuiltModule:
     """Compile a whole model to a C module with TVM. External symbols begin with `name`.
 
-    With a `summary` the module includes its features, its stream and its state.
+    With a `summary` of the model, the module also has what that describes around the network:
+    feature extraction, a sliding window over streamed input, and state between inferences.
 
     Raises:
         UnsupportedModel: it cannot be compiled; the reason names the operators.
@@ -57,6 +58,7 @@ def _compile_whole_model(
     options: _Options,
     summary: ModelSummary | None = None,
 ) -> tuple[BuiltModule, TvmPartCompiler]:
+    """Return the module, and the compiler that holds the TVM functions of its kernels."""
     switches = parse(options or {})
     supplier = TvmPartCompiler(target, switches)
     with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print

@@ -15,7 +15,7 @@ from tvm import relax, te, tirx
 
 from tinymlaas.compiler.layers.float32 import SHORT_REDUCTION
 
-_BLOCK = 16
+_BLOCK = 16  # the terms that one stage adds up into one partial sum, at best
 _LAST_TERMS = 8  # the last stage adds the largest numbers, so it gets the fewest
 # TVM's kCommReduce: it then computes the terms inside the loop, and does not store them.
 _REDUCES = {"op_pattern": 3}
@@ -27,6 +27,7 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
     @relax.expr_functor.mutator
     class InBlocks(relax.expr_functor.PyExprMutator):  # type: ignore[misc]
         def visit_call_(self, call: Any) -> Any:
+            """Return `call`, or its replacement if it is a long float32 sum or mean."""
             call = self.visit_expr_post_order(call)
             operation = getattr(call.op, "name", "")
             if operation not in ("relax.sum", "relax.mean"):
@@ -40,6 +41,7 @@ def split_long_sums(mod: tvm.IRModule) -> tvm.IRModule:
             count = prod(shape[axis] for axis in axes)
             if count <= SHORT_REDUCTION:
                 return call
+            # Each stage shrinks the reduced axes, by replacing blocks of terms with their sums.
             while prod(shape[axis] for axis in axes) > _LAST_TERMS:
                 blocks = _choose_block_sizes({axis: shape[axis] for axis in axes})
                 x = self.builder_.emit_te(
@@ -88,6 +90,7 @@ def _block_sums(x: Any, blocks: list[tuple[int, int]]) -> Any:
         ]
         term = x(*indices)
         for axis, size in sizes.items():
+            # The last block reaches beyond the axis. What is outside counts as 0.
             if lengths[axis] % size:
                 term = tirx.if_then_else(
                     indices[axis] < lengths[axis], term, tirx.const(0, x.dtype)

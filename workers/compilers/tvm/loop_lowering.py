@@ -1,4 +1,7 @@
-"""Lowers scheduled blocks to plain loops over flat buffers, which `c_function` writes as C."""
+"""Lowers TVM's scheduled blocks to plain loops over flat buffers, which `c_function` writes as C.
+
+A workspace is a temporary buffer that is too large for the stack, and so becomes a parameter.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +53,7 @@ def _hoist_large_buffers(func: Any) -> Any:
 
 
 def _lowering_passes() -> tvm.transform.Sequential:
+    """Return TVM's passes that remove blocks, flatten buffers, and simplify the loops."""
     return tvm.transform.Sequential(
         [
             blocks.CanonicalizeLoop(),
@@ -62,6 +66,7 @@ def _lowering_passes() -> tvm.transform.Sequential:
             loops.FlattenBuffer(),
             loops.NarrowDataType(32),
             blocks.LoopPartition(),
+            # False turns vector loops into ordinary ones.
             loops.VectorizeLoop(False),
             loops.StorageRewrite(),
             loops.UnrollLoop(),

@@ -27,8 +27,9 @@ if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import TvmPartCompiler
 
 _ONLY_C = "only the compiler native has a kernel for it, which needs a C compiler for this core"
-_MAX_ATTEMPTS = 200
-_Attempt = Callable[[Collection[str], Sequence[str]], Program]  # of a part's inputs and outputs
+_MAX_ATTEMPTS = 200  # operators that are compiled one by one, to find those that TVM fails on
+# Compiles the part of a model between the named inputs and outputs.
+_Attempt = Callable[[Collection[str], Sequence[str]], Program]
 
 
 class OnnxParts:
@@ -50,6 +51,7 @@ class OnnxParts:
         )
         program = to_program(graph, switches, foreign={})
         # An operator that was read but then refused has tensors in a form that TVM does not expect.
+        # So the model is read again, with that operator as a foreign one.
         layers = [step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer)]
         # Its tensors are known by number, while those of a node that was left unread have names.
         refused_in_lowering = {
@@ -93,6 +95,7 @@ def _find_failing_operators(rewriter: Rewriter, attempt: _Attempt) -> list[str]:
     for node in rewriter.nodes:
         name = operator_name(node)
         types = {n: rewriter.types.get(n) for n in node.input if n and rewriter.constant(n) is None}
+        # Nodes with the same operator, attributes and input types are tried only once.
         kind = f"{name} {node.attribute} {[*types.values()]}"
         if (
             name in failing
@@ -141,6 +144,8 @@ class TfliteParts:
         """Compile a TFLite model or subgraph with TVM; on failure, name its operators."""
         from tinymlaas.workers.compilers.tvm.tflite_to_relax import import_tflite
 
+        # TVM cannot compile these. Say why our own kernels refused each, where that is known. An
+        # operator's `origin.place` is its index in the model.
         if _dynamic_range_operators(data):
             layers = [step.layer for step in self.lower_with_placeholders({}).steps]
             reasons_by_place = {

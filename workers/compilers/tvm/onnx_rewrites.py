@@ -1,4 +1,8 @@
-"""The rewrites of ONNX nodes for TVM: shared decompositions, and workarounds for its importer."""
+"""The rewrites of ONNX nodes for TVM: shared decompositions, and workarounds for its importer.
+
+A rewrite replaces its node by the nodes that it adds to the `rewriter`. If it adds none, the node
+stays as it is. A node from `keep_node` is final, while one from `add_op` may be rewritten again.
+"""
 
 from __future__ import annotations
 
@@ -174,6 +178,7 @@ def _reject_random(node: Node, rewriter: Rewriter) -> None:
 
 
 def _batch_normalization(node: Node, rewriter: Rewriter) -> None:
+    """Decompose a BatchNormalization in training mode, and leave any other to TVM."""
     if attributes(node).get("training_mode"):
         DECOMPOSITIONS[node.op_type](node, rewriter)
 

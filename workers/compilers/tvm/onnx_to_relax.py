@@ -57,6 +57,7 @@ class _Importer(ONNXGraphImporter):  # type: ignore[misc]
 
         TVM would otherwise store the differences in a temporary tensor.
         """
+        # Match mean(a - b), or mean(d * d) with d = a - b. `pair` is then (a, b).
         terms = self._operands(mean, "relax.mean")
         factors: Any = self._operands(terms[0], "relax.multiply") if terms else ()
         squared = bool(factors) and factors[0].same_as(factors[1])

@@ -21,11 +21,11 @@ from tinymlaas.workers.compilers.tvm import estimate_from_summary, release
 from tinymlaas.workers.compilers.tvm.supported_operators import list_supported, unsupported_reasons
 
 NAME = "tvm"
-# TVM's kernels without any of ours. They are not called "generated": modules that are labelled tvm
-# with those kernels are from our own compiler.
+# The name of this compiler's one kernel library: TVM's kernels without any of ours. It avoids the
+# default name "generated", since modules labelled tvm/generated are from our own compiler.
 KERNELS = "alone"
 
-# Values of the option "objective", the default first.
+# The C compiler's flag for each value of the option "objective", the default first.
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 _OBJECT_FILE = "model.o"
 # The models for which this compiler is left out when compilers are compared automatically.
@@ -50,7 +50,8 @@ def describe() -> CompilerDescription:
             "fma": ("auto", "on", "off"),
             "separate-io": ("on", "off"),
         },
-        variants=({},),  # only the job's objective: a build takes seconds
+        # One variant without options: a build takes seconds, so only the job's objective is tried.
+        variants=({},),
         sits_out=_SITS_OUT,
         estimates=True,
         abilities=Abilities(features=True, streams=True, state=True, emulates_integers=True),

@@ -28,6 +28,7 @@ class TvmPartCompiler:
     """Compiles parts of one model with TVM; `kernels` collects their functions by C name."""
 
     def __init__(self, target: CapabilityClass, switches: Switches) -> None:
+        """Prepare to compile for `target`, with loops tiled for the objective in `switches`."""
         self._machine = cost_model_for(target, small=switches.objective == "flash")
         self._avr = family_of(target.core) is CoreFamily.AVR
         self.kernels: dict[str, LoopFunction] = {}
@@ -47,6 +48,7 @@ class TvmPartCompiler:
                 self.kernels[name] = kernels[called] = writer.to_kernel(
                     name, len(inputs), len(outputs)
                 )
+            # The C function lacks the parameters that it does not use.
             used_inputs = tuple(compress(inputs, kernels[called].used))
             steps.append(Step(kernels[called].layer, used_inputs, outputs, called))
         return Program(main.values, tuple(steps), main.inputs, main.outputs).with_outputs_copied()
@@ -63,6 +65,7 @@ class _RelaxMainReader:
         self._mod = mod
         main = mod["main"]
         self.values: dict[int, Value] = {}
+        # Each call is the function's name, and the numbers of its inputs and of its outputs.
         self.calls: list[tuple[str, tuple[int, ...], tuple[int, ...]]] = []
         self._constants: dict[tuple[str, bytes], int] = {}  # equal ones share a value
         # For each Relax variable, the number of its tensor, or a tuple of such numbers.
@@ -99,11 +102,13 @@ class _RelaxMainReader:
         raise CodegenError(f"needs a Relax {kind} expression, which cannot be translated to C")
 
     def _read_call(self, expr: Any) -> Any:
+        """Record a Relax call, and return the number of its result, or a tuple of such numbers."""
         op = str(getattr(expr.op, "name", expr.op))
         if op == "relax.reshape":
             return self._resolve_expression(expr.args[0])
         if op != "relax.call_tir":
             raise CodegenError(f"uses the operation {op}, for which there are no loops")
+        # The arguments of call_tir are the loop function, and the tuple of its inputs.
         inputs = _flatten(self._resolve_expression(expr.args[1]))
         results = [_flat_value(ty) for ty in getattr(expr.ty, "fields", [expr.ty])]
         if len(inputs) == 1 and has_reshape_pattern(self._mod[expr.args[0]]):

@@ -1,6 +1,7 @@
 """TVM's TFLite converter, corrected to give the results of TFLite's reference kernels.
 
-The corrections take shapes, scales and options from the shared program's reader.
+The corrections take shapes, scales and options from our own reader of TFLite: `context` is its view
+of an operator, and `op` is TVM's. In TVM, a tensor's `qnn_params` are its scale and zero point.
 """
 
 from __future__ import annotations
@@ -64,8 +65,10 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
     _SUPPORTED_QUANTIZED_OPS = OperatorConverter._SUPPORTED_QUANTIZED_OPS | TFLITE_MOVES
 
     def __init__(self, graph: Graph, *args: Any) -> None:
+        """Wrap each of TVM's converters in `_convert_cast`; `graph` is our reading of the model."""
         super().__init__(*args)
         numbering = TensorNumbering(graph)
+        # An operator is identified by the numbers of its outputs.
         self._contexts = {
             tuple(x.number for x in operator.outputs): Context(graph, operator, numbering)
             for operator in graph.operators
@@ -86,6 +89,7 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             expr = convert(op=op)
         if expr is None or len(context.operator.outputs) != 1:
             return expr
+        # `mark_saturating_operators` has noted the limits to which this result is clamped.
         if bounds := context.operator.option(SATURATES):
             expr = relax.op.clip(expr, *bounds)
         expr = self.bb.normalize(expr)
@@ -168,6 +172,7 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         operands = [self.get_expr(number) for number in context.tensor_ids(context.operator.inputs)]
         if context.operator.name == "BATCH_MATMUL":
             return batch_matmul(context, *operands)
+        # The first operand is the output's shape, which `context` already has.
         return transpose_conv(context, *operands[1:])
 
     def _convert_fully_connected(self, context: Context, op: Any) -> Any:

@@ -103,6 +103,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     optimised = optimised_model_name(task.name)
     threads = task.options["threads"]
     _run_xcore_opt(model, out / optimised, f"{name}_xcore_", threads)
+    # The arena, aligned to 8 bytes, holds only the inputs and outputs.
     arena = Arena(8)
     inputs = arena.place(task.summary.inputs)
     outputs = arena.place(task.summary.outputs)

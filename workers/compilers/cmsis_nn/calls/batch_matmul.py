@@ -28,7 +28,10 @@ OPERATOR = "BATCH_MATMUL"
 
 
 def lower_matmul(context: Context) -> None:
-    """Lower BATCH_MATMUL. Operands are transposed first, so that both have the depth last."""
+    """Lower BATCH_MATMUL. Operands are transposed first, so that both have the depth last.
+
+    The depth is the axis that is summed over. An operand is `turned` if it has that axis first.
+    """
     layer = integer_matmul_layer(context)
     operands = [
         _operand(context, position, turned=turned) for position, turned in enumerate(layer.turned)
@@ -48,6 +51,7 @@ def _operand(context: Context, position: int, *, turned: bool) -> Tensor:
     transposed_tensor = context.new_tensor(f"{tensor.name} transposed", shape, context.dtype, data)
     if data is not None:
         return transposed_tensor
+    # A computed operand is transposed at run time, by a strided copy from the step's input 0.
     region = Region(0, shape, permute_axes(contiguous(tensor.shape), order), contiguous(shape))
     context.add(
         MoveLayer(prod(shape), context.dtype.itemsize, (region,)), [tensor], [transposed_tensor]
@@ -60,6 +64,7 @@ def _operand(context: Context, position: int, *, turned: bool) -> Tensor:
 
 def matmul(layer: MatMulLayer, site: CallSite) -> Call:
     """Generate a loop that calls CMSIS-NN's batch matmul kernel for each pair of matrices."""
+    # Loop over the batch axes (`outer`), merged where possible. The strides count whole matrices.
     counts, strides = merge(layer.outer, *layer.strides, contiguous(layer.outer))
     shapes = (layer.rows, layer.depth), (layer.columns, layer.depth), (layer.rows, layer.columns)
     is_int16 = layer.dtype is DType.INT16
@@ -80,6 +85,7 @@ def matmul(layer: MatMulLayer, site: CallSite) -> Call:
     ]
     kernel = site.require(f"arm_batch_matmul_s{8 * layer.dtype.itemsize}")
     statement = f"{kernel}(&ctx, &params, &quant, &left, {lhs}, &right, {rhs}, &output, {out});"
+    # `site.vectors` says that the target has Helium, Arm's vector extension.
     # With Helium, the int8 kernel needs scratch memory for one int32 sum per column.
     sums_bytes = 4 * layer.columns if site.vectors and not is_int16 else 0
     return Call(in_loops(counts, statement), structs, {"ctx": str(sums_bytes)}, inputs=2)

@@ -21,7 +21,7 @@ from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 # A layer's C function gets its tensors as the byte pointers `in`, `in2` and `out`.
 IN_S16 = "(const int16_t *)in"
 OUT_S16 = "(int16_t *)out"
-_ALIGNMENT = 16
+_ALIGNMENT = 16  # bytes, of each buffer in the scratch memory
 MAIN_HEADER = "arm_nnfunctions.h"
 
 
@@ -47,7 +47,7 @@ class CallSite:
 
     @property
     def vectors(self) -> bool:
-        """True if Arm's kernels use Helium."""
+        """True if Arm's kernels use Helium, the vector extension that is also called MVE."""
         return self.target.mve is not Mve.NONE
 
     def buffer_size(self, kernel: str, arguments: str = "&params, &input, &filter, &output") -> str:
@@ -80,7 +80,8 @@ class Call:
         buffers: The bytes of each ``cmsis_nn_context`` by its name, as a C expression over the
             structs.
         arrays: The layer's constant arrays, such as its weights, by the ends of their C names.
-        sums: If there are any, the first buffer is these constants and not scratch.
+        sums: Precomputed sums of the weights' rows, which some kernels read from their first
+            buffer. If they are given, that buffer is this constant array and not scratch memory.
         inputs: The number of the layer's input tensors.
         outputs: The number of its output tensors.
         in_place: Whether the output may overwrite an input.
@@ -101,7 +102,10 @@ class Call:
 
     @staticmethod
     def of(call: CmsisCall, size: str, sums: Array | None = None) -> Call:
-        """Adapt a call to our CMSIS-NN-compatible kernels for Arm's, with a buffer of `size`."""
+        """Convert a `call` that was generated for our own kernels, which have Arm's signatures.
+
+        `size` is the C expression for the bytes of its one buffer.
+        """
         structs = call.params, *call.dims
         return Call((*call.quant, call.call), structs, {"ctx": size}, call.arrays, sums)
 

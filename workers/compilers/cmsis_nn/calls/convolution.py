@@ -1,4 +1,8 @@
-"""Generates the CMSIS-NN calls for int8 dense layers and all kinds of int8 convolutions."""
+"""Generates the CMSIS-NN calls for int8 dense layers and all kinds of int8 convolutions.
+
+Tensors are [batch, height, width, channels], and filters [outputs, height, width, inputs].
+`site.tree` is the CMSIS-NN release, and `site.vectors` says that the target has Helium.
+"""
 
 from __future__ import annotations
 
@@ -113,6 +117,7 @@ def transpose_conv(layer: layers.TransposeConvLayer, site: CallSite) -> Call:
     kernel = site.require("arm_transpose_conv_s8")
     quant = layer.quant
     axes = zip(layer.input_shape[1:3], layer.weights.shape[1:3], layer.stride, strict=True)
+    # The output's height and width before cropping, and what is `cut` from the end of each.
     uncropped = [(size - 1) * stride + window for size, window, stride in axes]
     cut = [uncropped[axis] - layer.output_shape[1 + axis] - layer.padding[axis] for axis in (0, 1)]
     if site.tree.defines("arm_transpose_conv_wrapper_s8"):

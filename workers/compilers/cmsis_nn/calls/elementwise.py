@@ -25,6 +25,7 @@ _MAX_RELU_ELEMENTS = 65_535  # Arm's ReLU kernels take their size as a 16-bit nu
 
 def add(layer: layers.AddLayer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call that adds two int8 tensors of the same shape."""
+    # An AddLayer is an ElementwiseLayer with one axis, along which both inputs have the stride 1.
     fields = {name: value for name, value in vars(layer).items() if name != "size"}
     return binary(layers.ElementwiseLayer("add", (layer.size,), ((1,), (1,)), **fields), site)
 
@@ -46,6 +47,7 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
         for p, tensor_strides in zip(pointers, strides, strict=True)
     )
     structs = []
+    # Minimum and maximum can broadcast: an operand with the step 0 is described as one element.
     if layer.kind in ("minimum", "maximum") and not is_int16 and max(steps[:2]) == 1:
         first, second, output_dims = ((1, 1, 1, run if step else 1) for step in steps)
         structs = dims_structs(first=first, second=second, output=output_dims)
@@ -63,6 +65,7 @@ def binary(layer: layers.ElementwiseLayer, site: CallSite) -> Call:
 
 def _quantisation_arguments(layer: layers.ElementwiseLayer, out: str) -> str:
     """Return the quantisation and output arguments of a CMSIS-NN add or multiply call."""
+    # Each factor is the text "multiplier, shift". An input's offset is its negated zero point.
     *input_factors, output_factor = map("{}, {}".format, layer.multipliers, layer.shifts)
     inputs = [str(-zero) for zero in layer.input_zero_points]
     if layer.kind == "add":
@@ -84,12 +87,15 @@ def relu_from_table(layer: layers.LutLayer, site: CallSite) -> Call:
 
 def relu_s16(layer: layers.ReluS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 ReLU whose output has the input's scale."""
+    # `positive` and `negative` are the (multiplier, shift) for inputs of that sign. It is a plain
+    # ReLU if positive inputs pass unchanged, and the clamp turns all others into 0.
     if (layer.positive, layer.low, layer.high) != (_ONE, 0, 32767) or layer.negative[0] < 0:
         raise NoKernel
     return _relu_call(site.require("arm_relu_q15"), OUT_S16, layer.size, 2 * layer.size)
 
 
 def _relu_call(kernel: str, out: str, size: int, nbytes: int) -> Call:
+    """Copy the input to `out` and apply `kernel` there, since Arm's ReLUs work only in place."""
     calls = [
         f"{kernel}({pointer_at(out, (), start)}, {min(size - start, _MAX_RELU_ELEMENTS)});"
         for start in range(0, size, _MAX_RELU_ELEMENTS)

@@ -2,6 +2,8 @@
 
 Our compiler lowers pads, transposes and concatenations alike to a `MoveLayer`: a list of regions,
 each a strided copy from an input to the output. This module recovers the operator from them.
+Only a pad has a `fill` value. `merge(counts, *strides)` joins a copy's nested loops where it can,
+and returns the new counts and a list of the new strides.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from tinymlaas.compiler.kernels.common.code import braces
 from tinymlaas.compiler.strides import Shape, contiguous, merge, permute_axes
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKernel
 
-_RANK = 4
+_RANK = 4  # the axes of CMSIS-NN's tensors
 _MAX_CONCAT_SIZE = 65_535  # sizes of a concatenation have 16 bits
 # A transpose gathers eight lanes by 16-bit offsets, of which the last is 7 times the size.
 _MAX_GATHER_SIZE = _MAX_CONCAT_SIZE // 7
@@ -28,7 +30,10 @@ def reshape(layer: layers.ReshapeLayer, site: CallSite) -> Call:
 
 
 def pad_concat_or_transpose(layer: layers.MoveLayer, site: CallSite) -> Call:
-    """Generate CMSIS-NN calls for an 8-bit pad, concatenation or transpose; it has no slice."""
+    """Generate CMSIS-NN calls for an 8-bit pad, concatenation or transpose.
+
+    CMSIS-NN has no kernel for a slice, so a region that starts inside its input raises NoKernel.
+    """
     if layer.itemsize != 1 or any(region.source_offset for region in layer.regions):
         raise NoKernel
     # A source is read in order if its loops merge into at most one loop, with a stride of 1.
@@ -46,12 +51,14 @@ def pad_concat_or_transpose(layer: layers.MoveLayer, site: CallSite) -> Call:
 def _concatenation_call(region: layers.Region, site: CallSite) -> str:
     """Return the call that copies one input into the output, as `rows` runs of equal length."""
     counts, (strides,) = merge(region.counts, region.target_strides)
+    # The innermost loop must write consecutive bytes. If it does not, a run is one element.
     if not strides or strides[-1] != 1:
         counts = (*counts, 1)
         strides = (*strides, 1)
     if len(counts) > 2:
         raise NoKernel
     rows, run = (1, *counts)[-2:]
+    # The distance between the runs in the output.
     width = strides[0] if rows > 1 else run
     if max(rows, width) > _MAX_CONCAT_SIZE:
         raise NoKernel(f"Arm's concatenation takes rows of at most {_MAX_CONCAT_SIZE:,} elements")
@@ -65,6 +72,7 @@ def _pad(layer: layers.MoveLayer, site: CallSite) -> Call:
     kernel = site.require("arm_pad_s8")
     (region,) = layer.regions
     strides = region.target_strides
+    # In a dense tensor, an axis's size is the stride of the axis before it divided by its own.
     padded_shape = tuple(a // b for a, b in zip((layer.size, *strides), strides, strict=False))
     if (
         len(padded_shape) > _RANK
@@ -77,6 +85,7 @@ def _pad(layer: layers.MoveLayer, site: CallSite) -> Call:
     structs = dims_structs(
         input=_pad_left(region.counts, 1), before=_pad_left(before, 0), after=_pad_left(after, 0)
     )
+    # `layer.fill` is an unsigned bit pattern, and the kernel takes an int8.
     fill = int(np.uint8(layer.fill or 0).view(np.int8))
     return Call([f"{kernel}(in, out, {fill}, &input, &before, &after);"], structs)
 
@@ -90,6 +99,8 @@ def _transpose(region: layers.Region, site: CallSite) -> Call:
     counts, (strides, target_strides) = merge(
         region.counts, region.source_strides, region.target_strides
     )
+    # The loops are in the output's order. Sorted by falling source stride, they are the input's
+    # axes. `order` then says which input axis each output axis is.
     source_axes = tuple(sorted(range(len(counts)), key=lambda axis: -strides[axis]))
     shape = permute_axes(counts, source_axes)
     order = tuple(map(source_axes.index, range(len(counts))))

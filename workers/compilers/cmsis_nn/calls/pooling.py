@@ -23,6 +23,7 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
 def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
     """Generate a CMSIS-NN pooling call for each image, since older releases take no batch."""
     if isinstance(layer, layers.PoolS16Layer):
+        # An int16 layer wraps an ordinary one, which has the shapes and the window.
         layer = layer.pool
         bits = 16
         source = IN_S16
@@ -42,8 +43,10 @@ def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
         source = pointer_at(source, (prod(input_image),))
         target = pointer_at(target, (prod(output_image),))
     statement = f"{kernel}(&ctx, &params, &input, {source}, &filter, &output, {target});"
+    # Only an average needs scratch memory.
     size = site.buffer_size(kernel, "output.w, output.c") if layer.kind == "average" else "0"
     return replace(
+        # Only the parameter structs of our int8 call are used, which are the same for int16.
         Call.of(pool_s8(single_image_layer, site.function), size),
         statements=in_loops(loops, statement),
     )
@@ -60,6 +63,7 @@ def softmax_s16(layer: layers.SoftmaxS16Layer, site: CallSite) -> Call:
     if layer.size == 1:
         raise NoKernel("arm_softmax_s16 overflows for rows of one element")
     numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}"
+    # The C names of the two arrays below: the tables of the exponential and of the reciprocal.
     tables = braces(f"{site.function}_e", f"{site.function}_r")
     statements = [
         f"const cmsis_nn_softmax_lut_s16 tables = {tables};",

@@ -58,7 +58,11 @@ static void nn_lstm_step_s{bits}(const int{bits}_t *input, const int{bits}_t *hi
 
 
 def svdf(layer: layers.SvdfLayer, site: CallSite) -> Call:
-    """Generate the CMSIS-NN call for an SVDF layer whose state is int8 or int16."""
+    """Generate the CMSIS-NN call for an SVDF layer whose state is int8 or int16.
+
+    SVDF filters the input with the weights `features`, and keeps the last `memory` results of each
+    filter as its state. It then filters the state over time with the weights `times`.
+    """
     bits = 8 * layer.times.itemsize
     prefix = site.function
     (filters, depth) = layer.features.shape
@@ -72,6 +76,7 @@ def svdf(layer: layers.SvdfLayer, site: CallSite) -> Call:
     # Scratch memory: an int32 for each filter and for each unit, in each sample of the batch.
     buffers = {"ctx2": str(4 * layer.batch * filters), "ctx3": str(4 * layer.batch * units)}
     sums = None
+    # Newer releases take another buffer. With Helium it holds each filter's sum of weights.
     if site.tree.has_parameter(kernel, "ctx"):
         buffers = {"ctx": str(4 * filters if site.vectors else 0), **buffers}
         sums = row_sums(layer.features, input_zero, 0, site)
@@ -117,6 +122,7 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     step = f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
         raise NoKernel(f"the 32-bit sums of {kernel} could overflow")
+    # The cell state's scale is 2^cell_power.
     if layer.cell_power < -15:  # then the product of two gates may exceed int16
         raise NoKernel(
             f"{kernel} does not saturate additions to an LSTM cell state with so small a scale"
@@ -133,6 +139,7 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
         "cmsis_nn_lstm_context buffers = {.temp1 = one.buf, .temp2 = two.buf, .cell_state = out3};",
     ]
     snippets: tuple[Snippet, ...] = ()
+    # Use the whole-layer kernel if it keeps the hidden state. Otherwise loop over the steps.
     if matches_tflm and site.tree.source_contains(kernel, "buffers->hidden_state"):
         statements += [
             "buffers.hidden_state = out2;",
@@ -183,6 +190,7 @@ def _lstm_params(layer: layers.LstmLayer, prefix: str) -> list[str]:
 
 
 def _requant(layer: layers.LstmLayer, factor: layers.Factor) -> layers.Factor:
+    """Return a gate's (multiplier, shift), with the 31-bit multiplier that CMSIS-NN takes."""
     return widen_multiplier(*factor) if layer.dtype is DType.INT16 else factor
 
 
@@ -193,6 +201,7 @@ def _max_dot(weights: Array, bits: int) -> Array:
 
 
 def _sums_fit_int32(gate: layers.LstmGate) -> bool:
+    """Return whether no int16 input can overflow the part of a gate's sums that is 32 bits wide."""
     halves = (gate.input_weights, gate.bias), (gate.recurrent_weights, gate.recurrent_bias)
     return all(
         (_max_dot(w[:, :_MAX_INT32_SUM_TERMS], 16) + abs(b) < 1 << 31).all() for w, b in halves
@@ -217,6 +226,7 @@ def _saturates_like_tflm(layer: layers.LstmLayer) -> bool:
 
 
 def _saturating_step(bits: int) -> Snippet:
+    """Return the C of `_STEP` for an LSTM whose inputs have this many `bits`."""
     product = f"arm_nn_vec_mat_mul_result_acc{'_s8' if bits == 8 else ''}_s16"
     output = f"arm_elementwise_mul_s16_{'s8' if bits == 8 else 'batch_offset'}"
     return Snippet(f"nn_lstm_step_s{bits}", _STEP.format(bits=bits, product=product, output=output))

@@ -1,4 +1,9 @@
-"""Writes the C that stops a module where the user's CMSIS-NN cannot compute it."""
+"""Writes the C checks that the user's own copy of CMSIS-NN can compute a module.
+
+A header checks the release and its settings at compile time. An init function checks at run time
+that no kernel needs more scratch memory than was reserved. `setup` is the name of the module's
+original init function, if it has one; the new one calls it.
+"""
 
 from __future__ import annotations
 
@@ -85,6 +90,7 @@ def generate_init(
 
 
 def _check_buffer(buffer: ScratchBuffer, reserved_bytes: int) -> str:
+    """Return a C block that fails if the C expression `buffer.size` exceeds `reserved_bytes`."""
     lines = [
         *buffer.needed_structs,
         f"if ({buffer.size} > {reserved_bytes}) return {SCRATCH_TOO_SMALL};",

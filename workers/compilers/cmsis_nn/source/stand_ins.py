@@ -14,12 +14,15 @@ from tinymlaas.workers.compilers.cmsis_nn.source.users_library import COMMON_KER
 _FOLDER = "stand_ins"
 _DIMS = "const cmsis_nn_dims *"
 _CONVOLUTION_DIMS = f"{_DIMS}input, {_DIMS}filter, {_DIMS}output"
+# The C parameters of each kernel's `_get_buffer_size` function.
 _SIZE_PARAMETERS = {
     "arm_avgpool_s8": "const int width, const int channels",
     "arm_convolve_wrapper_s8": f"const cmsis_nn_conv_params *params, {_CONVOLUTION_DIMS}",
     "arm_depthwise_conv_wrapper_s8": f"const cmsis_nn_dw_conv_params *params, {_CONVOLUTION_DIMS}",
     "arm_fully_connected_s8": f"{_DIMS}filter",
 }
+# The first pattern finds a kernel's `static`, which is removed so that a module can link to it.
+# The second finds a kernel's signature, from which the header's declaration is made.
 _STATIC_KERNEL = re.compile(r"^static (\w+ arm_\w+\()", re.MULTILINE)
 _KERNEL_HEAD = re.compile(r"^(\w+ arm_\w+\([^)]*\)) \{", re.MULTILINE)
 # Our kernels need no scratch. They overwrite it as Arm's may, so that an overlap spoils a result.

@@ -25,7 +25,7 @@ _HELIUM_CHANNEL_BLOCK = 124  # CH_IN_BLOCK_MVE in arm_nnsupportfunctions.h
 
 @dataclass(frozen=True)
 class UsersCmsisNn:
-    """Answers what the generator asks of a `CmsisNnTree`, so that it holds for every release."""
+    """Stands in for a CMSIS-NN source tree (`CmsisNnTree`), with answers true of every release."""
 
     target: CapabilityClass
     release = "in your SDK"
@@ -72,6 +72,7 @@ class UsersCmsisNn:
         return 0
 
     def _bound_depthwise(self, layer: layers.DepthwiseLayer) -> int:
+        """Return the most scratch bytes that any of the target's depthwise kernels asks for."""
         window: int = layer.weights.shape[1] * layer.weights.shape[2]
         channels = layer.input_shape[3]
         bounds = [2 * window * channels]  # DSP: one window, widened to int16
@@ -84,5 +85,9 @@ class UsersCmsisNn:
 
 
 def _bound_convolution(taps: int) -> int:
-    """Return the bytes of im2col: two int16 columns, or four int8 ones in whole Helium vectors."""
+    """Return the scratch bytes of a convolution whose filters have `taps` weights each.
+
+    The kernel copies input windows into columns (im2col): two of int16, or with Helium four of
+    int8, each rounded up to whole vectors of 16 bytes.
+    """
     return 4 * -(-taps // 16) * 16

@@ -26,7 +26,7 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
     without_indices,
 )
 
-_MAX_SPLITS = 4
+_MAX_SPLITS = 4  # of axes in one nest
 
 
 def split_and_merge_axes(nest: ReductionNest) -> ReductionNest:
@@ -77,6 +77,7 @@ def _split(nest: ReductionNest, axis: Axis, inner_extent: int) -> ReductionNest:
 
 
 def _merge_all(nest: ReductionNest, kind: str) -> ReductionNest:
+    """Merge all neighbours that allow it, among the "spatial" or the "reduce" axes (`kind`)."""
     position = 0
     while position + 1 < len(getattr(nest, kind)):
         merged = _merge(nest, kind, position)
@@ -107,6 +108,9 @@ def _merge(nest: ReductionNest, kind: str, position: int) -> ReductionNest | Non
 
 
 def _can_merge_axes(nest: ReductionNest, outer: Axis, inner: Axis) -> bool:
+    """Return whether two axes are contiguous in every access, and are used only in indices.
+    A guard is a test for padding. An offset's `coefs` are its strides by loop variable.
+    """
     for form in access_offsets(nest):
         if form is None:
             return False

@@ -9,6 +9,9 @@ Over all kinds of tile, the cost is
 
     sum(runs × (instructions once + unpadded share × instructions in the loop))
     + code price × instructions of code
+
+The unpadded share is the fraction of updates that are not skipped as padding. A segment is a run of
+equal tiles along one axis. An access's `coefs` are its strides, or None if it is not affine.
 """
 
 from __future__ import annotations
@@ -67,6 +70,8 @@ class _TileCost:
     def __init__(
         self, profile: NestProfile, tiling: Tiling, machine: CpuModel, sizes: Sequence[int]
     ) -> None:
+        """Count the instructions of one tile with these `sizes`."""
+        # One iteration of the innermost loop. It handles `tiling.step` values of that loop's axis.
         looped = tiling.looped_reduction_axes(profile.nest)
         results = prod(sizes)
         spans = _axis_spans_per_iteration(profile, tiling, sizes, looped)
@@ -75,10 +80,13 @@ class _TileCost:
         updates = results * prod(axis.extent for axis in tiling.unrolled) * tiling.step
         body = sum(loads) + updates * profile.operation
         loop_overhead = _CLOSE_LOOP_INSTRUCTIONS + pointers if looped else 0
+        # How often the innermost loop's body runs, and how often the loops around it advance.
         inner_iterations = prod(axis.extent for axis in looped) // tiling.step
         outer_iterations = sum(prod(a.extent for a in looped[:n]) for n in range(1, len(looped)))
+        # After the loops, each result is finished and stored.
         write_back = results * profile.result_work
         write_back += sum(_count_distinct_loads(access, spans) for access in profile.result_loads)
+        # `results` counts the instructions that set the accumulators to their first value.
         self.code = (
             body + loop_overhead + results + write_back + _OUTER_LOOP_INSTRUCTIONS * len(looped)
         )
@@ -94,6 +102,7 @@ class _TileCost:
         operand_registers = (sum(loads) - max(loads, default=0)) // tiling.step + (
             1 if loads else 0
         )
+        # Without an FPU, pointers and a loop counter share the registers. One result always fits.
         if profile.on_fpu:
             self.fits = results + operand_registers <= machine.float_registers
         else:

@@ -35,6 +35,7 @@ def inline(func: Any) -> Any:
 
 
 def _worth_inlining(sch: s_tir.Schedule, rv: Any) -> bool:
+    """Return whether to inline the block with the handle `rv` into all blocks that read it."""
     block = sch.get(rv)
     consumers = [sch.get(reader) for reader in sch.get_consumers(rv)]
     if not consumers or not _is_elementwise(block):

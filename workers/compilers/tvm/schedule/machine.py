@@ -31,7 +31,7 @@ _SOFT_FLOAT_COST = 80  # instructions of a multiply-add without an FPU
 _CODE_PRICE = 200  # `CpuModel.code_price` when optimising for speed
 _SMALL_CODE_PRICE = 20_000  # and when optimising for size
 _FPV4_REGISTERS = 30  # of the 32 in a Cortex-M's FPU
-_HOST_FLOAT_REGISTERS = 15
+_HOST_FLOAT_REGISTERS = 15  # assumed for a desktop processor
 
 
 def cost_model_for(target: CapabilityClass, *, small: bool = False) -> CpuModel:
@@ -39,6 +39,7 @@ def cost_model_for(target: CapabilityClass, *, small: bool = False) -> CpuModel:
     ints = record_of(target.core).registers
     price = _SMALL_CODE_PRICE if small else _CODE_PRICE
     if target.core.hosted:
+        # A load's offset is practically unlimited. A multiply-add is two instructions.
         reach = 1 << 30
         return CpuModel(_HOST_FLOAT_REGISTERS, ints, 2, price, float_reach=reach, int_reach=reach)
     if target.fpu == Fpu.NONE:

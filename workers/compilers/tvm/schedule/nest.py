@@ -135,6 +135,7 @@ def can_fuse_epilogue(epilogue: LoopStage, reduction: LoopStage) -> bool:
         return False
     if prod(a.extent for a in epilogue.axes) > prod(a.extent for a in reduction.axes):
         return False
+    # All its loads of the sums must have the same indices, which must not depend on other loads.
     sum_loads = [load for load in find_loads(epilogue.value) if load.source.same_as(reduction.out)]
     if not sum_loads or any(
         not tvm_ffi.structural_equal(o.indices, sum_loads[0].indices) for o in sum_loads
@@ -164,6 +165,7 @@ def _has_plain_store_indices(reduction: LoopStage) -> bool:
 
 def _with_epilogue(nest: ReductionNest, epilogue: LoopStage) -> ReductionNest:
     """Fuse an element-wise `epilogue` into a loop nest, which then iterates over its outputs."""
+    # Each old spatial axis is replaced by the index with which the epilogue reads that axis.
     source = next(load for load in find_loads(epilogue.value) if load.source.same_as(nest.out))
     epilogue_index_by_axis = {
         var: index
@@ -204,6 +206,7 @@ def _hoist_guards(nest: ReductionNest) -> ReductionNest:
     conditions: list[Expr] = []
 
     def open_padding(call: Any) -> Any:
+        """Replace a padded load by the plain one, and record its condition, if that is safe."""
         if not is_conditional(call):
             return call
         condition, inside, outside = call.args
@@ -225,9 +228,11 @@ def _is_constant(expr: Expr) -> bool:
 def _is_neutral_padding(nest: ReductionNest, call: Expr, outside: Expr) -> bool:
     """Return whether a padding value `outside` leaves the reduction's accumulator unchanged."""
     update = nest.update
+    # For a maximum or minimum, the padding must be the accumulator's first value.
     if isinstance(update, tirx.Max | tirx.Min):
         other = update.b if update.a.same_as(nest.acc) else update.a
         return other.same_as(call) and tvm_ffi.structural_equal(outside, nest.init)
+    # For a sum, exactly one side must be the accumulator, and the other 0 in the padding.
     if isinstance(update, tirx.Add):
         term = update.b if update.a.same_as(nest.acc) else update.a
         if (update.a.same_as(nest.acc)) == (update.b.same_as(nest.acc)):

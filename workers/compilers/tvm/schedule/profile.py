@@ -1,7 +1,8 @@
 """The facts about a loop nest that the cost model needs, collected once as plain integers.
 
 An update adds one term to an accumulator. The write-back computes and stores the result after the
-last update. A guard is a condition for an update, which fails in the padding.
+last update. A guard is a condition for an update, which fails in the padding. A segment is a run of
+equal tiles along one axis, and is `free` if no guard can fail in it.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ from tinymlaas.workers.compilers.tvm.schedule.terms import (
 )
 from tinymlaas.workers.compilers.tvm.schedule.tiling import GuardMap
 
-_CALL_INSTRUCTIONS = 40
-_SELECT_INSTRUCTIONS = 4
-_SAMPLED_POINTS = 8
+_CALL_INSTRUCTIONS = 40  # assumed for a function call or a division
+_SELECT_INSTRUCTIONS = 4  # assumed for a minimum, a maximum or a selection
+_SAMPLED_POINTS = 8  # the points of a segment from which its share of padding is estimated
 
 
 @dataclass(frozen=True)
@@ -92,6 +93,7 @@ def profile_nest(nest: ReductionNest, guards: GuardMap, machine: CpuModel) -> Ne
         operands=_collect_loads(nest.update, axes, machine),
         operation=_count_instructions(nest.update, multiply_add_cost, is_soft_float),
         result_loads=_collect_loads(nest.result, axes, machine),
+        # One more instruction is the store.
         result_work=_count_instructions(nest.result, multiply_add_cost, is_soft_float) + 1,
         on_fpu=on_fpu,
     )
@@ -112,7 +114,10 @@ def _collect_loads(expr: Expr, axes: Sequence[Axis], machine: CpuModel) -> tuple
 
 
 def _count_instructions(expr: Expr, unit: int, soft: bool) -> int:
-    """Estimate an expression's instructions, without loads; a multiply-add costs one `unit`."""
+    """Estimate an expression's instructions, without loads; a multiply-add costs one `unit`.
+
+    `soft` says that floats are computed in software, which also multiplies the other costs.
+    """
     arithmetic = without_indices(expr)
     kinds = (tirx.Mul, (tirx.Add, tirx.Sub), (Call, tirx.Div), (tirx.Max, tirx.Min, tirx.Select))
     products, sums, calls, choices = (len(find_nodes(arithmetic, kind)) for kind in kinds)
@@ -135,6 +140,7 @@ def _compute_unpadded_fraction(profile: NestProfile, axis: Axis, segment: Segmen
     coefficients_by_guard = [
         [form.coefs.get(a.var, 0) for a in (axis, *reduction_axes)] for form in forms
     ]
+    # A guard holds where its affine form is at least 0. Try all values of the reduction axes.
     for values in product(points[:_SAMPLED_POINTS], *(range(a.extent) for a in reduction_axes)):
         total += 1
         passed += all(

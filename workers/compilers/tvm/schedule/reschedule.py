@@ -51,10 +51,12 @@ def reschedule_function(func: Any, machine: CpuModel, *, strict: bool = False) -
 
 
 def _inline_and_tile(func: Any, machine: CpuModel) -> Any:
+    """Inline element-wise blocks, tile each reduction, and put the function together again."""
     inlined = inline(func)
     root, stages = read_stages(inlined)
     statements = list(_reschedule_stages(stages, set(root.alloc_buffers), machine))
     body = statements[0] if len(statements) == 1 else tirx.SeqStmt(statements)
+    # A root block has no axes, and declares no reads or writes. Its predicate is True.
     block = s_tir.SBlock([], [], [], "root", body, alloc_buffers=list(root.alloc_buffers))
     return inlined.with_body(s_tir.SBlockRealize([], True, block))
 
@@ -67,7 +69,11 @@ def _has_root_block(func: Any) -> bool:
 def _reschedule_stages(
     stages: list[LoopStage], scratch: set[Any], machine: CpuModel
 ) -> Iterator[Any]:
-    """Yield a function's rescheduled statements, fusing each reduction with its only consumer."""
+    """Yield a function's rescheduled statements, fusing each reduction with its only consumer.
+
+    A stage is one top-level loop nest. `scratch` has the function's temporary buffers; only a
+    reduction into one of those can be fused, since its own result is then never stored.
+    """
     reduction_by_consumer: dict[int, LoopStage] = {}
     for stage in stages:
         if stage.is_reduction and stage.out in scratch:

@@ -24,8 +24,8 @@ from tinymlaas.workers.compilers.tvm.schedule.tiling import (
     split_axis,
 )
 
-_TILE_SIZES = (1, 2, 3, 4, 5, 6, 8, 12, 16)
-_UNROLL_FACTORS = (1, 2, 4)
+_TILE_SIZES = (1, 2, 3, 4, 5, 6, 8, 12, 16)  # results along one axis of a tile
+_UNROLL_FACTORS = (1, 2, 4)  # of the innermost loop; a tiling's `step`
 _MAX_UPDATES = 128  # of accumulators, in one iteration of the innermost loop
 _MAX_UNROLLED = 16  # points of all unrolled reduction axes together
 _MAX_BORDER_TILES = 2  # with code of their own
@@ -53,6 +53,7 @@ def _sort_by_cost(
 
 
 def _candidate_tilings(profile: NestProfile, registers: int) -> Iterator[Tiling]:
+    """Yield every combination of unrolled axes, tile shape and treatment of the borders."""
     nest = profile.nest
     guards = profile.guards
     for unrolled in _candidate_unrolled_axes(nest):
@@ -64,6 +65,7 @@ def _candidate_tilings(profile: NestProfile, registers: int) -> Iterator[Tiling]
 
 
 def _tile_work(tiling: Tiling) -> int:
+    """Return the accumulator updates in one iteration of the innermost loop."""
     return (
         prod(size for _, size in tiling.tile)
         * prod(axis.extent for axis in tiling.unrolled)
@@ -74,6 +76,7 @@ def _tile_work(tiling: Tiling) -> int:
 def _candidate_tile_shapes(
     guards: GuardMap, registers: int
 ) -> Iterator[tuple[tuple[Axis, int], ...]]:
+    """Yield tiles of up to two axes, as (axis, size), with no more results than `registers`."""
     yield ()
     for axis in guards.tileable:
         yield from (((axis, n),) for n in _TILE_SIZES if 1 < n <= min(axis.extent, registers))
@@ -109,10 +112,10 @@ def _candidate_unroll_factors(nest: ReductionNest, tiling: Tiling) -> Iterator[i
 
 
 def _border_code_options(nest: ReductionNest, tiling: Tiling, guards: GuardMap) -> Iterator[bool]:
-    """Yield whether border tiles may have code of their own, in which guards are constants.
+    """Yield the possible values of `fixed_borders` for `tiling`: none, one or both.
 
-    That is possible if the reduction axes of these guards are unrolled. Otherwise they must be
-    loops.
+    With True, each border tile has code of its own, in which its guards are constants. All
+    reduction axes in these guards must then be unrolled. With False, none of them may be.
     """
     guarded = [(axis, n) for axis, n in tiling.tile if guards.by_axis[axis]]
     if not guarded:

@@ -1,4 +1,8 @@
-"""Splits an axis into runs of tiles, so that inner loops need not test for padding."""
+"""Splits an axis into runs of tiles, so that inner loops need not test for padding.
+
+A point is one iteration of the axis, and a tile is several that are computed together. A guard is a
+test for padding. The `free` range holds the points at which no guard can fail.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +59,7 @@ def split_loop(extent: int, size: int, free: range, *, fixed_borders: bool) -> l
     if fixed_borders:
         return _segments_with_fixed_borders(extent, size, free)
     segments = _unguarded_segments(free.start, len(free), size)
+    # The number of points in the border at each end.
     left, right = (free.start, extent - free.stop) if free else (extent, 0)
     # The first and the last point share one loop of two iterations, and so their code.
     if left == right == 1:
@@ -64,6 +69,7 @@ def split_loop(extent: int, size: int, free: range, *, fixed_borders: bool) -> l
 
 
 def _unguarded_segments(start: int, length: int, size: int) -> list[Segment]:
+    """Cover `length` free points from `start` with full tiles, and one smaller for the rest."""
     full, rest = divmod(length, size)
     segments = [Segment(start, full, size, size, free=True)] if full else []
     if rest:
@@ -72,6 +78,7 @@ def _unguarded_segments(start: int, length: int, size: int) -> list[Segment]:
 
 
 def _segments_with_fixed_borders(extent: int, size: int, free: range) -> list[Segment]:
+    """Cut the axis at multiples of `size`, and join consecutive free tiles of equal size."""
     segments: list[Segment] = []
     for start in range(0, extent, size):
         width = min(size, extent - start)

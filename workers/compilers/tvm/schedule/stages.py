@@ -57,6 +57,7 @@ def _read_stage(stmt: Any) -> LoopStage:
 
 def _parse(stmt: Any, reads: frozenset[Any]) -> LoopStage | None:
     """Parse a TIR loop nest that has a single store; return None for any other kind."""
+    # Descend through the loops to the block inside them. All must be serial and start at 0.
     realize = stmt
     loop_vars: set[Any] = set()
     while isinstance(realize, tirx.For):
@@ -67,6 +68,7 @@ def _parse(stmt: Any, reads: frozenset[Any]) -> LoopStage | None:
     if not isinstance(realize, s_tir.SBlockRealize) or not _is_simple_store(realize, loop_vars):
         return None
     block = realize.block
+    # An axis of length 1 is no loop: its variable is replaced by 0.
     zeros = {v.var: const(0, v.var) for v in block.iter_vars if int(v.dom.extent.value) == 1}
     # By TVM's `iter_type`: 0 is a spatial axis (DataPar), and 2 a reduction axis (CommReduce).
     axes = {0: list[Axis](), 2: list[Axis]()}
@@ -95,15 +97,16 @@ def _is_simple_store(realize: Any, loop_vars: set[Any]) -> bool:
         return False
     if not isinstance(block.body, tirx.BufferStore):
         return False
-    bound: set[Any] = set()
+    used_loop_vars: set[Any] = set()
     for value, var in zip(realize.iter_values, block.iter_vars, strict=True):
         if not _is_int_constant(var.dom.min, 0) or not isinstance(var.dom.extent, tirx.IntImm):
             return False
         if int(var.dom.extent.value) == 1:
             continue
-        if value not in loop_vars or value in bound:
+        if value not in loop_vars or value in used_loop_vars:
             return False
-        bound.add(value)
+        used_loop_vars.add(value)
+    # Only a reduction, which has an `init`, may read the buffer that it writes.
     if block.init is None:
         return block.body.buffer not in {load.source for load in find_loads(block.body.value)}
     return isinstance(block.init, tirx.BufferStore) and _is_reduction_block(block)

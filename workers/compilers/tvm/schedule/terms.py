@@ -128,6 +128,7 @@ def to_affine_form(expr: Expr) -> AffineForm | None:
 
 
 def _multiply_affine(a: AffineForm, b: AffineForm) -> AffineForm | None:
+    """Return a × b, which is affine only if one of them is a constant."""
     if a.coefs and b.coefs:
         return None
     if a.coefs:
@@ -160,5 +161,6 @@ def to_affine_inequality(condition: Expr) -> AffineForm | None:
         return None
     if isinstance(condition, tirx.LT | tirx.LE):
         a, b = b, a
+    # Now the condition is a ≥ b or a > b. For integers, the latter is a - b - 1 ≥ 0.
     strict = isinstance(condition, tirx.LT | tirx.GT)
     return a.plus(b, -1).plus(AffineForm({}, -1 if strict else 0))

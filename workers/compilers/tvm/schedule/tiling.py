@@ -1,4 +1,9 @@
-"""The tiling of a nest, and the segments that its axes are split into."""
+"""The tiling of a reduction's loop nest, and the segments that its axes are split into.
+
+Spatial axes run over the results, and reduction axes over the terms of one result. A tile is a
+block of results that are computed together, and a segment is a run of equal tiles. A guard is a
+test for padding; its `form` is the affine expression that must be ≥ 0, if there is one.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,8 @@ class Tiling:
 
     `tile` holds the spatial axes with several points computed at once, and the number of points.
     `unrolled` are the innermost reduction axes, which have no loop. One iteration handles `step`
-    points of the innermost reduction axis with a loop. `fixed_borders`: see `segments.split_loop`.
+    points of the innermost reduction axis with a loop. With `fixed_borders`, each tile that touches
+    the padding has code of its own; otherwise the borders are computed point by point.
     """
 
     tile: tuple[tuple[Axis, int], ...] = ()

@@ -2,7 +2,8 @@
 
 A tile is a block of results, its "points", that are computed together. A point maps each spatial
 loop variable to an expression, and `place` is a tile's first point. A "cell" is the buffer and the
-indices of one point's accumulator. A guard is a test for padding.
+indices of one point's accumulator. A guard is a test for padding. A segment is a run of equal tiles
+along one axis, and is `free` if no guard can fail in it.
 """
 
 from __future__ import annotations
@@ -79,6 +80,7 @@ class _TileEmitter:
     segments: tuple[Segment, ...]
 
     def statements(self) -> Statements:
+        """Return the tile's code: set the accumulators, run the reduction, store the results."""
         nest = self.nest
         points = list(self._tile_points())
         dtype = str(nest.acc.ty.dtype)
@@ -181,7 +183,11 @@ class _TileEmitter:
         step: int,
         tested: list[LoopGuard],
     ) -> list[tuple[list[Expr], Any]]:
-        """Return each unrolled accumulator update of a tile, with the conditions that guard it."""
+        """Return each unrolled accumulator update of a tile, with the conditions that guard it.
+
+        `inner` is the innermost loop's variable, if there is a loop, and `step` is added to it.
+        `tested` are the guards to evaluate; an update for which one is always false is left out.
+        """
         nest = self.nest
         unrolled = self.tiling.unrolled
         updates: list[tuple[list[Expr], Any]] = []
