@@ -3,7 +3,8 @@
 A generated network keeps the original's input, the nodes before its first weights, and those that
 finish its outputs, such as a softmax. Everything between is new. Such a network is a "student": it
 is later trained to imitate the original. A "value" is the number of a tensor, and "steps" are the
-positions along the time axis.
+positions along the time axis. A "streamed" model is called with only the newest steps, whose number
+is the "hop". A network's `tail` is the nodes after the tensors at which outputs are compared.
 """
 
 from __future__ import annotations
@@ -88,6 +89,7 @@ class Generator:
             if writers.get(ending.source) not in finishing
         }
         self._finishing = tuple(node for node in original.nodes if node in finishing)
+        # Find the time axis of each of those values. It is None if the value has none.
         heads = zip(endings, original.heads, strict=False)
         class_outputs = {
             ending.source for ending, head in heads if head.kind is not OutputKind.REAL
@@ -145,6 +147,7 @@ class Generator:
         """Return an untrained network whose layers have from `width` to twice as many channels."""
         layout = self._layout
         builder = _Builder(self._original)
+        # `layout.shape` has time as its middle axis. Make an NHWC image whose height is time.
         x = builder.reshape(layout.source, layout.shape)
         if layout.shape[0] > 1:
             x = builder.transpose(x, (1, 0, 2))
@@ -159,6 +162,7 @@ class Generator:
                 x = builder.convolve(builder.convolve(x, None, layer, padding), depth)
             else:
                 x = builder.convolve(x, depth, layer, padding)
+        # Add a last layer for each value that the original's ending reads.
         pooled = None
         for end, writer in self._ends.items():
             shape = self._original.shapes[end]
@@ -180,6 +184,7 @@ class Generator:
         # Strides must divide a stream's hop, and the steps if the outputs run along time.
         # If neither applies, this is 0, which every stride divides.
         stride_divides = gcd(layout.hop or 0, steps if self._output_steps else 0)
+        # The first stride is the smallest power of two that leaves at most `first_steps` steps.
         wanted_stride = 1
         max_first_stride = max(_MAX_FIRST_STRIDE_VALUES // layout.channels, 2)
         while steps > design.first_steps * wanted_stride and 2 * wanted_stride <= max_first_stride:
@@ -231,6 +236,8 @@ def _find_output_time(shape: Shape, layout: TimeLayout, *, by_channel: bool) -> 
     `by_channel` says that the last axis counts classes or the like, however long it is.
     """
     flat = is_flat(shape)
+    # Try the longest axis first. It must have the input's steps, or, in a tensor with several long
+    # axes, those divided by a power of two.
     for axis in sorted(range(len(shape) - by_channel), key=lambda axis: -shape[axis]):
         ratio, rest = divmod(layout.steps, shape[axis])
         is_valid_ratio = ratio == 1 or (not flat and ratio.bit_count() == 1)
@@ -265,6 +272,7 @@ class _Builder:
     def _add_layer(
         self, name: str, x: int, weights: Shape, shape: Shape, options: dict[str, int]
     ) -> int:
+        """Add a layer that reads `x`, given the shapes of its `weights` and of its result."""
         origin = Origin(sum(node.weights is not None for node in self._nodes), name)
         # The standard deviation is 1 / sqrt(fan-in).
         random_weights = (
@@ -332,6 +340,7 @@ class _Builder:
         self._nodes[-1] = replace(self._nodes[-1], outputs=(value,))
 
     def to_network(self, before: Sequence[Node], after: Sequence[Node]) -> Network:
+        """Return the network of the new nodes, between the original's `before` and `after`."""
         nodes = (*before, *self._nodes, *after)
         read = {value for node in (*nodes, *self._original.tail) for value in node.inputs}
         return replace(

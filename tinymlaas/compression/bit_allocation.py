@@ -26,6 +26,7 @@ from tinymlaas.compression.writing import Ranges
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.weight_entropy import PACKABLE_BITS
 
+# The coarsest level is 1.7. Halving the step costs a bit, and takes eight levels.
 LEVELS = np.array([0.0, *(1.7 * 2.0 ** (-np.arange(48) / 8))[::-1]])
 """From int8 to under two bits a weight, in eighths of a bit."""
 # The one rounding level at which the divergence of each layer is measured.
@@ -43,6 +44,7 @@ class Allocation:
     output error.
     """
 
+    # By the number of each layer's output tensor, which identifies a layer throughout this module.
     levels: dict[int, float]
     size: float
     divergence: float
@@ -65,6 +67,7 @@ class RoundingCosts:
         """Return the flash bytes of each layer's packed weights, at each number of `bits` per
         weight.
         """
+        # `weights` and `outputs` count each layer's weights and output channels.
         packed = weights[:, None] * bits / 8 + _TABLE_BYTES + _BYTES_PER_CHANNEL * outputs[:, None]
         # Weights are packed together with a layer's scales, so each use has its own copy.
         packed = np.minimum(packed, weights[:, None]) * uses[:, None]
@@ -75,7 +78,9 @@ class RoundingCosts:
     ) -> Allocation:
         """Choose the rounding level of each layer that minimises divergence within `room` bytes.
 
-        If the weights cannot fit, the coarsest levels are chosen.
+        `weights` and `outputs` count each layer's weights and output channels. The layers in
+        `unpacked` take 8 bits a weight at any level. If the weights cannot fit, the coarsest levels
+        are chosen.
         """
         bits = np.where([[key in unpacked] for key in self.grids], 8, self.bits)
         sizes = self.layer_bytes(weights, outputs, self.uses, bits)
@@ -109,6 +114,7 @@ def build_quantisation_grids(
         node.output: QuantisationGrid.from_node(
             node,
             sensitivities.get(node.output),
+            # The largest step: a kernel rescales by input scale × step / output scale.
             _MAX_RESCALE_FACTOR * spans[node.output] / spans[node.inputs[0]],
         )
         for node in network.trainable
@@ -131,6 +137,7 @@ def measure_prices(
     ):
         grid = grids[node.output]
         nearest_bits = [_weight_bits(node, grid.step_sizes(level)) for level in LEVELS]
+        # The extra bits caused by error feedback, which passes rounding errors on to other weights.
         feedback_bits = rounding.huffman_bits(rounding.int8_weights(rounded_node)) - _weight_bits(
             node, rounded_node.steps
         )

@@ -67,6 +67,7 @@ class _Tracer:
 
     def channels(self) -> ChannelMap:
         network = self._network
+        # Number the channels of every tensor, and note those that must stay.
         for value in network.inputs:
             self._protect([value], "its channels are those of an input")
         for node in network.nodes:
@@ -78,6 +79,7 @@ class _Tracer:
             else:
                 self._of[node.output] = output_channels
         self._protect([head.value for head in network.heads], "its channels are those of an output")
+        # Channels that were joined get one number: that of their root.
         roots = np.array([self._find_root(channel) for channel in range(len(self._parents))], int)
         channels_by_value = {value: roots[numbers] for value, numbers in self._of.items()}
         fixed = {
@@ -85,6 +87,7 @@ class _Tracer:
             for value, reason in self._fixed
             for channel in channels_by_value[value].tolist()
         }
+        # Group the other channels by the tensors in which they occur.
         values_by_channel: dict[int, list[int]] = {}
         for value, numbers in channels_by_value.items():
             for channel_id in numbers.tolist():
@@ -117,6 +120,7 @@ class _Tracer:
         return number
 
     def _union_channels(self, values: Sequence[int]) -> Array:
+        """Join the channels at equal positions of `values`, and return their numbers."""
         first = self._of[values[0]]
         for value in values[1:]:
             for channel, other in zip(first.tolist(), self._of[value].tolist(), strict=True):
@@ -143,6 +147,11 @@ class _Tracer:
         return self._trace_single_input_node(node)
 
     def _trace_layer_with_weights(self, node: Node, *, bounded: bool) -> Array:
+        """Return the channel numbers of a layer's result.
+
+        `bounded` says that its activation does not commute with scaling.
+        """
+        # `owner` is set on layers that share their weights.
         if node.groups > 1 or node.owner is not None:
             reason = "it shares its weights" if node.groups == 1 else "its channels are in groups"
             self._protect(node.outputs, reason)
@@ -159,6 +168,7 @@ class _Tracer:
         return self._new_channel_ids(node.output)
 
     def _trace_multi_input_node(self, node: Node) -> Array | None:
+        """Return the channel numbers of a concatenation or element-wise result; None if fixed."""
         network = self._network
         computed = [value for value in node.inputs if value in self._of]
         full_depth = [
@@ -167,6 +177,7 @@ class _Tracer:
         if node.name == "CONCATENATION":
             if len(computed) < len(node.inputs):
                 return None
+            # Inputs with fewer channels than the result are joined along the channel axis.
             if len(full_depth) < len(computed):
                 return np.concatenate([self._of[value] for value in computed])
         if not full_depth or (self._scaling and len(full_depth) < len(node.inputs)):
@@ -174,10 +185,11 @@ class _Tracer:
         return self._union_channels(full_depth)
 
     def _trace_single_input_node(self, node: Node) -> Array | None:
+        """Return the input's channel numbers if the node keeps channels apart; otherwise None."""
         network = self._network
         source = self._of[node.inputs[0]]
         depth = network.depth(node.output)
-        last = len(network.shapes[node.inputs[0]]) - 1
+        channel_axis = len(network.shapes[node.inputs[0]]) - 1
         if node.name == "RESHAPE":
             # Channels survive if the longer of the two last axes repeats the shorter one.
             numbers = np.resize(source, depth)
@@ -189,9 +201,9 @@ class _Tracer:
                 else None
             )
         if node.name in ("MEAN", "SUM"):
-            keeps_channels = last not in operators.normalised_axes(network, node)
+            keeps_channels = channel_axis not in operators.normalised_axes(network, node)
         elif node.name == "TRANSPOSE":
-            keeps_channels = operators.normalised_axes(network, node)[-1] == last
+            keeps_channels = operators.normalised_axes(network, node)[-1] == channel_axis
         else:
             keeps_channels = node.name not in ("SOFTMAX", "L2_NORMALIZATION") and depth == len(
                 source
@@ -214,6 +226,8 @@ def prune(network: Network, keep_masks: Mapping[int, Array]) -> Network:
             shapes[value] = (*shapes[value][:-1], int(mask.sum()))
     for node in network.nodes:
         output_mask = keep_masks[node.output]
+        # No channel of a grouped convolution is pruned. As for any layer, its quantisation `steps`
+        # are cleared.
         if node.groups > 1:
             nodes.append(replace(node, steps=None))
         elif node.weights is not None:

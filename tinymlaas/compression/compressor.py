@@ -5,6 +5,11 @@ A variant is one compressed int8 model, and its `Form` records its sizes and los
 accuracy, predicted from the divergence of the outputs. "Work" is computing effort, in equivalents
 of a multiply-accumulate. `task.fitting` are the training samples, `task.choosing` the validation
 samples, and `task.checking` the held-out test set.
+
+A "head" is a tensor at which two networks are compared, and a "term" is the divergence there. A
+`Probe` measures the divergence from a network on fixed samples. `Widths` are the numbers of
+channels that stay in each prunable group. "Packed" weights are stored with a Huffman code. The two
+numbers after a work budget in a call are the minimum and the maximum number of samples.
 """
 
 from __future__ import annotations
@@ -124,6 +129,7 @@ class Compressor:
         self._request = request
         self._task = task
         self._watcher = watcher
+        # Caches for `_measure_stats` and `_bit_prices`.
         self._stats: dict[Network, _QuantisationStats] = {}
         self._prices: dict[Network, bit_allocation.RoundingCosts] = {}
         # The length of the next whole training, as a multiple of the normal length.
@@ -134,6 +140,7 @@ class Compressor:
         self.allowed = USUAL_LOSS if request.goal.max_loss is None else request.goal.max_loss
         watcher.report_stage("equalising channels")
         classified_count = running.sample_budget(task.original, _FIT_WORK, 16, len(task.fitting[0]))
+        # The rows of the training samples, with rare classes repeated; None if no class is rare.
         self._rows = rows = rare_classes.choose_rows(task.original, task.fitting, classified_count)
         self._fitting = task.fitting if rows is None else running.take_rows(task.fitting, rows)
         calibration_samples = self._subsample(task.original, _PROBE_WORK, 32, 512)
@@ -147,6 +154,7 @@ class Compressor:
             *divergence.terms(teacher, calibration_samples, divergence.barrier_heads(teacher)),
         )
         self._teacher_terms = self._parts
+        # The augmentations of samples that are safe for this model.
         self._variation = variation.find_safe(
             teacher, self._heads, self._subsample(teacher, _QUICK_PASS_WORK, 16)
         )
@@ -154,6 +162,7 @@ class Compressor:
         self._validation_probe = Probe(teacher, self._heads, self._validation_samples(teacher))
         self.estimator = costs.VariantEstimator(request)
         self.student: Student | None = None
+        # Augmented samples with the teacher's answers; see `_load_examples`.
         self._pool: LabelledPool | None = None
         self._prefix = ""  # of the variants' names
         if task.student is None:
@@ -216,6 +225,7 @@ class Compressor:
     @property
     def may_stream(self) -> bool:
         """Whether the result is a file, which the user may later compile as a stream."""
+        # `judge` is unset in a compile job, whose result is a module and not a model file.
         return self._request.judge
 
     @property
@@ -232,6 +242,7 @@ class Compressor:
     @cached_property
     def _student_work(self) -> float:
         teacher = self._teacher.network
+        # The work of retraining a pruned original. One student may take a share of it.
         pruning = min(
             _MAX_STEPS * distillation.estimate_step_work(teacher, teacher), _TRAINING_WORK
         )
@@ -286,6 +297,7 @@ class Compressor:
         batch = distillation.NEW_BATCH
         teacher = None
         work = self._student_work
+        # Without a pool, the teacher must run in every step of the training.
         if examples is self._teacher:
             teacher = self._teacher.network
             work = _TRAINING_WORK
@@ -346,6 +358,7 @@ class Compressor:
         """Train the user's student: from new weights if it is untrained, or else from its own."""
         samples = self._subsample(student, _PROBE_WORK, 32)
         teacher_heads = self._heads
+        # Compare at the student's own tensors, but interpret them as the teacher's.
         self._heads = self._parts = tuple(
             replace(term, head=replace(head, kind=term.head.kind))
             for term, head in zip(self._heads, student.heads, strict=True)
@@ -396,6 +409,7 @@ class Compressor:
         base = self.base
         ranges = self._measure_stats(self.base).ranges
         groups = max(len(self._channels.groups), 1)
+        # Every group is probed, so the samples become fewer as the groups become more.
         probe = Probe(base, self._heads, self._augment(base, 2 * _PROBE_WORK / groups**0.5, 256))
         rankings = rank_channels(
             base, self._channels, self._parts, self._augment(base, 2 * _PROBE_WORK), probe
@@ -416,6 +430,7 @@ class Compressor:
             return state
         self._watcher.report_stage("pruning and repairing")
         old, new = self.planner.kept_masks(state.widths), self.planner.kept_masks(widths)
+        # The masks are over the base's channels. Restrict them to those that `state` still has.
         keep_masks = {value: mask[old[value]] for value, mask in new.items()}
         smaller = channels.prune(state.network, keep_masks)
         inputs = self._augment(state.network, _FIT_WORK)
@@ -455,7 +470,10 @@ class Compressor:
         return self._training_length / self._request.effort
 
     def _distil(self, network: Network, length: float, rate: float) -> Network:
-        """Distil `network` from the teacher; return it unchanged if training made it worse."""
+        """Distil `network` from the teacher; return it unchanged if training made it worse.
+
+        `length` and `rate` are factors on the usual number of steps and learning rate.
+        """
         steps = int(
             _TRAINING_WORK / distillation.estimate_step_work(self._teacher.network, network)
         )
@@ -503,6 +521,7 @@ class Compressor:
         """Quantise the network of `state` with as many bits per weight as `flash` bytes allow."""
         network = state.network
         work = _PROBE_WORK if quickly else _FIT_WORK
+        # Fewer bits save nothing unless the weights are packed.
         if not costs.packs_weights(plan.options):
             return self._make_variant(state, self._round_weights(network, {}, work), plan.options)
         weights, outputs = np.array(
@@ -520,6 +539,7 @@ class Compressor:
         return self._make_variant(state, rounded, plan.options)
 
     def _round_weights(self, network: Network, levels: dict[int, float], work: float) -> Network:
+        """Round each layer at its coarseness in `levels`; a layer without one gets plain int8."""
         self._watcher.report_stage("rounding weights")
         grids = self._measure_stats(network).grids
         rounders = {
@@ -587,6 +607,7 @@ class Compressor:
         self._watcher.report_stage("measuring the loss")
         checking = self._task.checking
         summary = summarise(model, ModelFormat.TFLITE)
+        # `play` feeds the held-out samples to a function that runs the model.
         play: deviation.Play
         if (inspection := self._request.module) is not None:
             module = inspection.with_features(self._request.features).summary

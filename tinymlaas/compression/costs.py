@@ -3,6 +3,9 @@
 These are our compiler's own estimates, for the kernels and the arena that it would choose. A
 compile job measures them when it compares the candidates. Packed weights are stored with a Huffman
 code, and decoded when a layer runs.
+
+A "module" is the compiled model, with any front end that computes its input features. The "arena"
+is the RAM for its tensors. A node is identified by the number of its output tensor.
 """
 
 from __future__ import annotations
@@ -111,6 +114,7 @@ class VariantEstimator:
     def __init__(self, request: CompressionRequest) -> None:
         """Prepare estimates; a measured instruction count in the goal calibrates the first one."""
         self._request = request
+        # The measured count of the uncompressed int8 model, until the first estimate has used it.
         self._measured_instructions = request.goal.plain_instructions
         self._instructions_per_cycle = _INSTRUCTIONS_PER_CYCLE
         # The first network that is estimated, with its sizes: the baseline for accelerator memory.
@@ -167,6 +171,7 @@ class VariantEstimator:
         return inspection.with_features(request.features, request.target).summary
 
     def _sizes_from_compiler(self, network: Network, model: bytes, options: Options) -> ModuleCosts:
+        """Compile `model` to C, and estimate its costs; `instructions` is left 0 for the caller."""
         switches = parse(options)
         target = self._request.target
         module = self._module_summary(model)
@@ -174,6 +179,7 @@ class VariantEstimator:
         built = to_c(program, "model", target, switches)
         memory = estimate.sizes(built, target)
         cycles = estimate_cycles(built, target, self._request.timing)
+        # The compiled layers are matched with the network's nodes by their numbers of weights.
         unpacked_counts = _unpacked_weight_counts(built)
         # The layers in the body of a loop are not among the module's steps, and keep their bytes.
         packable_nodes = (node for node in network.trainable if node.origin.turn is None)
@@ -210,6 +216,7 @@ def _accelerator_bytes(
     """
 
     def constants(network: Network) -> int:
+        """Return the bytes of weights and scales, with channels padded as the accelerator needs."""
         multiple = own_memory.channel_multiple
         total = 0
         for node in network.trainable:
@@ -218,6 +225,7 @@ def _accelerator_bytes(
             total += node.weight_array.size // channels * padded + FOR_A_CHANNEL * channels
         return total
 
+    # `form` and `plain` are (network, costs), of the variant and of the uncompressed model.
     weights = own_memory.weight_bytes * constants(form[0]) / constants(plain[0])
     tensors = (
         max(own_memory.needed_bytes - own_memory.weight_bytes, 0)
@@ -233,6 +241,7 @@ def _unpacked_weight_counts(built: BuiltModule) -> set[int]:
     """
     weight_counts = set()
     for _, step, code in built.module.live_steps():
+        # A step may hold further layers, in its own `steps` or `layers`.
         inner = (inner_step.layer for inner_step in getattr(step.layer, "steps", ()))
         layers = (step.layer, *inner, *getattr(step.layer, "layers", ()))
         sizes = [layer.weights.size for layer in layers if hasattr(layer, "weights")]

@@ -41,7 +41,9 @@ def measure_curvature(
 ) -> Curvature:
     """Measure each layer's sensitivity to errors (Fisher information) on the samples `inputs`.
 
+    `parts` are the terms of the divergence, one for each tensor at which outputs are compared.
     Input statistics are gathered only for the nodes in `periods`, which gives their channel counts.
+    A node is identified by the number of its output tensor.
     """
     statistics = Curvature({}, {}, {}, {})
     generator = np.random.default_rng(0)
@@ -61,6 +63,8 @@ def measure_curvature(
         for gradient in running.backward(network, values, tape, seeds):
             node = gradient.node
             key = gradient.node.output
+            # `gradient.sums` is the gradient before the layer's activation function, and
+            # `gradient.source` that at its input. Shared weights count for their `owner`.
             sums = gradient.sums.reshape(-1, len(node.bias_array))
             are_channels_independent = node.name == DEPTHWISE or node.groups > 1
             add(
@@ -78,6 +82,7 @@ def measure_curvature(
                 row_weight = len(batch[0]) / count / len(rows)
                 batch_mean = rows.mean(axis=0, dtype=np.float64)
                 add(statistics.mean, key, batch_mean * len(rows) * row_weight)
+                # Centring keeps float32 products accurate. The mean is added back in float64.
                 centred_moments = _moments(rows - batch_mean.astype(np.float32))
                 add(
                     statistics.covariance,

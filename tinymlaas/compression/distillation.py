@@ -95,6 +95,7 @@ class _LayerOptimiser:
     def __init__(
         self, node: Node, source: running.ChannelMoments, result: running.ChannelMoments
     ) -> None:
+        """Prepare to train `node`, given the moments of its input `source` and its `result`."""
         input_std, output_std = _channel_std(source), _channel_std(result)
         fan_in = max(node.weight_array.size // len(node.bias_array), _MIN_FAN_IN)
         # The natural size of each weight: output_std / (input_std × sqrt(fan_in)).

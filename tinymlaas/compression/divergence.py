@@ -131,6 +131,7 @@ def terms(
 def _build_real_valued_term(
     head: ComparedOutput, x: Array, meaning: Meaning | None, signal: Array
 ) -> DivergenceTerm:
+    """Return the term for the real outputs `x`; `signal` is the input that they may reconstruct."""
     values = squeeze_inner(x)
     spread = float(np.ptp(x)) or 1.0
     variances = values.var(axis=0, dtype=np.float64, keepdims=True)
@@ -142,6 +143,7 @@ def _build_real_valued_term(
         return DivergenceTerm(head, variance, spread, margin=float(high_score - median_score))
     if meaning not in (Meaning.VALUES, Meaning.BOXES) or (axis := mixed_unit_axis(values)) is None:
         return DivergenceTerm(head, variance, spread)
+    # The values along `axis` have different units, so each gets its own variance and range.
     other_axes = tuple(other_axis for other_axis in range(values.ndim) if other_axis != axis)
     spreads = np.ptp(values, axis=other_axes, keepdims=True)
     # All values share one int8 scale, so to keep one more exactly than that would gain nothing.
@@ -206,6 +208,7 @@ def to_loss(parts: Sequence[DivergenceTerm], divergence: float, measure: Measure
 
     def loss_of_term(part: DivergenceTerm) -> float:
         if part.head.kind is OutputKind.REAL:
+            # The loss is the RMS error as a share of the output's range.
             mean_square_error = 2 * divergence * np.asarray(part.variance, np.float64)
             error = float(np.max(np.sqrt(mean_square_error) / part.spread))
             return (
@@ -267,4 +270,5 @@ class Probe:
             return float("inf")
         pairs = zip(self._want, run_outputs(network, parts, self._inputs), strict=True)
         max_changed = max(np.sum(a.argmax(-1).ravel() != b.argmax(-1).ravel()) for a, b in pairs)
+        # The extra sample keeps a few agreeing samples from promising a share of zero.
         return float(max_changed + 1) / (len(self._inputs[0]) + 1)

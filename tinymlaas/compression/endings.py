@@ -1,6 +1,10 @@
 """Finds the operators that finish a network's outputs, such as a softmax, for a student to take.
 
 A layer with weights can learn any scale and offset, but neither a bound nor a normalisation.
+
+A student is a smaller network that is trained to imitate the original. A "value" is the number of a
+tensor. An output's "head" is the tensor at which the two networks are compared, such as the logits.
+A network's `nodes` compute its heads, and its `tail` computes the outputs from them.
 """
 
 from __future__ import annotations
@@ -82,7 +86,8 @@ def copy_endings(original: Network, student: Network) -> Network:
     offset = len(student.shapes)
     nodes = [*student.nodes, *student.tail]
     outputs = list(student.outputs)
-    numbers = dict[int, int]()
+    # For the source of each copied ending, the value that stands for it in the result.
+    source_values = dict[int, int]()
     copied = set[Node]()
     for position, output in enumerate(original.outputs):
         original_ending = find_ending(original, position)
@@ -94,8 +99,8 @@ def copy_endings(original: Network, student: Network) -> Network:
         ]
         if original_ending.functions == student_ending.functions or not only_unit_axes_differ:
             continue
-        if original_ending.source not in numbers:
-            numbers[original_ending.source] = (
+        if original_ending.source not in source_values:
+            source_values[original_ending.source] = (
                 student_ending.source
                 if original_shape == student_shape
                 else offset + original_ending.source
@@ -106,10 +111,11 @@ def copy_endings(original: Network, student: Network) -> Network:
                 )
         for node in (node for node in original_ending.nodes if node not in copied):
             copied.add(node)
-            inputs = tuple(numbers.get(value, offset + value) for value in node.inputs)
+            inputs = tuple(source_values.get(value, offset + value) for value in node.inputs)
             results = tuple(offset + value for value in node.outputs)
             nodes.append(replace(node, inputs=inputs, outputs=results))
-        outputs[position] = numbers.get(output, offset + output)
+        outputs[position] = source_values.get(output, offset + output)
+    # Drop the nodes that no output needs any more, such as the student's own endings.
     needed = set(outputs)
     for node in reversed(nodes):
         if not needed.isdisjoint(node.outputs):

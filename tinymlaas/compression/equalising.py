@@ -27,6 +27,8 @@ _MIN_FRACTION = 0.002
 
 def equalise(network: Network, inputs: Inputs) -> Network:
     """Return an equivalent network whose channels are rescaled to similar magnitudes."""
+    # `channel_map.of` gives the channel numbers of each tensor. Its `groups` hold the channels that
+    # may be rescaled; those of one group occur in the same tensors.
     channel_map = channels.trace_channels(network, scaling=True)
     # For each channel, over all tensors that have it: the sum of its mean squares, its peak, the
     # number of these tensors, and the sum of all its squared values.
@@ -53,6 +55,7 @@ def equalise(network: Network, inputs: Inputs) -> Network:
             sizes[group] = np.maximum(
                 size / typical, np.where(is_rare, _MIN_FRACTION_IF_RARE, _MIN_FRACTION)
             )
+    # Each layer divides its output channels by their sizes, and undoes that for its inputs.
     nodes = []
     for node in network.trainable:
         input_sizes, output_sizes = (

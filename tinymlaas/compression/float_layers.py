@@ -2,7 +2,7 @@
 
 The usual case is a model's own scaler: raw features of very different sizes cannot share one int8
 scale. The other layers are then compressed as in any model. A network's "stem" is its nodes before
-the first weights.
+the first weights. A node is identified by the number of its output tensor.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ def choose_float_layers(
     """
     criteria = request.criteria
     max_loss = request.goal.max_loss
+    # An output without a meaning is state.
     if not task.is_float or len(task.meanings) != len(network.outputs):
         return frozenset()
     if max_loss is None and criteria.accept_loss:
@@ -84,6 +85,7 @@ def choose_float_layers(
         if with_stem.value < loss.value / 2:
             float_stem = stem
             loss = with_stem
+    # Without a limit, this applies the default thresholds to each class and output.
     damaged = judging.check_losses(loss, None).broken
     if not damaged or judging.is_acceptable(loss, max_loss, Criteria()):
         return float_stem

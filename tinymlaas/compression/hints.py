@@ -2,6 +2,9 @@
 
 The layer after a global average can be applied before it. That gives an answer for each pixel, and
 so far more to learn from each sample. Such an extra target is a "hint".
+
+A "value" is the number of a tensor. A "head" is a tensor at which the pruned network is compared
+with the original, such as the logits.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ class HintTerm(DivergenceTerm):
     image.
     """
 
+    # The weights of the layer after the pool, as (outputs, channels).
     weights: Array = field(kw_only=True)
 
     def transform(self, x: Array) -> Array:
@@ -57,17 +61,18 @@ def build_hint_terms(
     for head in original.heads[: len(original.outputs)]:
         if (pair := _layer_after_global_pool(original, head.value)) is None:
             continue
-        layer, value = pair
+        layer, feature_map = pair
         terms = []
         for network in (original, pruned):
             (node,) = (candidate for candidate in network.nodes if candidate.output == layer.output)
             weights = node.weight_array.reshape(len(node.bias_array), -1)
             if head.kind is OutputKind.CLASSES:  # only differences between classes count
                 weights = weights - weights.mean(axis=0)
-            terms.append(HintTerm(ComparedOutput(value, OutputKind.REAL), weights=weights))
+            terms.append(HintTerm(ComparedOutput(feature_map, OutputKind.REAL), weights=weights))
         variance = float(
-            terms[0].transform(running.run_in_batches(original, inputs, [value])[0]).var()
+            terms[0].transform(running.run_in_batches(original, inputs, [feature_map])[0]).var()
         )
+        # Only the pruned network's term computes gradients, so only it needs the variance.
         if variance > 0:
             term_pairs.append(
                 (terms[0], HintTerm(terms[1].head, variance, weights=terms[1].weights))

@@ -3,6 +3,9 @@
 A framework's starting weights expect inputs of size 1, and batch normalisation to even out the
 rest. A model file has neither, so each layer is scaled on real samples instead (Mishkin and Matas,
 "All you need is a good init", 2016).
+
+The student is trained to imitate a teacher. A "head" is a tensor at which the two are compared, and
+`parts` measure their divergence there. A "spread" is a standard deviation.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
     and spread instead, since the optimiser's steps are in units of a layer's results.
     """
     writers = {node.output: node for node in network.nodes}
+    # The wanted (mean, spread) of each last layer with real outputs, by its output tensor.
     targets = {}
     for head, answers in zip(network.heads, want, strict=True):
         last_layer = writers.get(head.value)
@@ -60,6 +64,7 @@ def standardise(network: Network, inputs: Inputs, want: Sequence[Array]) -> Netw
     for node in network.nodes:
         node_inputs = [activations[value] for value in node.inputs]
         rescaled_node = node
+        # Layers that share their weights have an `owner`, and are left alone.
         if node.weights is not None and node.owner is None:
             rescaled_node = _rescale(
                 network, node, node_inputs, *targets.get(node.output, (0.0, 1.0))
@@ -76,6 +81,7 @@ def _rescale(
     mean: Array | float,
     spread: Array | float,
 ) -> Node:
+    """Return `node` with its sums, before the activation, scaled to `mean` and `spread`."""
     if not np.ptp(node.weight_array):  # as a last layer that starts at zero
         drawn = np.random.default_rng(node.output).standard_normal(node.weight_array.shape, FLOAT)
         node = replace(node, weights=drawn)

@@ -88,6 +88,8 @@ def summarise_loss(evaluation: Evaluation) -> Loss:
     metric = limits.overall_loss(evaluation)
     assert metric and metric.loss  # noqa: S101, PT018 - for the type checker: there is an original
     accuracy = metric.original if metric.name is MetricName.ACCURACY else None
+    # `Measure` has no member for a metric that is specific to a task (`of_task`). Such a metric
+    # is recorded beside the measure that is closest to it.
     nearest = Measure.ERROR if metric.name in _REGRESSION_METRICS else Measure.DISAGREEMENT
     return Loss(
         measure=nearest if metric.name.of_task else Measure(metric.name.value),
@@ -163,6 +165,7 @@ def _estimate_samples_needed(loss: Loss, max_loss: float) -> int:
 
     Its symmetric part shrinks with the root of their number, and the rest with the number itself.
     """
+    # `loss.low` and `loss.high` bound the confidence interval.
     above = loss.high - loss.value
     symmetric = min(loss.value - loss.low, above)
     room = max(max_loss - loss.value, above / 100)

@@ -2,7 +2,9 @@
 
 A student that starts from nothing needs far more variety than a pruned network, and running the
 teacher takes longer than a student's step of training. To "vary" a sample is to augment it. A
-varied sample's origin, or source, is the row of the training sample that it was made from.
+varied sample's origin, or source, is the row of the training sample that it was made from. A "head"
+is a tensor at which a student is compared with the teacher. A "front end" computes the model's
+input features from a raw recording.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ _CHUNK_BYTES = 1 << 24
 _MAX_TEACHER_MACS = 3e11
 # LiteRT's overhead for each operator, in multiply-accumulates.
 _MACS_PER_OPERATOR = 5000
+# These limit how many varied recordings go through the front end: by its work, and by their number.
 _MAX_FEATURE_WORK = 2e9
 _MAX_RAW_SAMPLES = 8192
 # One sample in this many is only shifted and mirrored, without any other variation.
@@ -85,6 +88,7 @@ def label_pool(
     network = teacher.network
     generator = np.random.default_rng(0)
     shape = network.shapes[network.inputs[0]]
+    # Choose the size of the pool. A sample is its input and its answers, in float32.
     sample_bytes = 4 * (prod(shape) + sum(network.element_count(term.head.value) for term in heads))
     count = min(
         max_count, int(_MAX_TEACHER_MACS / _count_macs(network)), MAX_POOL_BYTES // sample_bytes
@@ -94,6 +98,7 @@ def label_pool(
         teacher.inputs[0], known_samples.raw, min(count, _MAX_RAW_SAMPLES)
     )
     vary = _make_variation(teacher, layout)
+    # Vary and label the samples a chunk at a time.
     inputs = np.empty((count, *shape), FLOAT)
     sources = np.empty(count, int)
     answers = [np.empty((count, *network.shapes[term.head.value]), FLOAT) for term in heads]
@@ -151,6 +156,7 @@ def _make_variation(
     """Return a function that draws varied samples, each with the origin of its main part."""
     shape = teacher.inputs[0].shape[1:]
     safe_augmentation = teacher.variation
+    # The input can be varied along time only if the layout describes all of it.
     along_time = prod(layout.shape) == prod(shape)
     sample_shape = layout.shape if along_time else shape
     shifts = safe_augmentation.shifts[0]
@@ -159,6 +165,7 @@ def _make_variation(
         # In `layout.shape`, time is axis 2 once the samples' axis is counted.
         shifts = (2,) if layout.shifts else ()
         mirrors = ()
+    # The axes to shift and mirror for two arrays: the samples, and their origins, which have none.
     augmentation = Augmentation((shifts, ()), (mirrors, ()))
 
     def vary(
@@ -207,6 +214,7 @@ def _correct_answers(
     wrong = teacher_classes[sources]
     right = labels[sources]
     mistakes = np.flatnonzero(valid[sources] & (wrong != right) & (classify(answers) == wrong))
+    # `rows` is a view, so this changes `answers`. A single column is a binary probability.
     if rows.shape[1] == 1:
         rows[mistakes] = 1 - rows[mistakes]
     else:

@@ -37,6 +37,7 @@ DENSE = "FULLY_CONNECTED"
 TRANSPOSED = "TRANSPOSE_CONV"
 Inputs = Sequence[Array]
 """An array for each input of a model, with the samples along its first axis."""
+# Identifies a layer's weights: the operator's name, and their shape and bytes.
 _Content = tuple[str, Shape, bytes]
 
 
@@ -219,6 +220,7 @@ def from_graph(
             tensors.append(x)
         return numbers[x]
 
+    # Convert each operator to a node. `WEIGHTED` gives the positions of a layer's inputs.
     uses = Counter(_weights_key(operator) for operator in graph.operators)
     inputs = tuple(map(number, graph.inputs))
     nodes = []
@@ -245,6 +247,7 @@ def from_graph(
             layer = replace(layer, owner=owners.setdefault(content, layer.output))
         nodes.append(layer)
     outputs = tuple(map(number, graph.outputs))
+    # Find the head of each output. The nodes that no head needs are the tail.
     writers = {value: node for node in nodes for value in node.outputs}
     heads = tuple(
         ComparedOutput(value, OutputKind.REAL)
@@ -352,6 +355,7 @@ def to_graph(network: Network, nodes: Sequence[Node] | None = None) -> tuple[Gra
         if node.weights is not None:
             (source,) = inputs
             weights = constant(node.weight_array)
+            # TFLite's TRANSPOSE_CONV takes the output's shape first, and the activation third.
             transposed = [indices(network.shapes[node.output]), weights, source]
             inputs = [
                 *(transposed if node.name == TRANSPOSED else (source, weights)),
@@ -360,6 +364,7 @@ def to_graph(network: Network, nodes: Sequence[Node] | None = None) -> tuple[Gra
             if node.steps is not None:
                 inputs[1].affine = Affine.symmetric(node.steps, WEIGHTED[node.name].axis)
         elif node.name == "RESHAPE":
+            # Pruning may have changed the shape, so the operand is written anew.
             inputs[1:] = [indices(network.shapes[node.output])]
         outputs = [tensors[value] for value in node.outputs]
         graph.append(Operator(node.name, inputs, outputs, dict(node.options), node.origin))

@@ -23,6 +23,7 @@ from tinymlaas.models.arrays import Array
 Back = Callable[[Array], Sequence[Array]]
 """Maps the result's gradient to the gradients of the first inputs, perhaps before broadcasting."""
 Rule = Callable[[Network, Node, Sequence[Array]], tuple[Array, Back]]
+# The (lower, upper) bounds of each activation, by TFLite's code for it as a fused activation.
 _LIMITS = {code: CLAMPS[name] for name, code in ACTIVATION.items()}
 # The step for numerical slopes, as a share of the argument. With a much smaller one, float32 would
 # lose the slope.
@@ -121,6 +122,7 @@ def _align_ranks(arrays: Sequence[Array]) -> list[Array]:
 
 
 def _unbroadcast_gradient(x: Array, gradient: Array) -> Array:
+    """Sum `gradient` over the axes along which `x` was broadcast."""
     if x.shape[1:] == gradient.shape[1:]:
         return gradient
     return np.asarray(
@@ -164,14 +166,17 @@ def _evaluate_elementwise(node: Node, operands: Sequence[Array]) -> Array:
 
 
 def _pool(network: Network, node: Node, inputs: Sequence[Array]) -> tuple[Array, Back]:
+    """Compute a max or average pool of NHWC images."""
     images = inputs[0].reshape(-1, *inputs[0].shape[-3:])
     kernel = node.options["filter_height"], node.options["filter_width"]
     window = KernelWindow.of(node.options, kernel, images)
     is_max_pool = node.name == "MAX_POOL_2D"
+    # Axes 3 and 4 run over the window. The second argument is the value of the padding.
     view = window.patches(images, -np.inf if is_max_pool else 0.0)
     if is_max_pool:
         result = view.max(axis=(3, 4), keepdims=True)
     else:
+        # An average counts only the pixels that lie inside the image.
         counts = window.patches(np.ones_like(images[:1, :, :, :1])).sum(axis=(3, 4), keepdims=True)
         result = view.sum(axis=(3, 4), keepdims=True) / counts
 

@@ -30,6 +30,7 @@ class Optimiser:
         self._unit = unit
         self._shape = shape
         self._step = 0
+        # Adam's first and second moments. The second is kept in the eigenbasis.
         self._mean = np.zeros(shape, FLOAT).reshape(shape[0], -1)
         self._square = np.zeros_like(self._mean)
         rotated_axes = [
@@ -38,6 +39,7 @@ class Optimiser:
         self._covariances = {
             axis: np.zeros((self._mean.shape[axis],) * 2, FLOAT) for axis in rotated_axes
         }
+        # For each rotated axis, the eigenvectors of its covariance, as columns.
         self._bases: dict[int, Array] = {}
 
     def compute_update(self, gradient: Array, rate: float) -> Array:

@@ -1,6 +1,9 @@
 """Prepares a float model for plain int8: equalises its channels and corrects its biases.
 
 Neither helps every model. So both are tried on a few samples, and judged on a few others.
+
+To equalise is to rescale channels to similar sizes. A "value" is the number of a tensor, and a
+"head" is a tensor at which errors are measured. `want` holds the float model's results there.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
     Returns None if there is no clear gain. Both `ranges` and the returned ranges are the activation
     ranges on `samples`.
     """
+    # Transposed and grouped layers, and those that share weights, are left as they are.
     network = from_graph(graph, usual_only=True)
     # Logits show an error on every sample, and probabilities only near a tie.
     values = dict.fromkeys(head.value for head in network.heads)
@@ -87,6 +91,7 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
         )
         if not _is_better(*errors_with_fitted_ranges):
             return None
+        # The gain must also hold with the final ranges, which come from all samples.
         ranges = float_run.find_ranges(improved_graph, samples)
         return (
             (improved_graph, ranges)
@@ -112,6 +117,7 @@ def _correct_biases(network: Network, inputs: Inputs) -> Network:
         steps = weighted.broadcast_outputs(node, np.where(largest, largest, 1) / 127)
         rounding_errors = node.weight_array - np.rint(node.weight_array / steps) * steps
         mean = moments[node.inputs[0]].mean
+        # Skip a layer whose rows of weights do not line up with its input's channels.
         if not node.weight_array.shape[-1] % len(mean):
             shift = weighted.sum_per_output(
                 node, rounding_errors * weighted.broadcast_inputs(node, mean)

@@ -5,6 +5,7 @@ costs less divergence: fewer channels, or fewer bits.
 
 A group is a set of channels that occur in the same tensors; see `channels`. The divergence is the
 distance of the outputs from the original's. A "path" is a sequence of ever smaller widths.
+"Packed" weights are stored with a Huffman code, so that coarser rounding makes them smaller.
 """
 
 from __future__ import annotations
@@ -77,6 +78,7 @@ class Planner:
         self._prices = prices
         self._estimate = estimate
         self._preferred = preferred
+        # The results of `_estimate_sizes`, by widths and options.
         self._size_cache: dict[tuple[Widths, str], tuple[ModuleCosts, float]] = {}
         # The widths of the unpruned network.
         self.whole: Widths = tuple(len(group) for group in channel_map.groups)
@@ -84,8 +86,10 @@ class Planner:
         # Both are (layers, groups): the share of a layer's input, or of its output, that one
         # channel of the group makes up.
         self._reads = self._tensor_share_per_channel([node.inputs[0] for node in layers])
+        # A depthwise layer's inputs and outputs are the same channels, which must count only once.
         self._reads[[node.name == DEPTHWISE for node in layers]] = 0
         self._writes = self._tensor_share_per_channel([node.output for node in layers])
+        # Each layer's numbers of weights and output channels before pruning.
         self._weights = np.array([node.weight_array.size for node in layers], float)
         self._outputs = np.array([len(node.bias_array) for node in layers], float)
         # The pixels at which each layer applies its weights: weights × positions is its MACs.
@@ -155,6 +159,7 @@ class Planner:
             current_size = size(self._layer_counts(widths)[0])
             cuts = []
             for group, width in enumerate(widths):
+                # The next smaller width, if there is one.
                 for next_width in self._widths_for(group, width)[1:2]:
                     cut = _replace_group_width(widths, group, next_width)
                     saved = max(current_size - size(self._layer_counts(cut)[0]), 1e-12)
@@ -217,6 +222,7 @@ class Planner:
         def ram(sizes: ModuleCosts) -> int:
             return sizes.ram
 
+        # For each group, the elements of the largest tensor that has its channels.
         sizes = np.zeros(len(start))
         for value, numbers in self._channels.of.items():
             has_group = np.isin([group[0] for group in self._channels.groups], numbers)
@@ -229,6 +235,7 @@ class Planner:
             candidates, key=lambda w: (max(self._ram(w, options), limit), self._divergence(w))
         )
         aim = max(limit, self._ram(widths, options))
+        # Give channels back to the groups whose pruning costs most, as far as the RAM allows.
         costliest = sorted(range(len(start)), key=lambda group: -self._cost(group, widths[group]))
         for group in costliest[:_MAX_RESTORED_GROUPS]:
             wider = [
@@ -283,6 +290,7 @@ class Planner:
             )
             if not sizes.possible:  # nor is any that is larger
                 path = path[path.index(widths) + 1 :] or path[-1:]
+            # A forecast takes this plan's overhead, less the bytes of the channels it removes.
             outputs = self._layer_counts(widths)[1].sum()
             forecasts = (
                 plans.get(path_widths)
@@ -325,6 +333,7 @@ class Planner:
         `limit`.
         """
         weights, outputs = self._layer_counts(plan.widths)
+        # Without packing, all layers are unpacked: `grids` has a key for each of them.
         unpacked = plan.sizes.unpacked if costs.packs_weights(plan.options) else self._prices.grids
         allocation = self._prices.allocate_bits(weights, outputs, limit - plan.overhead, unpacked)
         sizes = replace(plan.sizes, flash=int(plan.overhead + allocation.size))

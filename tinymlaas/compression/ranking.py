@@ -2,6 +2,9 @@
 
 A channel costs what the others cannot predict of it, weighted by how much an error in it matters.
 A few measurements of each group then make the costs of different groups comparable.
+
+A group is a set of channels that occur in the same tensors. The divergence is the distance of the
+outputs from the original's. A layer's `key` is the number of its output tensor.
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ class _PruningErrorTracker:
         self._mean = statistics.mean[key].astype(FLOAT)
         covariance = statistics.covariance[key]
         ridge = _RIDGE * curvature.diagonal(covariance).mean() + _TINY
+        # For a layer with very many inputs, the statistics hold only the diagonals of the matrices.
         self._full = covariance.ndim == 2
         self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
         self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
@@ -103,6 +107,8 @@ class _PruningErrorTracker:
 
 @dataclass(frozen=True)
 class _ChannelPredictor:
+    """Computes (x - mean) × mixing + mean, where `mixing` is a matrix or only its diagonal."""
+
     mean: Array
     mixing: Array
 
@@ -120,6 +126,7 @@ def rank_channels(
     probe: divergence.Probe,
 ) -> list[ChannelRanking]:
     """Rank the channels of each prunable group by how much removing them changes the outputs."""
+    # For each layer that mixes channels, the channel number of each of its input columns.
     columns = {
         node.output: _shortest_repeating_run(channels.of[node.inputs[0]])
         for node in network.trainable
@@ -165,6 +172,8 @@ def _greedy_order(readers: Sequence[_PruningErrorTracker], count: int) -> tuple[
     """Order a group's channels greedily by pruning cost; also return the cumulative costs."""
     order = list[int]()
     costs = [0.0]
+    # Each round updates whole matrices, so large groups take fewer rounds. A round removes at most
+    # a sixteenth of the channels. The last channel is never removed.
     removed_per_round = max(count * count // _ONE_BY_ONE_CHANNELS**2, 1)
     removed_per_round = min(removed_per_round, max(count // 16, 1))
     while len(order) < count - 1:

@@ -27,6 +27,7 @@ def oversample_rare_classes(network: Network, inputs: Inputs, looked_at: int) ->
 
 def choose_rows(network: Network, inputs: Inputs, looked_at: int) -> Array | None:
     """Return the rows that `oversample_rare_classes` takes; None if no class is rare."""
+    # A head is the tensor behind an output. Unless it is REAL, it holds the logits of classes.
     heads = [head for head in network.heads if head.kind is not OutputKind.REAL]
     if not heads:
         return None

@@ -33,6 +33,7 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
     now_float: set[str] = set()
 
     def remove_pair(node: onnx.NodeProto, nodes: Builder) -> bool:
+        """Replace a (de)quantising `node`, adding to `nodes`; return whether it was replaced."""
         is_removable = node.op_type in _PAIR and all(
             input_name in constants for input_name in node.input[1:] if input_name
         )
@@ -62,6 +63,7 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
     for boundary_tensor in (*graph.input, *graph.output):
         if boundary_tensor.name in now_float:
             boundary_tensor.type.tensor_type.elem_type = onnx.TensorProto.FLOAT
+    # The recorded types are out of date, and the integer constants are no longer read.
     del graph.value_info[:]
     read = {input_name for node in graph.node for input_name in node.input}
     read |= {graph_input.name for graph_input in graph.input}

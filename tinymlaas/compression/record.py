@@ -27,6 +27,8 @@ def describe_layer_changes(
     """Describe how compression changed each layer with weights, and which layers it left alone.
 
     An operator of the user's file that became several, such as a GRU, is one layer again.
+    `channels.fixed` says why a channel could not be pruned. `unpacked` has the output tensors of
+    the layers whose weights are stored without a Huffman code.
     """
     changed = {node.output: node for node in after.nodes}
     layer_changes = []
@@ -78,14 +80,17 @@ def _group_by_source_operator(nodes: Iterable[Node]) -> list[list[Node]]:
 def _layer_type(nodes: Sequence[Node]) -> str:
     """Return the type of the layer that `nodes` make up."""
     first = nodes[0]
+    # Nodes with an `owner` share their weights, as the time steps of an unrolled LSTM do.
     unrolled = len(nodes) > 1 or first.owner is not None
     return first.origin.label if unrolled and first.origin.label else first.name
 
 
 def _weight_bit_stats(node: Node, *, packed: bool) -> dict[str, object]:
+    """Return the fields of a `LayerChange` that count a layer's weights and their bits."""
     if node.steps is None:  # it stays in float
         return {"weights": node.weight_array.size, "bits": 32}
     values = rounding.int8_weights(node)
+    # Two's complement holds -n in as many bits as n - 1. The sign takes one more.
     largest = max(int(values.max()), -int(values.min()) - 1, 1)
     coded = round(rounding.huffman_bits(values), 2) if packed else None
     return {"weights": values.size, "bits": largest.bit_length() + 1, "coded_bits": coded}

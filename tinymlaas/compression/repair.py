@@ -1,7 +1,8 @@
 """Refits the weights of a pruned or rounded network, layer by layer, to match the original.
 
 Each layer is a ridge regression about its present weights. Its bias is fitted last, which corrects
-what pruning and rounding have shifted.
+what pruning and rounding have shifted. A "value" is the number of a tensor, and a node is
+identified by the value of its output. A layer's "sums" are its results before the activation.
 
 With the centred inputs X and the remaining errors R, a block of weights changes by
 
@@ -56,6 +57,7 @@ def refit_weights(
 
     `keep_masks` has the masks of the channels of `original` that pruning has left in `changed`.
     """
+    # Both networks run side by side, so that each layer sees the errors of those before it.
     original_values = running.initial_values(original, inputs)
     changed_values = running.initial_values(changed, inputs)
     last_reader = {value: node.output for node in original.nodes for value in node.inputs}
@@ -135,6 +137,7 @@ def _run_node(network: Network, node: Node, values: running.Values) -> running.V
     if node.weights is None:
         return running.run_node(network, node, inputs)
     count = len(inputs[0])
+    # The samples in a chunk; a float32 takes 4 bytes.
     size = max(_CHUNK_BYTES // network.element_count(node.output) // 4, 1)
     output = np.empty((count, *network.shapes[node.output]), FLOAT)
     for start in range(0, count, size):
@@ -159,6 +162,7 @@ def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Round
     """
     if node.owner is not None:  # what suits this use of the weights may harm the others
         return node if rounding is None else round_nearest(node, rounding[0])
+    # Sample the regression's rows. The first three axes of `view` are sample, height and width.
     view = weighted.input_patches(node, x)
     weights = weighted.weights_as_matrix(node).copy()
     groups, _, columns = weights.shape
@@ -176,11 +180,13 @@ def _refit_layer(node: Node, x: Array, want: Array, rounding: tuple[Array, Round
     )
     patches = np.ascontiguousarray(patches).reshape(groups, row_count, columns)
     targets = targets.reshape(row_count, groups, -1).swapaxes(0, 1)
+    # Centre the inputs and targets, so that the bias can be fitted apart.
     row_weights = np.full((1, row_count), 1 / row_count, FLOAT)
     input_mean = row_weights @ patches
     target_mean = row_weights @ targets
     patches -= input_mean
     residual = targets - target_mean - patches @ weights.swapaxes(1, 2)
+    # Fit and round a block of columns at a time. Later blocks make up for what earlier ones leave.
     for block in np.array_split(np.arange(columns), -(-columns // _BLOCK_COLUMNS)):
         column_slice = slice(block[0], block[-1] + 1)
         block_inputs = patches[:, :, column_slice]

@@ -49,6 +49,7 @@ class QuantisationGrid:
         """
         rows = weighted.weights_as_matrix(node).reshape(len(node.bias_array), -1).astype(np.float64)
         matters = np.ones(len(rows)) if matters is None or not matters.any() else matters
+        # `matters` is the Fisher information over the output channels: a matrix, or its diagonal.
         sensitivities = curvature.diagonal(matters)
         size = np.sqrt(np.mean(rows**2, axis=1))
         size = np.maximum(size, 1e-3 * size.mean() + _TINY)
@@ -104,6 +105,8 @@ def _round_with_feedback(steps: Array, matters: Array, weights: Array, covarianc
     """
     groups, count, _ = weights.shape
     scale = steps.astype(np.float64).reshape(groups, count, 1)
+    # `columns` is the order of rounding. The factors say how much of one column's error is passed
+    # to each later one.
     columns, input_factors = error_feedback_factors(covariance)
     scaled = (weights / scale)[:, :, columns].astype(FLOAT)
     if matters.ndim == 1:
@@ -125,6 +128,8 @@ def _round_to_int8_range(values: Array) -> Array:
 
 def _by_diagonals(weights: Array, across: Array, input_factors: Array) -> Array:
     """Round each weight after those above it and to its left: an antidiagonal at a time."""
+    # `weights` is (outputs, inputs), in units of steps. `across` holds the feedback factors between
+    # outputs, and `input_factors` those between inputs.
     height, width = weights.shape
     corrected_weights = weights.copy()
     rounded_weights = np.empty_like(weights)

@@ -1,4 +1,8 @@
-"""Runs a network's forward and backward passes in NumPy, and estimates their computing cost."""
+"""Runs a network's forward and backward passes in NumPy, and estimates their computing cost.
+
+A "value" is the number of a tensor, and a node is identified by the value of its output. A node's
+"source" is its first input. Axis 0 of every array counts the samples.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +63,7 @@ def macs_per_sample(network: Network) -> int:
     total = 0
     for node in network.nodes:
         total += _WORK_PER_ELEMENT * network.element_count(node.output)
+        # The multiplications of a layer are its weights times its pixels (`channel_size`).
         if node.weights is None:
             total += (
                 _WORK_PER_LITERT_NODE
@@ -141,6 +146,7 @@ class Gradient:
 
 def backward(network: Network, values: Values, tape: Tape, seeds: Values) -> Iterator[Gradient]:
     """Backpropagate from the gradients `seeds`, and yield those of each layer with weights."""
+    # The gradients that have reached each value so far.
     pending = dict(seeds)
     for node in reversed(network.nodes):
         if node.output not in pending or node.output not in network.weight_dependent:
@@ -180,6 +186,7 @@ def channel_moments(network: Network, inputs: Inputs) -> dict[int, ChannelMoment
                 continue
             # Padding for a maximum stands for minus infinity.
             rows = np.maximum(x.reshape(-1, network.depth(value)).astype(np.float32), -1e15)
+            # With these weights, the sums over all batches are the means over all samples.
             row_weights = np.full(len(rows), len(x) / len(rows) / len(inputs[0]), np.float32)
             new = ChannelMoments(
                 row_weights @ rows, row_weights @ (rows * rows), np.abs(rows).max(axis=0)

@@ -7,7 +7,9 @@ counted in work and never in seconds, so the same request gives the same variant
 A variant is one compressed int8 model, and its `form` records its sizes and loss of accuracy. The
 "plain" variant is the unpruned one with 8-bit weights. A student is a new, smaller architecture
 that is trained to imitate the original. Packing stores weights with a Huffman code. "Time" is
-counted in instructions.
+counted in instructions. `Widths` are the numbers of channels that pruning keeps, and a compressor's
+`whole` is its network with all of them. The "divergence" is the distance of the outputs from the
+original's, from which the loss is predicted.
 """
 
 from __future__ import annotations
@@ -119,6 +121,7 @@ class _FloatBaseline:
     def __init__(self, request: CompressionRequest, task: CompressionTask, scratch: Path) -> None:
         self._request = request
         self._scratch = scratch
+        # `judge` is unset in a compile job.
         self._applies = request.judge and task.is_float
         self._weight_bytes = sum(node.weight_array.nbytes for node in task.original.trainable)
         self._sizes: dict[str, ModuleCosts | None] = {}
@@ -177,11 +180,14 @@ class _VariantSearch:
         self.plain = compressor.baseline_int8_variant(self._goal_options)
         # Whether the model fits already, and the search is for the smallest accurate variant.
         self._shrinking = request.smallest and self.plain.form.fits and not goal.fastest
+        # The trained, unpruned network of each generated student, by its name.
         self._student_bases: dict[str, Network] = {}
+        # The results of `_train_pruned_briefly`, by network, options and flash.
         self._briefly_trained: dict[tuple[NetworkState, str, int], CompressedVariant] = {}
 
     @cached_property
     def _students(self) -> StudentSearch | None:
+        """The search for students; None without a limit on the loss, or if none can be trained."""
         if self._request.goal.max_loss is None or not self._request.effort:
             return None
         students = StudentSearch.create(self._compressor, self._watcher, self.notes)
@@ -320,9 +326,11 @@ class _VariantSearch:
 
     def _speed_up_while_accurate(self) -> bool:
         """Make faster and faster variants while accuracy suffices; return whether one fits."""
+        # The pruned networks that have passed. Each trial prunes the last of them further.
         pruned = [self._compressor.whole]
 
         def teach(limits: ModuleCosts) -> Form | None:
+            """Train the best student within `limits`, and add its variant; None if none fits."""
             trial = (
                 self._students.choose_student(limits, self._goal_options)
                 if self._students
@@ -440,6 +448,7 @@ class _VariantSearch:
             ):
                 state = smaller
                 best_flash = form.flash_bytes
+            # The trial has failed if its variant was not accepted, or stayed well above `flash`.
             if form.flash_bytes != best_flash or best_flash > flash * _OVERSHOOT:
                 failed_flash = flash
             if failed_flash > _CONVERGED_RATIO * best_flash:
@@ -490,6 +499,7 @@ class _VariantSearch:
         planner = compressor.planner
         goal = self._request.goal
         self._watcher.report_stage("choosing widths")
+        # The compiler options to plan with: the goal's, then a RAM limit, then small kernels.
         choices = [self._goal_options]
         if goal.ram_bytes is not None and self.plain.form.ram_bytes > limits.ram:
             choices.append({RAM_LIMIT: str(goal.ram_bytes)} | self._goal_options)
@@ -510,6 +520,7 @@ class _VariantSearch:
         nearest = min(_ratio_over_limits(plan.sizes, limits) for plan in plans)
         plans = [plan for plan in plans if _ratio_over_limits(plan.sizes, limits) == nearest]
         # Slower kernels are for meeting the limit on the loss, and not for a fraction of it.
+        # So the 1 lets a faster plan lose up to a whole allowance more.
         best = plans[self._compressor.best_plan([(p.divergence, p.sizes.cycles) for p in plans], 1)]
         yield best
         other = min(plans, key=self._predict_loss)
@@ -534,11 +545,13 @@ class _VariantSearch:
                 replace(size_targets[-1], flash=int(starting_flash * share))
                 for share in _FRONT_FLASH_SHARES
             ]
+        # Add one variant slightly above the flash limit, since the estimate may be too high.
         if costs.packs_weights(options):
             self._add_variant(
                 compressor.quantise_to_fit(state, first, int(limits.flash * _OVERSHOOT))
             )
         for index, size_target in enumerate(size_targets):
+            # The targets from here on are the smaller ones of `front`, which need packing.
             if index == len(_SIZE_TARGETS):
                 options = PACKED | options
             if index and not first.sizes.within(size_targets[0]):
@@ -548,6 +561,7 @@ class _VariantSearch:
             self._add_variant(compressor.quantise_to_fit(state, plan, size_target.flash))
 
     def _add_variant(self, new: CompressedVariant) -> None:
+        """Keep a variant under a unique name, unless the same model has been made before."""
         if all(new.model != old.model for old in self._variants):
             names = [old.form.name for old in self._variants]
             name = new.form.name
@@ -580,6 +594,7 @@ class _VariantSearch:
         return excess, form.flash_bytes if smaller else float("inf"), form.expected_loss
 
     def _ranked_variants(self) -> tuple[CompressedVariant, ...]:
+        """Return the variants that the float module does not beat in flash, the best first."""
         # A compile job may find that a variant fits although its estimate is slightly too large.
         slack = 1.0 if self._request.judge else _OVERSHOOT + 0.005
         smaller_variants = [

@@ -75,6 +75,7 @@ class SourceModel:
     def description(self) -> str:
         """The description text for a compressed model's file: its float origin and other marks."""
         was_float = self.integer is None or was_quantised_from_float(self.integer[0])
+        # `MARK` is a text that says that the model was quantised from a float one.
         return MARK * was_float + self.model.boundary.marks
 
     @property
@@ -247,6 +248,7 @@ def inspect_as_is(
 class _DequantisedModel:
     """A quantised TFLite model, dequantised into a float model."""
 
+    # The attributes and methods are those of the protocol `FloatModel`.
     remarks: tuple[str, ...] = ()
 
     def __init__(self, data: bytes, summary: ModelSummary) -> None:
@@ -298,6 +300,7 @@ def _unquantise(graph: Graph) -> Graph:
         output = operator.outputs[0]
         can_fuse_relu = operator.name in (*WEIGHTED, "ADD") and not operator.options.get(FUSED)
         # Converters leave a ReLU out where the result's range does its work.
+        # With the zero point -128, int8 holds no negative value.
         if can_fuse_relu and output.affine is not None and output.affine.zero_point == -128:
             # The 255 steps of int8 then span 0 to 6.
             is_relu6 = abs(float(output.affine.scale) * 255 - 6) < 0.03

@@ -247,6 +247,7 @@ def _split_by_runs(
     A run that is joined to a test or validation run is left out, since their ends are alike.
     """
     test_count = len(order) // _TEST_ONE_IN if check else 0
+    # The run of each sample. `parts` is the set that each sample is assigned to.
     numbers = runs.numbers[order]
     parts = _assign_groups_to_sets(
         _group_stretches(runs)[numbers],
@@ -273,6 +274,7 @@ def _split_by_runs(
 
 def _find_neighbours(runs: SampleRuns, numbers: Array) -> Array:
     """Return for each run whether it is joined to one of the runs `numbers`."""
+    # `joined` says of each run whether it continues the run before it.
     is_selected, is_neighbour = np.zeros((2, len(runs.joined)), bool)
     is_selected[numbers] = True
     is_neighbour[1:] |= is_selected[:-1] & runs.joined[1:]
@@ -300,6 +302,7 @@ def _assign_groups_to_sets(
     set until it has `validation_count`. If a set then lacks a class, it gets a group from the set
     that has most groups with that class.
     """
+    # Groups are handed out in the order of their first samples. `parts` is the set of each group.
     _, firsts, groups, sizes = np.unique(
         groups, return_index=True, return_inverse=True, return_counts=True
     )
@@ -311,6 +314,7 @@ def _assign_groups_to_sets(
         )
         parts[unassigned_groups[:count]] = part
         unassigned_groups = unassigned_groups[count:]
+    # Give each set the classes that it lacks. Only the training set may take a class's last group.
     known_classes = np.unique(classes[classes != UNKNOWN])
     used_sets = np.unique(parts)
     for class_number in (

@@ -4,6 +4,9 @@ Each design is made as wide as the limits allow and trained briefly; the best is
 
 There are up to four designs. They learn from the user's samples, augmented to about 100,000 and
 labelled by the original model.
+
+A student is a new, smaller network that is trained to imitate the original. A design is a family of
+such networks, and the width is the number of channels in the first layer.
 """
 
 from __future__ import annotations
@@ -64,6 +67,7 @@ class StudentSearch:
             reason = f"the model {has}; --student trains a smaller model that you provide"
             notes.append(Code.NO_NEW_NETWORK(why=reason))
             return None
+        # Students convolve along time, so the input must have a time axis.
         if compressor.layout is None:
             return None
         generator = Generator(compressor.base, compressor.layout, streams=compressor.may_stream)

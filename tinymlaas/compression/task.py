@@ -1,5 +1,10 @@
 """Prepares a compression request: reads its models and samples, and splits the samples
 into sets.
+
+The sets are `fitting` (training), `choosing` (validation) and `checking` (the held-out test set).
+A student is a smaller network that learns to imitate the original. A "module" is the compiled model
+together with any feature extraction and stream state. A model's `boundary` describes its inputs and
+outputs, and a "head" is a tensor at which two networks are compared.
 """
 
 from __future__ import annotations
@@ -43,6 +48,7 @@ _MAX_TRAINING_SAMPLE_BYTES = 1 << 28  # bytes of samples
 # Labels are ignored if the accuracy is below this multiple of that of guessing.
 _MIN_ACCURACY_OVER_CHANCE = 1.2
 _MAX_THRESHOLD_SAMPLES = 1000
+# What an output holds after each final operator, in the words of a note.
 _ENDINGS = {
     "SOFTMAX": "probabilities",
     "LOGISTIC": "probabilities",
@@ -113,6 +119,7 @@ class _ModelAndSamples:
 
     @staticmethod
     def from_request(request: CompressionRequest, scratch: Path) -> _ModelAndSamples:
+        """Read the request's model and sample files, and split the samples into sets."""
         shapes = request.shapes or {}
         name = request.calibration_name
         source_model = source.read(
@@ -137,6 +144,7 @@ class _ModelAndSamples:
             visible_outputs = module.stream.shown if module.stream else visible_outputs
 
         def file(loaded: LoadResult, name: str) -> LabelledFile:
+            # The overlap is the number of windows that contain each reading.
             overlap = played.overlap if played and loaded is played.loaded else 1
             overlap = max(overlap, ceil(loaded.overlap))
             classes = _sample_classes(source_model, loaded, visible_outputs[0], request)
@@ -347,6 +355,7 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
     fitting = running.take_rows(calibration_samples.inputs, rows := parts.fitting[:max_count])
     graph = source_model.quantisable_graph(fitting)
     checking, notes = loaded.test_set(request, graph)
+    # Build the networks. An output of logits is compared by its classes, and not by its values.
     logits, guessed = _find_logit_outputs(checking, loaded.shown)
     student = None
     written = source_model
@@ -363,6 +372,7 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
     original = from_graph(graph, logits=logits, guessed=guessed, state=state)
     if student is not None:
         if not request.keeps_interface:
+            # Give the student the original's final operators, such as a softmax.
             finished_graph = to_graph(copy_endings(original, student))[0]
             student = from_graph(finished_graph, logits=logits, guessed=guessed)
         student = replace(student, is_student=True)
@@ -487,6 +497,8 @@ def _warn_of_other_endings(
 def _check_student_interface(
     teacher: SourceModel, student: SourceModel, request: CompressionRequest
 ) -> None:
+    """Raise UsageError unless both models' inputs and outputs have equal shapes and types."""
+
     def written(specs: tuple[TensorSpec, ...]) -> str:
         return ", ".join(f"{spec.dtype} {'×'.join(map(str, spec.shape))}" for spec in specs)
 

@@ -2,6 +2,9 @@
 
 A "split" views the input as three axes: the elements before time, the time steps, and the elements
 after. It "shifts" if rolling the input along that time axis hardly changes the network's answers.
+
+A "value" is the number of a tensor. A student is a new network that learns to imitate this one. A
+"front end" computes the input's features from a signal, and a stream slides a window over it.
 """
 
 from __future__ import annotations
@@ -77,9 +80,11 @@ def find_time_layout(
         if prod(split) != prod(input_shape):
             return False
         x = inputs[0].reshape(-1, *split)
+        # The 0 is the position of the input. Axis 2 of `x` is time.
         return is_harmless(0, np.roll(x, variation.max_shift(x, 2), 2).reshape(inputs[0].shape))
 
     if prod(shape) == prod(input_shape) and front_end is not None:
+        # `width` is the features of one step, and `strides[0]` the elements between two steps.
         steps = prod(input_shape) // front_end.features.definition.width
         inner = front_end.strides[0]
         split = prod(input_shape) // steps // inner, steps, inner
@@ -146,6 +151,7 @@ def _infer_split(
         square = sides[-1] == sides[-2]
         if square or (len(axes) > 2 and sides[-1] < _MIN_OBLONG * sides[-2]):
             return None
+    # Narrow down the possible axes. A test that would leave none is ignored.
     depth = network.depth(first_layer.inputs[0])
     if first_layer.name != DENSE or depth < prod(
         shape

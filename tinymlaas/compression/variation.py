@@ -2,7 +2,8 @@
 
 Samples are shifted and mirrored along those axes for which that hardly changes the original's
 answers, such as time and an image's width. Then they are mixed and spliced with one another,
-and get some noise.
+and get some noise. The "divergence" is the distance between two sets of outputs, and `parts` are
+its terms, one for each output.
 """
 
 from __future__ import annotations

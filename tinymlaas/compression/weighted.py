@@ -3,6 +3,10 @@
 A layer is a matrix product over the windows of its input (im2col). In a backward function,
 `further` asks for the gradient of the input too. The einsum axes are n for the sample, h for the
 row, i and j for the kernel's row and column, and x for columns and channels merged.
+
+Weights have TFLite's layouts: (outputs, height, width, inputs) for a convolution, (1, height,
+width, outputs) for a depthwise one, and (outputs, inputs) for a dense layer. A layer's "source" is
+its input, and its "sums" are its results before the activation.
 """
 
 from __future__ import annotations
@@ -76,6 +80,7 @@ def input_patches(node: Node, x: Array) -> Array:
 
 def _depthwise_input_images(node: Node, x: Array) -> Array:
     images = x.reshape(-1, *x.shape[-3:])
+    # With a depth multiplier, each input channel is repeated for all of its output channels.
     copies = node.weight_array.shape[3] // x.shape[-1]
     return images if copies <= 1 else np.repeat(images, copies, axis=3)
 
@@ -196,6 +201,8 @@ def _input_gradient(node: Node, x: Array, gradient: Array) -> Array:
         return np.asarray(flat @ node.weight_array)
     images = _depthwise_input_images(node, x)
     window = KernelWindow.of(node.options, node.weight_array.shape[1:3], images)
+    # With stride 1, the gradient is a convolution with the flipped kernel. With other strides, it
+    # is added up for one kernel position (tap) at a time.
     flipped = node.weight_array[:, ::-1, ::-1]
     if node.name == DEPTHWISE:
         if window.stride == (1, 1):

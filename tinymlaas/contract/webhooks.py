@@ -17,7 +17,11 @@ WEBHOOK_ID = "[0-9a-f]{16}"
 MAX_DELIVERIES = 100
 """How many attempts of a webhook are kept."""
 ROLLOUT_END = "end-"
-"""How the id of a `RolloutChanged` begins that tells an end and is never lost."""
+"""The prefix of an event's id if the event announces the end of a firmware rollout.
+
+Only these rollout events reach webhooks. Unlike reports of progress, they are never lost. The
+event's type is `fleets.rollout_status.RolloutChanged`.
+"""
 
 
 class WebhookType(StrEnum):

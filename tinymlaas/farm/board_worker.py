@@ -70,6 +70,7 @@ def board_from_arguments(options: argparse.Namespace) -> OwnedBoard | None:
     Raises:
         Rejection: they are incomplete or malformed, or there is no such board.
     """
+    # The ways to reach the board that were given. Exactly one is needed.
     links = [link for link in (options.gdb, options.probe) if link is not None]
     has_memory_option = options.flash or options.flash_range or options.firmware
     if not (links or options.board or options.tenant or options.probe_target or has_memory_option):
@@ -132,6 +133,7 @@ class BoardWorkerProcess(WorkerProcess):
         from tinymlaas.workers.boards.board_worker import BoardWorker
         from tinymlaas.workers.boards.images import fetch_signed_image
 
+        # The worker gets only signed images. It has no signer of its own, hence the None.
         return BoardWorker(
             WorkerIdentity(self._pool_name, self._name, PROTOCOL),
             self._board,

@@ -1,4 +1,8 @@
-"""Connects a process to the farm's broker and store, and waits until both work."""
+"""Connects a process to the farm's broker and store, and waits until both work.
+
+The "topology" is RabbitMQ's exchanges, queues and bindings. "The lock" is a single message in a
+queue: the scheduler that holds it is the active one, and the others are on standby.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,8 @@ from tinymlaas.settings import FarmSettings
 from tinymlaas.storage.s3 import S3Store, open_s3
 
 _LOG_AGAIN_SECONDS = 30.0
+# The least time since the last declaration before the next: while the consumer gets no messages,
+# after a message came back as unroutable, and for the regular check.
 _DECLARE_AGAIN_SECONDS = 15.0
 _DECLARE_AFTER_RETURN_SECONDS = 2.0
 _CHECK_SECONDS = 60.0
@@ -153,6 +159,7 @@ class TopologyDeclarer:
         # A publisher's epoch counts its connections. The first needs no new declaration.
         self._epoch = 1
         self._declared_at = time.monotonic()
+        # Held while a declaration runs on its thread.
         self._busy = threading.Lock()
 
     def on_message_returned(self) -> None:
@@ -184,6 +191,7 @@ class TopologyDeclarer:
                 # This brings back the lock's message, if that was lost. A standby always waits,
                 # and each binding would be a write to the metadata store. No other queue may be
                 # declared without its bindings: if it was just deleted, nobody would miss them.
+                # Only the lock's queue has a `first` message, which its declaration publishes.
                 lock_queues = tuple(queue for queue in self._wanted.queues if queue.first)
                 declare_all(self._url, Topology(exchanges=(), queues=lock_queues, bindings=()))
         except TinymlaasError as error:

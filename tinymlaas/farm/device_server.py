@@ -1,4 +1,8 @@
-"""Composition root of ``python -m tinymlaas.devices``: one tenant's LwM2M server."""
+"""Composition root of ``python -m tinymlaas.devices``: one tenant's LwM2M server.
+
+The server sends modules to the tenant's devices (its "fleet") in "rollouts". An idle server sleeps
+until a message from the broker "wakes" it.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +42,7 @@ from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
+# The value of --address. Group 1 is the host, or an IPv6 address in brackets, and group 2 the port.
 _ADDRESS = re.compile(
     r"(?:coaps://)?([\w.-]{1,200}|\[[0-9a-fA-F:.]+\])(?::([0-9]{1,5}))?/?", re.ASCII
 )
@@ -92,6 +97,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         ):
             parser.error("--address takes HOST or HOST:PORT, with an IPv6 address in brackets")
         public_address = address_match[1].strip("[]"), port
+    # These are the addresses of DTLS, of plain CoAP, and the one that devices are told.
     addresses = ListenAddresses(
         (options.host, options.port + 1), (plain_coap_host, options.port), public_address
     )
@@ -99,6 +105,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _run(addresses: ListenAddresses, http_port: int | None) -> None:
+    """Serve devices until a stop signal, from the farm's store or else from this machine's."""
     host, port, style = metrics_and_log_settings()
     farm = settings.farm_from_environment() if settings.is_farm_configured() else None
     configure(style, {"service": DEVICES_SERVICE, "process": "devices"}, with_secrets(os.environ))

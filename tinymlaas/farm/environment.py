@@ -109,6 +109,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         text = environment.get(name, "").strip()
         return read(lambda: parser(name, text)) if text else None
 
+    # A secret may be given as a file, whose content then takes the variable's place.
     for secret in SECRETS:
         environment = read(partial(with_secrets, environment, [secret])) or environment
     read(lambda: _check_certificate_files(environment))

@@ -22,6 +22,7 @@ def report_failed_start(farm: FarmSettings, pool: str, worker: str, error: Tinym
     if error.retryable or isinstance(error, BrokerError):
         return
     service = service_sources_digest()  # without the tools: their choice may be what is wrong
+    # This is the content of a heartbeat. `service` is the digest of this version's source code.
     standing = WorkerStanding(
         pool=pool, worker=worker, service=service, leaving=True, fault=_to_fault(error)
     )
@@ -36,6 +37,7 @@ def report_failed_start(farm: FarmSettings, pool: str, worker: str, error: Tinym
 
 
 def _to_fault(error: TinymlaasError) -> Fault:
+    """Describe `error` as a fault, whose summary the farm's clients may see."""
     cause = Cause.WORKER_START
     reason = str(error)
     if isinstance(error, StoreFault):

@@ -1,8 +1,11 @@
-"""The rule of health for schedulers, finishers and workers: what a process may do, and says.
+"""Decides from a farm process's health whether it may work, and whether it reports readiness.
 
 A process is well if its real work gets through. `storage.health` judges that for the store, and
 `broker.health` for each connection to RabbitMQ. A process cannot tell its own fault from
 a fault of all processes. So each reaction here is harmless even if all processes show it.
+
+The scheduler that holds "the lock" is the active one. The others act as "finishers", which write to
+the store for it. A process is "cut off" if it cannot use the store although a peer can.
 """
 
 from __future__ import annotations
@@ -51,6 +54,7 @@ class ProcessHealth:
         self._role = role
         self._now = now
         self._disconnected_at = math.inf
+        # Until this time the lock is left to others. `_disconnected_at` is infinite if connected.
         self._hands_over_until = -math.inf
 
     def tick(self) -> None:
@@ -77,7 +81,10 @@ class ProcessHealth:
 
     @property
     def reaches_broker(self) -> bool:
-        """Whether a running task is worth finishing: without a majority, no peer has got it."""
+        """Whether a running task is worth finishing, as the broker has given it to no peer.
+
+        That also holds if RabbitMQ's cluster lacks its majority, since it then delivers nothing.
+        """
         broker = self._read_broker()
         return broker.is_connected or broker.is_partly_connected or broker.lacks_majority
 

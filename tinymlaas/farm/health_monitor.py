@@ -44,6 +44,7 @@ def monitor_health(
     """
 
     def probe(folders: Sequence[str], on_end: ProbeEnded) -> None:
+        """Test the store once, and give `on_end` the kind of failure, or None for success."""
         probe_store = partial(_probe_store, store, folders)
         try:
             if suspects is None:
@@ -71,6 +72,7 @@ def monitor_health(
     health = ProcessHealth(
         StoreHealth(start_probe, report), lambda: _read_links(list_links()), role
     )
+    # Ordinary requests that make the store look unwell trigger a probe.
     store.attempts.on_doubt = health.store.request_probe
     checks.add_store_access_check(store, rights)
     threading.Thread(target=tick, name="health", daemon=True).start()

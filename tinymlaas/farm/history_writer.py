@@ -8,6 +8,9 @@ A tenant's *ledger* holds its usage, and the time up to which its history is com
 meanwhile may come both from that scan and from `add`, so whichever *claims* it first writes it.
 
 A job is *doubtful* if its record was found in the store, so that it may be in the history already.
+
+A job's *record* is its stored result, and its *line* is the summary in the history. A *segment* is
+a stored file of such lines. A *finisher* is a standby scheduler that writes for the active one.
 """
 
 from __future__ import annotations
@@ -66,8 +69,10 @@ class _Batch:
 
     tenant: str
     entries: list[_Entry]
+    # If set, the history is complete up to this time once the batch is written.
     whole_until: datetime | None = None
     name: str = field(default_factory=lambda: secrets.token_hex(8))
+    # The files to write. They are made once, so that a retry writes the same.
     segments: dict[keys.Key, bytes] | None = None
 
 
@@ -94,16 +99,20 @@ class HistoryWriter:
         self._active = active
         self._appender = job_history.HistoryAppender(store)
         self._changed = threading.Condition()
+        # A job waits here by its tenant, and then in `_batches` until its write has succeeded.
         self._waiting: dict[str, list[_Entry]] = defaultdict(list)
         self._batches: list[_Batch] = []
+        # How many jobs have been queued, and how many of those are written or dropped.
         self._added = self._written = 0
         self._ledgers: dict[str, UsageLedger] = {}
         self._sizes = RecentValues[str, int](_SIZES_BYTES)
         self._needs_scan = True
         self._scan: Iterator[_Batch] | None = None
         self._claimed: set[tuple[str, str, datetime]] = set()  # by tenant, job id and time
+        # Until this monotonic time, jobs are still claimed although the scan has ended.
         self._claim_until = 0.0
         self._doubtful: list[_Entry] = []  # jobs that may be in the history already
+        # `_urgent` ends the thread's pause, and `_fault` is the text of its last write error.
         self._urgent = self._closed = False
         self._fault = ""
 
@@ -298,6 +307,7 @@ class HistoryWriter:
         return first
 
     def _write_batches(self) -> None:
+        """Write each batch's segments and its tenant's next ledger, in order."""
         while self._batches:
             batch = self._batches[0]
             batch_usage = self._usage_by_month(batch.entries)
@@ -353,6 +363,7 @@ class HistoryWriter:
             (keys.parse_job_key(info.key), write_time)
             for info, write_time in self._store.list_dated(keys.JOBS)
         )
+        # Each pair is ((tenant, job id), time of writing), and the listing is sorted by tenant.
         for tenant, tenant_records in groupby(records, key=lambda pair: pair[0][0]):
             ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
             since = ledger.whole_until and ledger.whole_until - _MAX_CLOCK_SKEW
@@ -386,6 +397,7 @@ class HistoryWriter:
             yield _Batch(tenant, [], began)
         for tenant, ledger in self._ledgers.copy().items():
             if ledger.number and ledger.whole_until is None:
+                # XX
                 yield _Batch(tenant, [], began)  # its first job has ended meanwhile
 
     def _read_listed_jobs(self, tenant: str, since: datetime | None) -> dict[str, datetime | None]:

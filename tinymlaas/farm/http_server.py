@@ -151,6 +151,7 @@ class _TimeoutConnection(H11Protocol):
     """An HTTP connection with the timeouts that uvicorn lacks, for idle or stalled clients."""
 
     idle: ClassVar[dict[_TimeoutConnection, asyncio.TimerHandle]]  # of one server, the oldest first
+    # The timer that aborts the connection if the client reads nothing.
     _stalled: asyncio.TimerHandle | None = None
     _timed_input = False  # whether the timer in `idle` is the short one
 
@@ -164,6 +165,7 @@ class _TimeoutConnection(H11Protocol):
 
     def handle_events(self) -> None:
         super().handle_events()
+        # `cycle` is uvicorn's current request. While it is being answered, nothing is idle.
         if self.cycle is not None and not self.cycle.response_complete:
             self._cancel_idle_timer()
         elif self._has_partial_input() != self._timed_input:

@@ -4,6 +4,10 @@ A job is a trace with the root span `request`. Below it are `wait`, `plan`, a sp
 that the job waits for (`prepare`, `candidate`, `judge`) and `publish`. The traces of the client and
 of the workers are linked, not part of it: a task may serve several jobs, run twice, or outlive the
 scheduler.
+
+An "action" is a piece of work that is known by its digest, and its `waiters` are the jobs that need
+it. A "candidate" is one way to compile a job's model. `facts` are a span's attributes, and `ago`
+dates its start back by so many seconds.
 """
 
 from __future__ import annotations
@@ -69,6 +73,7 @@ class JobLoggerAndTracer:
             sender = {}
             if traceparent and job.traceparent:
                 sender = {"sender_trace_id": SpanRef(job.traceparent).ids["trace_id"]}
+            # A job that is planned again has been logged before.
             if not job.replans:
                 waited = round(_job_age_seconds(job), 3)
                 _log.info("job begun", waited=waited, **sender, **_job_log_fields(job, traceparent))

@@ -11,6 +11,7 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.observability.logs import get_logger
 
 _CONFIRM_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
+# The longest wait for a confirmation before looking for a stop, and the pause before a retry.
 _LOOK_SECONDS = 1.0
 _log = get_logger(__name__)
 
@@ -30,6 +31,7 @@ class BrokerOutbox:
             BrokerUnavailable: the broker did not confirm in time; it may have the message all the
                 same.
         """
+        # The publisher puts None here once RabbitMQ has confirmed the message, or else the error.
         answers: queue.SimpleQueue[Exception | None] = queue.SimpleQueue()
         self._publisher.send_task_outcome(body, answers.put)
         deadline = time.monotonic() + _CONFIRM_SECONDS

@@ -1,8 +1,9 @@
 """Publishes the end of each rollout at least once, even if the device server is killed.
 
-A rollout's status is stored before it is announced. A marker in the store says that RabbitMQ has
-confirmed the announcement; a server that starts announces the ends that have none. An end without
-`detail` was stored by a release without markers. It is not announced, and only gets its marker.
+A rollout sends a module to a fleet of devices. Its status is stored before it is announced. A
+marker in the store says that RabbitMQ has confirmed the announcement; a server that starts
+announces the ends that have none. An end without `detail` was stored by a release without markers.
+It is not announced, and only gets its marker.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class RolloutEndPublisher:
         self._exchange = exchange
         self._tenant = tenant
         self._steps: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
+        # The markers of the ends that this process has queued.
         self._seen: set[Key] = set()
         self._closed = threading.Event()
 
@@ -59,6 +61,7 @@ class RolloutEndPublisher:
     def close(self) -> None:
         """Stop publishing the ends of rollouts. The next device server publishes the rest."""
         self._closed.set()
+        # An empty step wakes the thread.
         self._steps.put(lambda: None)
 
     def queue_if_ended(self, summary: RolloutSummary) -> None:
@@ -76,6 +79,7 @@ class RolloutEndPublisher:
         return Key(f"{FLEETS}{self._tenant}/announced/{name}")
 
     def _announce(self, summary: RolloutSummary, time: datetime) -> None:
+        """Publish a rollout's end unless it has a marker, await the confirmation, and mark it."""
         if self._store.head(self._announced_marker_key(summary)) is not None:
             return
         name = f"{ROLLOUT_END}{summary.rollout_id}-{summary.state}"

@@ -88,10 +88,20 @@ from tinymlaas.webhooks.queues import with_webhook_queues
 from tinymlaas.webhooks.registry import WebhookRegistry
 from tinymlaas.workers.compilers import registry
 
+# Terms of this file (the module's docstring is also the command's help text):
+# - A farm runs several schedulers, which are each other's "peers". The one that holds "the lock"
+#   in RabbitMQ is active and runs the jobs. The others are on standby.
+# - "Finishing" is the work on the store that a job needs, such as copying files and writing its
+#   record. The active scheduler hands it to the standby ones, which are then its "finishers".
+# - A "pool" is the workers that serve one queue, such as those of one compiler or board.
+# - The "keyring" holds the public keys with which the pools' results are authenticated.
+
+# The interval of the main thread's checks, and that of its broker probes and heartbeats.
 _POLL_SECONDS = 0.5
 _PROBE_SECONDS = 5.0
 _STALE_SECONDS = 30.0  # without a turn of the main loop; then the liveness probe fails
 _TAKEOVER_SECONDS = 5.0  # from getting the lock until requests are read
+# How often the keyring is read, and after how long without a good read it is overdue.
 _KEYRING_SECONDS = 1.0
 _KEYRING_OVERDUE_SECONDS = 5.0
 _NO_KEYRING_SECONDS = 120.0  # a farm that is coming up writes it once all pools have their keys
@@ -116,8 +126,9 @@ def message_kinds_by_queue(names: Names) -> dict[str, QueueRole]:
 def default_pools(environment: Environment) -> tuple[str, ...]:
     """Return the pools to expect: those of the environment, or of the installed compilers.
 
-    A list from the time when other pools built for `native` need not name it, but its jobs rely on
-    that compiler. Only a list without any of these pools, as of a vendor's own farm, is left alone.
+    Jobs for the pools in `FORMER_POOLS` also rely on our own compiler. So if the configured list
+    names one of them, the built-in pools ``native`` and ``prepare`` are added. Any other list, such
+    as that of a vendor's own farm, is left alone.
     """
     if (configured_pools := environment.pools) is not None:
         return (
@@ -174,7 +185,7 @@ def _process_display_name(contained: bool) -> str:
 
 
 def _read_envelope(trusted: PoolResultKeys, key: Key, envelope: bytes) -> str | None:
-    """Return the digest of the image that a module's envelope names; see `StoreWriter`."""
+    """Check a module's signed provenance (`envelope`), and return the image digest in it."""
     return check_envelope(key, envelope, trusted.find(signer_of(key))).image_digest
 
 
@@ -234,12 +245,14 @@ class _CoreWithMetrics(Core):
         request_queue: str,
         **core: Any,
     ) -> None:
+        """Pass the `core` arguments to `Core`; `request_queue` names the queue of jobs."""
         super().__init__(meter=metrics, **core)
         self.metrics = metrics
         self.history = history
         self.checks = checks
         self._request_queue = request_queue
-        # Any thread may read this.
+        # The current faults, each with its pool, or None if it is the scheduler's own. Any thread
+        # may read this.
         self.present_faults: frozenset[tuple[str | None, Fault]] = frozenset()
 
     def on_activated(self, saved_cancellations: Sequence[bytes] = ()) -> None:
@@ -248,7 +261,10 @@ class _CoreWithMetrics(Core):
         self.history.schedule_catch_up_scan()
 
     def tick(self, away: Unreachable = ALL_REACHABLE) -> None:
-        """Run the scheduler's periodic checks, then update the metrics and log new faults."""
+        """Run the scheduler's periodic checks, then update the metrics and log new faults.
+
+        `away` says which of the store and the broker cannot be reached.
+        """
         super().tick(away)
         self.metrics.set_gauges(self.unfinished.cached_counts(), self.current_pool_loads())
         self.metrics.set_requests_held(self.unfinished.count_messages(self._request_queue))
@@ -266,6 +282,12 @@ class _Scheduler:
     """All parts of one scheduler."""
 
     def __init__(self, environment: Environment, stop: Stop, own_name: str) -> None:
+        """Build and connect the parts; `run` then starts the scheduling.
+
+        This waits until RabbitMQ and the store answer, or `stop` is requested. `own_name` is how
+        peers and the status page call this scheduler.
+        """
+        # Read the settings, and set up the metrics. `classes` groups the tenants for the metrics.
         policy, classes = _load_policy(environment)
         pools = default_pools(environment)
         version = service_digest()
@@ -276,11 +298,12 @@ class _Scheduler:
         self._metrics.export_loop_age(self._seconds_since_last_loop)
         self._is_running = False
         self._service: Service | None = None
+        # The status page's reader of finished jobs, and its own connection to the broker.
         self._records: Records | None = None
         self._broker_link: StatusBrokerLink | None = None
         # The pages are served before the farm's services answer. So their callbacks read attributes
         # that are set only further down.
-        access = environment.status
+        status_access = environment.status
         api = Api(
             environment.api,
             self._metrics.count_page_view,
@@ -288,13 +311,17 @@ class _Scheduler:
             policy.removed,
             answers_early=environment.answers_early,
         )
-        site = StatusSite(VisitorGuard(access), own_name, lambda: self._records) if access else None
+        site = (
+            StatusSite(VisitorGuard(status_access), own_name, lambda: self._records)
+            if status_access
+            else None
+        )
         pages = Pages(
             self._metrics.render_page,
             self._check_liveness,
             self._check_readiness,
             site.answer if site else None,
-            OFF,
+            OFF,  # the text for other paths if the status page is turned off
             self._metrics.count_page_view,
             api,
             lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
@@ -305,6 +332,7 @@ class _Scheduler:
         url = self._http.url
         _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
         _log.info(f"status page at {url}/" if site else OFF)
+        # Wait for the store and the broker, and prepare the connections for messages.
         services = open_services(environment.farm, _build_topology(environment, pools), stop)
         if pools:
             environment = replace(environment, farm=with_queue_probes(environment.farm, pools[0]))
@@ -324,6 +352,7 @@ class _Scheduler:
         )
         for name, link in {"publisher": self._publisher, **self._source.links}.items():
             self._metrics.export_broker_link(name, link)
+        # Build the core, which makes all decisions, with its tracing, history, quota and keyring.
         clock = self._clock = SystemClock()
         self._tracing = open_tracing(environment.traces, SCHEDULER_SERVICE, {})
         names = services.names
@@ -348,21 +377,23 @@ class _Scheduler:
             quota=quota,
             keys=keyring,
         )
+        # Connect the core to the store and the broker.
         store = self._monitor_health(amqp, services, own_name, core.checks, keyring)
-        records = self._open_store(environment, policy, names, store)
+        scheduler_store = self._open_store(environment, policy, names, store)
         ports = Ports(
             self._source,
             message_kinds_by_queue(services.names),
-            sender,
-            sender,
-            records,
+            sender,  # sends tasks to the pools
+            sender,  # publishes events for clients
+            scheduler_store,
             clock,
-            records.cache_only_view(),
+            scheduler_store.cache_only_view(),
             self._unavailable_services,
             self._history.read_usage,
             purge_pool=sender.purge,
         )
         self._service = Service(core, ports, name=own_name)
+        # Connect the status page and the HTTP API, which uses the farm as any client does.
         self._broker_link = StatusBrokerLink(
             amqp, names, self._publisher.publish, lambda: self._publisher.is_ready
         )
@@ -371,6 +402,7 @@ class _Scheduler:
             site.set_status_client(self._broker_link.asking)
         self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS, services.store)
         self._webhooks = self._start_http_api(api, environment, services, store)
+        # Declares the queues again if the broker loses them.
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
@@ -380,6 +412,7 @@ class _Scheduler:
     ) -> ObjectStore:
         """Begin to judge whether this scheduler can work, and return the watched store."""
         self._peers = SchedulerPeers(amqp, services.names, self._publisher, own_name)
+        # The reads that have failed or hung, which the health probe repeats.
         self._suspects = SuspectReads(services.store, keyring.refresh)
         self._health = monitor_health(
             "scheduler",
@@ -405,6 +438,7 @@ class _Scheduler:
         self._peers.report(has_store, self._suspects.unreadable if is_partial else None)
 
     def _list_needed_links(self) -> list[Reconnector]:
+        """Return the broker connections without which this scheduler cannot work."""
         links: list[Reconnector] = [self._publisher]
         if self._source.lock_seconds > _TAKEOVER_SECONDS:
             links += self._source.links.values()
@@ -421,6 +455,8 @@ class _Scheduler:
         self._old_broker.add_tenants({*(policy.tenants or ()), *environment.api.tenants})
         count_unusable(self._metrics.count_unusable_object)
         trusted = PoolResultKeys(environment.own)
+        # `_finisher` does finishing work in this process. `_finishers` is the queue through which
+        # the active scheduler offers such work, and from which a standby one takes it.
         self._finisher = StoreWriter(
             store, partial(_read_envelope, trusted), self._metrics.count_finisher_work
         )
@@ -472,6 +508,7 @@ class _Scheduler:
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
         threading.Thread(target=self._history.run, name="history", daemon=True).start()
+        # Until the stop, this thread watches the scheduler's health and reports it.
         self._is_running = True
         state = ""
         probe_at = 0.0
@@ -488,6 +525,7 @@ class _Scheduler:
             if new_state != state:
                 _log.info("state changed", state=new_state)
                 state = new_state
+        # Shut down. If no stop was requested, the scheduling thread has died.
         has_loop_failed = not self._stop.stop_requested
         self._http.drain()  # first, because the requests under way still need the scheduler
         self._history.close()
@@ -527,6 +565,7 @@ class _Scheduler:
         self._old_broker.add_tenants([record.data.tenant])
 
     def _finish(self, work: Work) -> Receipt:
+        """Have a standby scheduler do `work` on the store, or do it here if none does."""
         receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)
         self._history.remember_sizes(receipt.sizes)
         return receipt
@@ -537,6 +576,8 @@ class _Scheduler:
             self._redeclaring.on_message_returned()
 
     def _unavailable_services(self) -> Unreachable:
+        """Describe the outages of the store, the broker and the peers, for the core."""
+        # An alarm is RabbitMQ's notice that it blocks publishers, for lack of memory or disk.
         alarm = self._publisher.alarm
         connected = self._publisher.is_ready and self._source.is_ready
         broker = None if connected else "RabbitMQ, which does not answer"
@@ -548,6 +589,7 @@ class _Scheduler:
         )
 
     def _client_for_tenant(self, tenant: str) -> Client:
+        # With `promising`, a request that has passed the API's check is sure to get a job record.
         return Client.on(self._farm.of_tenant(tenant), promising=True)
 
     def _check_liveness(self) -> Health:
@@ -565,6 +607,7 @@ class _Scheduler:
 
     def _check_readiness(self) -> Health:
         if self._service is None:
+            # The constructor has not finished yet.
             return Health(False, "waiting for RabbitMQ and the store")
         if self._health.store.is_cut_off and self._suspects.unreadable == KEYRING:
             return Health(False, "cannot read the keyring, which another scheduler can read")

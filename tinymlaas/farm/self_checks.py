@@ -2,6 +2,8 @@
 
 The results go to the log, the metrics and ``/readyz``. They stop no job: a job finds out by its own
 requests, so a check that is stricter than the job cannot halt a farm that works.
+A "fault" is a problem with a known cause, such as a missing right or a full store. An "outage" only
+means that a service does not answer.
 """
 
 from __future__ import annotations
@@ -19,9 +21,11 @@ from tinymlaas.storage.rights import Rights
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.storage.s3_probe import AccessProbe, write_probe
 
-# Stores charge for each request. With the alert's two minutes this stays within five.
+# The interval of the store's checks. It is long, as stores charge for each request. The alert waits
+# another two minutes, so a fault is still reported within five.
 _STORE_SECONDS = 120.0
-_ROOM_BYTES = 1024  # a bucket with versions keeps each probe
+# The size of the object that tests for free space. It is small, as a versioned bucket keeps each.
+_ROOM_BYTES = 1024
 _RECHECK_SECONDS = 10.0  # at most, between two checks while there is a fault
 # A farm whose role lacks these folders, as those of earlier versions do, still finishes jobs.
 _NOT_FOR_JOBS = (".probe/", "races/", "fleets/", "webhooks/")
@@ -44,6 +48,7 @@ def check_store_writable(store: S3Store, rights: Rights, key: Key, size: int) ->
         key.path.startswith, (pattern.removesuffix("*") for pattern in rights.write)
     ):
         write_probe(store.client, store.bucket, store.prefix, folder, size)
+        # Leave the probe empty, since `AccessProbe` downloads it regularly.
         write_probe(store.client, store.bucket, store.prefix, folder, 0)
 
 

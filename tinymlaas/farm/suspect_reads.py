@@ -3,6 +3,9 @@
 The usual probe passes if only one folder, one object or the keyring cannot be read. So the read
 that has failed is tried again, and is named to the peers, which try it too. By the rule of
 `storage.health`, the lock then moves only to a scheduler for which that very read works.
+
+Peers are the farm's other schedulers, and the one that holds the lock is the active one. A
+scheduler is "cut off" if it cannot use the store although a peer can.
 """
 
 from __future__ import annotations
@@ -98,6 +101,7 @@ class SuspectReads:
         raise StoreError(f"cannot read {failed_names[0]}")
 
     def _find_own_suspect(self, now: float) -> str | None:
+        """Return the path of a read that hangs, or else of one that failed recently, or None."""
         since, path = min(list(self._open_reads.values()), default=(now, None))
         if now - since >= _HANGING_SECONDS:
             return path
@@ -111,6 +115,7 @@ class SuspectReads:
         return [path for _, path in list(self._peers_reads.values()) if path and is_key(path)]
 
     def _try_read(self, name: str, passed_names: set[str]) -> None:
+        """Read the keyring or an object; add `name` to `passed_names` unless the store fails."""
         try:
             if name == KEYRING:
                 self._try_keyring()

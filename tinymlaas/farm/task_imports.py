@@ -29,6 +29,7 @@ with startup.pause_gc_for_imports():
     from tinymlaas.storage.s3_client import preload_service_model
     from tinymlaas.workers.compilers.built_in_compiler import preload_imported_compilers
 
+    # These calls fill caches that every task inherits, so their results are not needed here.
     prebuild_validators()
     preload_service_model()
     build_package_versions()

@@ -26,7 +26,7 @@ from tinymlaas.observability.tracing import SpanRef, Tracing, end_span, referenc
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
 from tinymlaas.workers.tasks.task_trace import TaskTrace
 
-# The spans' names; other stages keep theirs.
+# The name of the span for each stage that a task reports. Other stages keep their own names.
 STAGES = {
     "starting": "start",
     "inspecting": "inspect",
@@ -103,6 +103,7 @@ class TaskTracer:
         if name:
             facts = {"tinymlaas.stage": note.name} if note.what is EventKind.STAGE else {}
             span = self._tracing.begin(name, parent=self._task, facts=facts, ago=note.seconds)
+            # A signature's report is named "made" if it has succeeded.
             failed = note.what is EventKind.SIGNATURE and note.name != "made"
             end_span(span, note.detail or ("not signed" if failed else ""))
 
@@ -169,6 +170,7 @@ def _trace_fields(message: TaskSent, task: Span) -> dict[str, str]:
 
 
 def _attributes(message: TaskSent, deliveries: int) -> dict[str, AttributeValue]:
+    """Return the attributes of a task's span; `deliveries` counts the attempts at it."""
     task = message.data
     facts: dict[str, AttributeValue] = {
         spans.TASK: task.task_id,

@@ -35,6 +35,7 @@ class TraceSession(requests.Session):
         self.failure = ""
         if not response.ok:
             status = response.status_code
+            # The collector itself answers in protobuf. Any other answer may come from a proxy.
             is_own = "protobuf" in response.headers.get("Content-Type", "")
             explanation = not is_own and route.explain_answer(
                 status, response.headers, response.content

@@ -78,6 +78,7 @@ _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
 _TOKEN_BYTES = 24
+# The variables that the environment files pass on to the farm's clients.
 _CLIENT_VARIABLES = (
     settings.AMQP_VARIABLE,
     settings.ENDPOINT_VARIABLE,
@@ -190,6 +191,7 @@ def run(spec: FarmSpec, say: Say) -> None:
             strip_aws()
             say(f"starting RabbitMQ and S3 below {state}")
             salts = {tenant_role(tenant): salt for tenant, salt in record.salts.items()}
+            # Tenants of an earlier run that are not served now are locked out, as removed ones are.
             unnamed_tenants = sorted(tenants_with_tokens(state) - {*spec.tenants})
             former_roles = [*map(tenant_role, (*unnamed_tenants, *record.removed))]
             private = stack.enter_context(
@@ -350,6 +352,7 @@ class _Farm:
     device_servers: list[FarmMember] = field(default_factory=list)
 
     def __post_init__(self) -> None:
+        """Prepare the members without starting them. A second stop signal sets `_hurry`."""
         self._hurry = threading.Event()
         self.scheduler = self._make_member("scheduler", ["tinymlaas.scheduler"], SCHEDULER)
         self.workers = [
@@ -475,6 +478,7 @@ class _Farm:
     def _make_member(
         self, name: str, arguments: list[str], role: str, **variables: str
     ) -> FarmMember:
+        """Prepare ``python -m`` with `arguments`, logged in as `role`, with extra `variables`."""
         login = self.private.login_variables_for(role) if self.private is not None else {}
         environment = {**self.environment, **login, **variables}
         port = None
@@ -488,6 +492,7 @@ class _Farm:
         return FarmMember(name, arguments, environment, self.wanted.state.absolute() / "log", port)
 
     def _await_ready(self) -> None:
+        """Wait until all members are ready. Raises Failure if a scheduler or worker ends."""
         waiting = list(self.members)
         reported_at = time.monotonic()
         while waiting:

@@ -40,6 +40,7 @@ class WorkbenchConfig:
     endpoint: str | None
     own: Settings
     signer: Path | None
+    # The worker's login to the store and the latency that it has measured, for the task to reuse.
     credentials: TemporaryCredentials | None = None
     store_latency: float = 0.0
 
@@ -74,6 +75,7 @@ def open_workbench(place: WorkbenchConfig) -> BuildTools:
         WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),
         signer or NoSigner(),
         place.own.toolchain_cache,
+        # Progress is not displayed.
         Silent(),
         builder=LOCAL_BUILDER if name is None else pool_builder(name),
         pool=LOCAL_POOL if name is None else name,

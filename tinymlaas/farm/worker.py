@@ -2,6 +2,10 @@
 
 SIGTERM drains it: it takes no more tasks, finishes the current one and ends. A second signal, or
 the end of --drain-seconds, kills it with its task, which the broker then gives to another worker.
+
+A worker serves one "pool": that of a compiler, that of real boards, or ``prepare``, which inspects
+and quantises models. Its "signer" is a separate process that holds the pool's signing key. Each
+task runs in a process that a "fork server" forks.
 """
 
 from __future__ import annotations
@@ -60,6 +64,7 @@ from tinymlaas.workers.tasks.observations import STAGES, EventKind, TaskEvent
 from tinymlaas.workers.tasks.pool_worker import Outbox, PoolWorker, WorkerIdentity
 from tinymlaas.workers.tasks.task_process import ToolsFactory
 
+# The intervals at which the signer and the machine are checked, and stopped children are resumed.
 _SIGNER_SECONDS = 10.0
 _HEALTH_SECONDS = 2.0
 _RESUME_SECONDS = 10.0  # well below the time limit of any step
@@ -139,6 +144,7 @@ class _CompilingWorker(WorkerProcess):
     """A worker with a compiler, or one that prepares models."""
 
     def __init__(self, environment: Environment, pool: str, stop: Stop) -> None:
+        """Set up the sandbox, the compiler and the signer, then connect and start the checks."""
         self._health = MachineHealth(self._check_compiler, needs_tools=pool != PREPARE_POOL)
         super().__init__(environment, pool, stop)
         self._metrics.export_pause(lambda: self._health.fault)
@@ -162,6 +168,7 @@ class _CompilingWorker(WorkerProcess):
 
     def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
         pool = self._pool_name
+        # The signer's socket, or None if the pool has no signer.
         socket = self._socket
         worker = PoolWorker(
             WorkerIdentity(
@@ -190,6 +197,7 @@ class _CompilingWorker(WorkerProcess):
         return WorkerResultSigner(self._pool_name, signer, self._environment.own)
 
     def _make_tools_factory(self, services: Services) -> ToolsFactory:
+        """Return what opens a task's tools; before the first task, check the pool's key."""
         # Not at the start, as a farm that is coming up writes its keyring after that.
         if not self._has_checked_key:
             with suppress(TinymlaasError):  # the task meets the same fault, and reports it

@@ -56,6 +56,7 @@ if TYPE_CHECKING:
 
 _HEARTBEAT_SECONDS = 5.0
 _TURN_SECONDS = 1.0
+# How long the start waits for the publisher, and how long without a turn fails the liveness probe.
 _READY_SECONDS = 15.0
 _STALE_SECONDS = 30.0
 LIMITS = HeartbeatTiming(heartbeat_seconds=_HEARTBEAT_SECONDS)
@@ -77,16 +78,19 @@ class WorkerProcess(ABC):
         self._pool_name = pool
         self._stop = stop
         self._last_turn = time.monotonic()
+        # Notices if RabbitMQ is connected but the consumer of tasks hangs.
         self._stall_detector = StallDetector()
         self._worker: BaseWorker | None = None
         # dramatiq's broker and worker, while tasks are taken from the pool's queue.
         self._consuming: tuple[QuorumBroker, Worker] | None = None
+        # Whether a task's thread has told the consumer to stop, which the main loop then closes.
         self._paused = False
         self._idle = True
         self._checks = SelfChecks()
         self._limitations: list[str] = []  # what the worker cannot do although it is ready
         self._version = service_digest()
         self._metrics = WorkerMetrics(self._version, pool)
+        # Reports a stored object that is damaged or cannot be used.
         self._report_unusable = count_unusable(self._metrics.count_unusable_object)
         self._metrics.export_loop_age(self._seconds_since_last_loop)
         url = serve(
@@ -159,6 +163,7 @@ class WorkerProcess(ABC):
         return None
 
     def _find_hindrance(self) -> str | None:
+        """Return why the worker cannot take tasks now, or None."""
         if not self._process_health.may_take_work:
             return (
                 "the store does not answer"
@@ -246,6 +251,7 @@ class WorkerProcess(ABC):
         return None
 
     def _drain(self, worker: BaseWorker) -> None:
+        """Finish the running task and close everything; die if `drain_seconds` pass first."""
         busy = not self._idle
         _log.info("draining", busy=busy)
         if self._environment.drain_seconds is not None:
@@ -283,7 +289,10 @@ class WorkerProcess(ABC):
         kill_own_process()
 
     def _run_task(self, body: str, earlier: int) -> None:
-        """Run one task on dramatiq's thread; the message is acknowledged when this returns."""
+        """Run one task on dramatiq's thread; the message is acknowledged when this returns.
+
+        `earlier` counts the message's earlier deliveries.
+        """
         assert self._worker is not None  # noqa: S101 - made by __init__
         self._idle = False
         try:

@@ -49,6 +49,7 @@ class UserSamples:
     ) -> UserSamples:
         """Read each of the `files` once, except those that are too large to be passed whole."""
         small = {file.digest: file for file in files if file.size <= _MAX_COMPARED_BYTES}.values()
+        # A whole file is a single piece, which is (offset, bytes).
         read = tuple(SampleFile(file.name, file.whole().pieces[0][1]) for file in small)
         return UserSamples(read, sensor, shapes, features=features, stream=stream)
 

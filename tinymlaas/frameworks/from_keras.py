@@ -34,10 +34,13 @@ from tinymlaas.models.user_names import pair_names
 from tinymlaas.quantise.source_model import HDF5_MAGIC, NEAR, ModelInterface
 from tinymlaas.samples.user_files.zip_files import ZipLimits, open_zip
 
+# The files that every ``.keras`` archive holds.
 _MEMBERS = {"metadata.json", "config.json", WEIGHTS}
 _ZIP_LIMITS = ZipLimits(unpacked_bytes=4 * DEFAULT_LIMITS.file_bytes)
 _LAMBDAS = ("Lambda", "__lambda__")
+# The packages that a model's configuration may refer to.
 _KERAS_OWN = ("keras", "tf_keras", "builtins")
+# Classes of Keras's own that are not in `keras.layers`.
 _KERAS_UNEXPORTED = ("Functional", "Sequential", "TFOpLambda", "SlicingOpLambda")
 _NO_CODE = f"Python code in a file is not run; {EXPORT_ADVICE}"
 _OTHER_FLOATS = ("float16", "bfloat16", "float64", "mixed_float16", "mixed_bfloat16")
@@ -101,9 +104,11 @@ class FloatKerasModel:
             UsageError: `shapes` names an unknown input, or leaves a dimension open.
         """
         self._tf = tf
+        # The name and version of the Keras that the conversion is compared with.
         self.reference = reference
         self._original = original
         self._model = in_float32
+        # By how much of an output's range the conversion may differ. `NEAR` is that for float32.
         self.tolerance = max(
             ROUNDING_TOLERANCES.get(float_type, NEAR) for float_type in ("float32", *types)
         )
@@ -122,6 +127,10 @@ class FloatKerasModel:
         return list(zip(exported, name_outputs(self._original), strict=True))
 
     def _read_inputs_and_outputs(self, name: str, shapes: Shapes) -> ModelInterface:
+        """Describe the model's inputs and outputs, with recurrent state last in both.
+
+        The shapes of the outputs come from a run on zeros.
+        """
         inputs = self._list_inputs()
         shapes = match_shapes(shapes, [tensor.name for tensor in inputs])
         check_input_names(shapes, [tensor.name for tensor in inputs])

@@ -44,6 +44,7 @@ def is_saved_model(data: bytes) -> bool:
 class SavedModel:
     """A signature of a SavedModel, run by TensorFlow."""
 
+    # By how much of an output's range the conversion may differ from TensorFlow.
     tolerance = NEAR
 
     def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
@@ -70,6 +71,7 @@ class SavedModel:
             ) from error
         self._signature = _choose_signature(self._loaded.signatures, name)
         _reject_external_access(_iter_node_types(self._signature.graph.as_graph_def()), name)
+        # This is (positional, keyword) arguments, and a signature has only the latter.
         input_specs = self._signature.structured_input_signature[1]
         shapes = match_shapes(shapes, list(input_specs))
         check_input_names(shapes, list(input_specs))

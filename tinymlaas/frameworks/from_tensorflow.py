@@ -46,8 +46,9 @@ def convert_and_inspect(
     model = _load_model(data, name, shapes, Path.cwd())
     conversion = ComparedConversion(model, name)
     inspection = conversion.inspected
-    (inputs, weakness) = conversion.compare_on_generated()
-    data = add_mark(inspection.model, model.reference, inputs)
+    # `weakness` has a note if the inputs could hide a fault. The mark records the comparison.
+    (compared_count, weakness) = conversion.compare_on_generated()
+    data = add_mark(inspection.model, model.reference, compared_count)
     summary = inspection.summary.model_copy(update={"digest": sha256(data)})
     notes = (f"converted to TFLite, and compared with {model.reference}", *model.boundary.notes)
     return replace(
@@ -85,12 +86,12 @@ class ConvertedModel:
         self.reference = self._model.reference
         conversion = ComparedConversion(self._model, name)
         self._converted = conversion.inspected
-        (inputs, _) = conversion.compare_on_generated()
+        (compared_count, _) = conversion.compare_on_generated()
         if is_quantised(self._converted.summary):
             raise UsageError(
                 f"{name}: is already quantised by its training: leave out --calibration"
             )
-        mark = find_mark(add_mark(self._converted.model, self.reference, inputs))
+        mark = find_mark(add_mark(self._converted.model, self.reference, compared_count))
         self.file = self._converted.model
         head = find_head(self._converted.summary)
         self.boundary = replace(self._model.boundary, export_mark=mark, head=head)
@@ -108,6 +109,7 @@ class ConvertedModel:
             graph = from_tflite.read(self._converted.model)
             return to_float(graph.apply_rule(fused_lstm_to_loop))[0]
         data = inspect(self._model.to_tflite(unrolled=True)[0], self._name).model
+        # Each loop or branch has a subgraph of its own.
         if len(read_tflite(data).graphs) > 1:
             raise UnsupportedModel(
                 f"{self._name}: loops and branches have no integer form; give the .keras file, or "

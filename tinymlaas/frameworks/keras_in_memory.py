@@ -74,14 +74,15 @@ def convert_model(model: Any, example: object, samples: UserSamples) -> Conversi
 
 
 def _trace(live: _LiveModel, samples: UserSamples) -> Conversion:
+    """Convert the model to TFLite in this process, and compare the two."""
     conversion = ComparedConversion(live, _NAME)
     operators = (operator.name for operator in conversion.inspected.summary.operators)
     if samples.quantises and any("SEQUENCE" in name for name in operators):
         conversion = ComparedConversion(live, _NAME, unrolled=True)  # fused, it has no int8 form
-    inputs, weakness = conversion.compare_on_generated()
+    generated_count, weakness = conversion.compare_on_generated()
     compared_samples = conversion.compare_on_samples(samples)
     return Conversion(
-        add_mark(conversion.inspected.model, live.reference, inputs),
+        add_mark(conversion.inspected.model, live.reference, generated_count),
         compared_samples,
         layer_names=live.name_layers(conversion.frozen),
         notes=(*live.boundary.notes, *(() if compared_samples else weakness)),
@@ -132,6 +133,7 @@ def _save_for_tensorflow(model: Any, keras: Any, *, is_plain: bool) -> Conversio
         generator.random([size or 8 for size in tensor.shape]).astype(tensor.dtype)
         for tensor in model.inputs
     ]
+    # Compare the model with its copy on a random batch, unless a call would change its state.
     if not any(getattr(layer, "stateful", False) for layer in model._flatten_layers()):
         with contextlib.suppress(ValueError):  # an open dimension may need to be larger
             original_outputs, copy_outputs = (
@@ -186,6 +188,7 @@ class _LiveModel(FloatKerasModel):
     """Wraps a user's Keras model in memory (`object`), so that it can be run and converted."""
 
     def __init__(self, model: Any, reference: str, example: object, samples: UserSamples) -> None:
+        """Find the inputs of `model`; `reference` is the name and version of its Keras."""
         import tensorflow as tf
 
         self.object = model
@@ -239,6 +242,7 @@ class _LiveModel(FloatKerasModel):
         is_open = structure is None or any(None in np.shape(x)[1:] for x in nest.flatten(structure))
         if example is None and is_open and (first := find_first_sample(samples)):
             arrays = list(first.values())
+            # Inputs that the user gave without names become a list, and others a dictionary.
             several = arrays if naming.name_by_position(0) in first else first
             structure = several if arrays[1:] else arrays[0]
         if structure is None:

@@ -19,10 +19,12 @@ def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, st
     `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
     """
     is_keras_2 = any(base.__module__.startswith("tf_keras") for base in type(model).__mro__)
+    # A recurrent cell has `state_size`, and is left out in favour of its layer, which has `cell`.
     all_layers = model._flatten_layers(include_self=False)
     layers = [
         x for x in all_layers if hasattr(x, "cell") or not hasattr(x, "state_size")
     ]  # no cells
+    # "#" stands for any number.
     names = {f"{layer.name}_#/": layer.name for layer in layers}
     names |= {f"{layer.name}/": layer.name for layer in layers if is_keras_2}
     for position, name in enumerate(output_layers):

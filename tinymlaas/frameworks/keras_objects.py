@@ -89,6 +89,7 @@ def save_model(model: Any) -> bytes:
 
 
 def _repack(path: Path) -> bytes:
+    """Return the ZIP file at `path` without its time stamps and the fields in `_LEFT_OUT`."""
     sink = io.BytesIO()
     with zipfile.ZipFile(path) as saved, zipfile.ZipFile(sink, "w") as archive:
         for name in saved.namelist():

@@ -12,8 +12,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.system import extras
 
+# The pip extra that installs these libraries.
 EXTRA = "quantize"
 _OF_KERAS = ("tensorflow", "keras", "h5py")
+# The libraries that run models: the name to import, and the name of the distribution.
 _REFERENCES = {
     "onnxruntime": "onnxruntime",
     "ai_edge_litert": "ai-edge-litert",
@@ -43,6 +45,7 @@ def require_libraries(source: FloatFormat) -> str:
             f"reading a model of Keras or TensorFlow needs {', '.join(missing)}: "
             f"{extras.install_command(EXTRA)}; or export the model to ONNX or TFLite"
         )
+    # Of the readers, only TensorFlow and Keras are named.
     return ", ".join((f"tinymlaas {__version__}", *(f"{n} {version(n)}" for n in readers[:2])))
 
 

@@ -13,6 +13,7 @@ from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
 from tinymlaas.system.inputs import read_input
 
 MAX_MLMODEL_BYTES = 1 << 20
+# Where an export of Edge Impulse's EON compiler has its generated C++. It holds no model to read.
 _EON_FOLDERS = ("tflite-model/", "src/tflite-model/", "")
 # The keys with which MLflow's flavours name their file or folder: see each one's `save_model`.
 _MLFLOW_PATH_KEYS = ("data", "pickled_model", "model_data", "saved_model_dir")
@@ -74,6 +75,7 @@ def find_model(folder: Path, name: str, limit: int) -> Path:
 
 
 def _search(folder: Path, name: str, limit: int) -> Path:
+    """Return the only model file of the lowest rank in `folder`. Raises UsageError otherwise."""
     if (graph := folder / "saved_model.pb").is_file():  # its conversions often lie beside it
         return graph
     files = _list_model_files(folder, name)

@@ -29,6 +29,7 @@ Differentiable = Callable[[Sequence[Array]], tuple[list[Array], Backward]]
 """Takes a function's inputs, and returns its outputs and their `Backward`."""
 
 MAX_SEARCHED_CLASSES = 32
+# The steps of gradient ascent for all classes together, and for one.
 _MAX_STEPS = 192
 _MAX_STEPS_FOR_A_CLASS = 24
 # The class search's first step, as a share of an input's spread, and its growth in each step.
@@ -109,6 +110,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     values = np.array([call_outputs[score_output].ravel() for call_outputs in outputs])
     if values.shape[1] > MAX_SEARCHED_CLASSES and not _are_probabilities(values):
         return []
+    # A single score decides at 0.5 if it is a probability, and otherwise at 0.
     threshold = 0.5 * _are_probabilities(values)
     scores = _to_class_scores(values, threshold)
     if values.shape[1] > 1 and _are_probabilities(values):
@@ -119,6 +121,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     total_steps = 0
     with suppress(Exception):  # not every operator has a gradient
         for target_class in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
+            # Start from the input on which this class came closest to winning.
             inputs = calls[int(margins[:, target_class].argmax())]
             results, backward = model(inputs)
             for step in range(_MAX_STEPS_FOR_A_CLASS):
@@ -156,6 +159,7 @@ def _weigh_lead(scores: Array, target_class: int, output: Array) -> Array:
     weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1
     if output.size > 1 and _are_probabilities(scores[None]):
         weights /= np.maximum(scores, _MIN_PROBABILITY)  # the derivative of log(p) is 1 / p
+    # A single score is the last of its two columns in `scores`.
     return weights[-output.size :].reshape(output.shape).astype(output.dtype)
 
 

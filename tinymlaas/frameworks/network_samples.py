@@ -26,6 +26,7 @@ ROUNDING_TOLERANCES = {"float16": 0.02, "bfloat16": 0.1}
 QUANTISED_TOLERANCE = 0.1
 """The same for a quantised model: another order of a sum can change a rounding, which grows."""
 
+# For each call of a model, its input arrays, or its output arrays.
 Calls = Sequence[Sequence[Array]]
 
 

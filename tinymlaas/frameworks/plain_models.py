@@ -48,6 +48,7 @@ class _ExternalWeights:
         self._left = left
         self._limit = left
         self._files = files
+        # The descriptor and the size of each file, by its name.
         self._opened: dict[str, tuple[int, int]] = {}
 
     def read(self, byte_range: ExternalRange) -> bytes:

@@ -128,6 +128,7 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     import torch
 
     # The exporter takes a tensor that is passed twice, such as an LSTM's two states, for one input.
+    # So each is copied. Then the module is run, to find its outputs' names and its state.
     example = clone_tensors(example)
     try:
         with preserve_state(module):
@@ -141,13 +142,14 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
             f"the PyTorch model does not accept the example: {_cause(error)}"
         ) from None
     try:
-        proto, states = _export_with_state(model, module, example, written)
+        proto, state_count = _export_with_state(model, module, example, written)
     except UnsupportedModel:
         raise
     except Exception as error:
         raise UnsupportedModel(
             f"torch cannot export the model to ONNX: {_cause(error)}; torch.onnx.export shows more"
         ) from error
+    # Record the user's names for the inputs, outputs and layers.
     name_pairs = [
         *zip(proto.graph.input, pytorch_names.name_inputs(module, example[0]), strict=False),
         *zip(proto.graph.output, output_names, strict=False),
@@ -157,11 +159,11 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     layers = pytorch_names.name_layers(proto.graph)
     _remove_source_references(proto)
     data = bytes(proto.SerializeToString(deterministic=True))
-    generated, compared_samples, notes = compare_with_pytorch(
-        data, module, example, states, samples
+    generated_count, compared_samples, notes = compare_with_pytorch(
+        data, module, example, state_count, samples
     )
-    notes += () if states else warn_of_mixed_rows(module, example)
-    marked = add_mark(data, f"PyTorch {torch.__version__}", generated)
+    notes += () if state_count else warn_of_mixed_rows(module, example)
+    marked = add_mark(data, f"PyTorch {torch.__version__}", generated_count)
     return Conversion(marked, compared_samples, layer_names=layers, notes=notes)
 
 
@@ -184,6 +186,7 @@ def _export_with_state(
     buffers = [name for name, _ in module.named_buffers() if name in {*written, *mutated}]
     if not buffers:
         return proto, 0
+    # Export again with the state as extra inputs and outputs, and keep the first export's names.
     stateless, state = pytorch_state.expose_state(module, buffers, example)
     with preserve_state(module):
         exposed, _ = _export_onnx(stateless, (*list_tensors(example), *state.values()), {})

@@ -70,6 +70,7 @@ def compare_with_pytorch(
         with suppress(IndexError, RuntimeError):
             calls, outputs = learnt, comparison.check(learnt, "")
             all_outputs += outputs
+    # Also compare on an input for each class, which gradient ascent finds.
     if comparison.is_exact and not states and all(map(are_finite, outputs)):
         class_inputs = search_classes(differentiate(module, example), calls, outputs)
         all_outputs += (
@@ -89,6 +90,7 @@ def _draw_in_learnt_ranges(
     module: Any, example: Arguments, calls: Sequence[list[Array]]
 ) -> list[list[Array]]:
     """Return as many inputs as `calls` in the ranges that `module` scales; none if it does not."""
+    # These are the ranges that the module's own normalisation expects, such as (x - mean) / std.
     ranges = find_learnt_ranges(differentiate(module, example, front=True), calls[0])
     generator = np.random.Generator(np.random.Philox(0))
     return [
@@ -107,9 +109,11 @@ class _Comparison:
     """An exported model in float32, as it is compiled, beside its PyTorch module."""
 
     def __init__(self, model: bytes, module: Any, example: Arguments, states: int) -> None:
+        """Prepare to run the ONNX `model`, whose last `states` inputs and outputs are state."""
         from onnx import helper
 
         proto = parse_onnx(model)
+        # The other float types that the weights had. They widen the tolerance.
         types = convert_weights_to_float32(proto).split()
         convert_to_float32(proto)
         self._model = proto.SerializeToString()

@@ -83,10 +83,12 @@ def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
         yield {name: sample}
         yield sample[:, None]  # one channel
         if sample.ndim > 2:
+            # From channels last to PyTorch's channels first.
             yield np.moveaxis(sample, -1, 1)
 
 
 def _to_arguments(module: Any, example: object) -> Arguments:
+    """Convert `example` to the arguments of a call, on the device of the module's weights."""
     import torch
     from torch.utils._pytree import tree_map_only
 

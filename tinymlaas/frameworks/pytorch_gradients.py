@@ -14,6 +14,7 @@ from tinymlaas.frameworks.pytorch_calls import Arguments, call_module, list_tens
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models.arrays import Array
 
+# Matches the names of torch's functions that apply weights.
 _WEIGHTED = re.compile("linear|conv|lstm|gru|rnn|matmul|attention")
 
 
@@ -79,6 +80,7 @@ def _record_layer_inputs(run: Callable[[], object]) -> list[Any]:
         received[id(args[0])] = args[0]
         return tree_map_only(torch.Tensor, torch.Tensor.detach, result)
 
+    # Within a TorchFunctionMode, every call of a torch function goes through `record`.
     with type("Recorder", (torch.overrides.TorchFunctionMode,), {"__torch_function__": record})():
         run()
     return list_tensors(list(received.values()))

@@ -39,6 +39,7 @@ def name_inputs(module: Any, args: Sequence[Any]) -> list[str]:
     if len(args) == 1 and isinstance(args[0], Mapping):
         return name_outputs(args[0])
     if schema := getattr(module.forward, "schema", None):  # TorchScript
+        # The first argument is self.
         names = [argument.name for argument in schema.arguments[1:]]
     else:
         parameters = inspect.signature(module.forward).parameters.values()
@@ -71,6 +72,7 @@ def give_names(graph: Any, new_names: Mapping[str, str]) -> None:
     for old, new in new_names.items():
         names[old] = _make_unique(new, used_names)
         used_names.add(names[old])
+    # Rename the other values whose names have just been given away.
     for old in sorted(present.intersection(names.values()) - names.keys()):
         names[old] = _make_unique(old, used_names | present)
         used_names.add(names[old])

@@ -26,6 +26,7 @@ def preserve_state(module: Any) -> Iterator[None]:
     """Restore a PyTorch module's tensors and attributes on leaving the context."""
     import torch
 
+    # Save which object each attribute and buffer refers to, and then the tensors' contents.
     tables = [
         table
         for layer in module.modules()
@@ -40,6 +41,7 @@ def preserve_state(module: Any) -> Iterator[None]:
         if isinstance(leaf, torch.Tensor) and not torch.nn.parameter.is_lazy(leaf)
     ]
     for _, layer, key in _find_attributes(module):
+        # The module works on a copy of each container, so that the original stays as it is.
         if isinstance(vars(layer)[key], _CONTAINERS):
             vars(layer)[key] = copy.copy(vars(layer)[key])
     try:
@@ -105,6 +107,7 @@ def expose_state(
     initial = {name: module.get_buffer(name).clone() for name in buffers}
     initial = {name: values for name, values in initial.items() if values.any()}
     if initial:
+        # An extra state, which is 0 in the first call and 1 afterwards.
         state[STARTED] = torch.zeros(1)
 
     finite = {name for name, x in initial.items() if x.is_floating_point() and x.isfinite().all()}

@@ -1,4 +1,9 @@
-"""Converts a Keras or TensorFlow model to TFLite, and compares the result with it."""
+"""Converts a Keras or TensorFlow model to TFLite, and compares the result with it.
+
+A "frozen" function is the traced model with its variables as constants. A model's `boundary`
+describes its inputs and outputs. A tolerance is a share of an output's range, and `NEAR` is the one
+for a model that computes in float32.
+"""
 
 from __future__ import annotations
 
@@ -111,6 +116,7 @@ class ComparedConversion:
             return 0
 
     def _compare(self, calls: Calls) -> Calls:
+        """Run both on `calls`, and return the framework's finite outputs. Raises if they differ."""
         reference = TfliteReference(self.inspected.model)
 
         def run(inputs: Sequence[Array]) -> list[Array]:
@@ -165,12 +171,14 @@ def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
     generator = np.random.Generator(np.random.Philox(0))
 
     def draw(spec: TensorSpec, learnt: InputRange | None, number: int) -> Array:
+        """Draw one input for the call `number`; `learnt` is the range that the model normalises."""
         values = generator.random(spec.shape)
         if spec.dtype in _SENSOR_DTYPES and _is_cast_to_float(frozen, specs.index(spec)):
             limits = np.iinfo(spec.dtype.value)
             values = limits.min + values * (limits.max - limits.min)
         elif spec.dtype is not DType.FLOAT32:
             values = values.round() * (number > 0)  # any table has the indices 0 and 1
+        # Float inputs take turns: 0 to 1, signed, two spreads wide, and with a zeroed second half.
         elif number % 4 == 1:
             values = 2 * values - 1
         elif number % 4 == 2 and learnt:

@@ -59,6 +59,7 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
             model = unpack(fix_tflite_shapes(opened, {})[0])
     except Exception as error:  # ConverterError is not public, and a layer may raise anything
         raise UnsupportedModel(f"TensorFlow cannot convert the model: {_reason(error)}") from error
+    # Give the main graph's inputs and outputs the names of the original's.
     graph = model.subgraphs[0]
     io_tensors = (*graph.inputs, *graph.outputs), (*boundary.inputs, *boundary.outputs)
     for index, spec in zip(*io_tensors, strict=True):

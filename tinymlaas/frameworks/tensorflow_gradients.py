@@ -51,6 +51,8 @@ def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differenti
 
 def cut_after_scaling(frozen: Any) -> Callable[..., Sequence[Any]] | None:
     """Return the part of a `frozen` function that only scales its inputs; None if it has none."""
+    # Walk forward from the inputs through scaling operators. A scaled tensor that any other
+    # operator reads is an output of the part. An unscaled input (Placeholder) is none.
     pending = list(frozen.inputs)
     visited_names = set()
     ends = []

@@ -22,14 +22,15 @@ class PrivateServer(ABC):
     Its data survives a restart, and so do its ports unless another process has taken them.
     """
 
-    _TITLE: str
-    _PORTS: int
-    _STOP_SECONDS: float
+    _TITLE: str  # the server's name in messages
+    _PORTS: int  # how many ports it needs
+    _STOP_SECONDS: float  # how long it may take to stop before it is killed
     _COMPANIONS = False  # whether the ports 10,000 above must be free too
 
     def __init__(self, folder: Path, salts: Mapping[str, str] | None = None) -> None:
         """Remember the state folder, and the salts of the roles whose secrets were replaced."""
         self._salts = dict(salts or {})
+        # `_hold` keeps what survives a restart, such as the folder's lock, until `stop`.
         self._folder = folder.absolute()
         self._hold = contextlib.ExitStack()
         self._state: State | None = None

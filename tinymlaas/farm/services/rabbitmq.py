@@ -72,6 +72,7 @@ class RabbitMQ(PrivateServer):
         super().__init__(folder, salts)
         self._roles = dict(roles or {})
         self._former = former
+        # Erlang's port mapper, epmd.
         self._mapper: ServerProcess | None = None
 
     @property
@@ -159,6 +160,7 @@ class RabbitMQ(PrivateServer):
 
     def _launch(self, state: State) -> None:
         amqp, distribution, mapper = state.ports
+        # The three ports are those of AMQP, of Erlang's distribution, and of its port mapper.
         program = _find_server_program()
         (self._folder / "enabled_plugins").write_text("[].\n")
         _update_queue_paths(self._folder / _DATA)

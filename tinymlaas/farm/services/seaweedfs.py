@@ -21,6 +21,7 @@ BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
 REGION = "us-east-1"
 _READY = ".ready"  # an object outside our layout, which the readiness probe reads
 _READY_SECONDS = 60.0
+# SeaweedFS's parts, in the order of their ports in `State.ports`.
 _SOCKETS = ("master", "volume", "filer", "admin", "s3")
 # SeaweedFS 4.18 lacks these.
 _NEWER_FLAGS = (
@@ -158,6 +159,7 @@ class SeaweedFS(PrivateServer):
 
 
 def _server_command(ports: tuple[int, ...]) -> list[str]:
+    """Return the command that runs all parts of SeaweedFS in one process, on loopback."""
     master, volume, filer, admin, s3 = ports
     program = weed_program.find_program()
     supported_flags = weed_program.list_flags(program)

@@ -1,6 +1,8 @@
 """Replaces a model's text categories by numeric codes, and its encoders by lookup tables.
 
 The tables are made by calling each encoder, so its options need no converters of their own.
+A "module" is the compiled model. A step's `sources` give the table's column behind each of its
+inputs, or None for a computed input.
 """
 
 from __future__ import annotations
@@ -158,6 +160,7 @@ def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> No
 
 
 def _add_tree_categories(numbered: NumberedModel, step: Any, sources: Sources) -> None:
+    """If `step` is a tree model with categorical features, record their values in `numbered`."""
     has_categories = library_of(step) != SKLEARN or hasattr(step, "is_categorical_")
     if not (tree_estimators.is_tree_estimator(step) and has_categories):
         return
@@ -199,6 +202,7 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
     """Set an encoder's `lookups_`, by running it on each category and on an unknown value."""
     categories = encoder.categories_
     names = getattr(encoder, "feature_names_in_", range(len(categories)))
+    # Each column is varied in a row of known categories. `widths` counts each column's outputs.
     valid_row = [values[0] for values in categories]
     total = _encode(encoder, valid_row, 0, valid_row[:1]).shape[1]
     widths = getattr(encoder, "_n_features_outs", [total // len(categories)] * len(categories))

@@ -39,12 +39,15 @@ def find_imputed_columns(imputer: Any) -> list[int]:
 
 
 def _trace(model: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
+    """Return the sources of the outputs of `model`, and append its steps to `uses`."""
     for _, step in unwrap(model, is_last=False).steps:
         sources = _trace_step(step, sources, uses)
     return sources
 
 
 def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
+    """Return the sources of the outputs of `step`, and append what it computes to `uses`."""
+    # Only a ColumnTransformer has this attribute.
     if hasattr(step, "transformers_"):
         results: list[int | None] = []
         for name, branch, columns in list_branches(step):
@@ -54,6 +57,8 @@ def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) ->
         return results
     if is_kind(step, "FunctionTransformer") and step.func is None:
         return sources
+    # The members are the estimators of an ensemble or union, each with its own columns, or None if
+    # it takes all. The step itself counts as a use unless it only hands all columns to them.
     members = list_members(step)
     for member, member_columns in members:
         member_sources = sources if member_columns is None else _pick(sources, member_columns)

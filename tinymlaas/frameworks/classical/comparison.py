@@ -83,6 +83,7 @@ class PredictionComparison:
         first = self.predictions[0]
         generated = list(probes.generate_rows(self.features))
         if first.exact:
+            # A classifier: add rows that reach each class. Its second output is the scores.
             score = self.predictions[1].compute if len(self.predictions) > 1 else None
             generated += probes.find_class_rows(self.features, first.compute, score, list(labels))
         inputs = sum(self.count_agreeing(rows, description) for description, rows in generated)
@@ -95,6 +96,7 @@ class PredictionComparison:
         return PredictionAgreement(inputs, samples, self._note_weakness(labels))
 
     def _note_weakness(self, labels: Mapping[int, str]) -> tuple[str, ...]:
+        """Return a note if the compared rows missed a class, or all got the same answer."""
         missing = [name[:80] for label, name in labels.items() if label not in self._answers]
         start = "in the comparison with the model's own predict"
         if missing:
@@ -117,6 +119,7 @@ class PredictionComparison:
             expected_outputs = [method.compute(rows.astype(float)) for method in self.predictions]
         except Exception:  # each library has errors of its own, for NaN or an unknown category
             return 0
+        # Leave out the rows whose predictions are NaN, or nearly too large for float32.
         finite = np.all([np.abs(output).max(axis=1) < 1e30 for output in expected_outputs], axis=0)
         rows = rows[finite]
         expected_outputs = [output[finite] for output in expected_outputs]
@@ -201,6 +204,7 @@ def _compare_origins(
 ) -> Array:
     """Return which of the `rows` still differ in each form that a user may have held them in."""
     differs = differs.copy()
+    # `origins` are the rows in another number format, from which their float32 values may stem.
     for origins in list_origins(rows):
         with suppress(Exception):  # some estimators take only the type that they were fitted on
             errors = np.abs(actual[differs] - prediction.compute(origins[differs]))
@@ -212,6 +216,7 @@ def _compare_origins(
 
 def find_tolerance(expected: Array) -> Array:
     """Return by how much each of the predictions `expected` may differ in float32."""
+    # The tolerance is relative to an output's usual range, or to an outlier's distance from it.
     low, middle, high = np.percentile(expected, (5, 50, 95), axis=0)
     are_probabilities = expected.shape[1] > 1 and expected.min() >= 0 and expected.max() <= 1
     spread = 1.0 if are_probabilities else np.maximum(high - low, np.abs(expected - middle))

@@ -6,6 +6,9 @@ that repeat, such as those of a scaler before an ensemble, are kept once.
 An exported classifier has two outputs: its label (0), and its probabilities or scores (1). A
 regressor or a transformer has only its values (0). A class's *index*, also called its *place*, is
 its position in the estimator's ``classes_``.
+
+`unwrap` flattens a model into an `Unwrapped`: its `steps`, of which `last` is the final estimator,
+any decision `threshold`, and the transformers of a regressor's `targets`.
 """
 
 from __future__ import annotations
@@ -118,7 +121,9 @@ class Composer:
             )
         if is_kind(last, "OneVsRestClassifier"):
             parts = [
-                self._add_member(member, inner, "predict_proba", 1) for member in last.estimators_
+                # Each member is binary, and its column 1 is the probability of its own class.
+                self._add_member(member, inner, "predict_proba", 1)
+                for member in last.estimators_
             ]
             return self._normalise(parts, if_zero=0.0)
         shares = [
@@ -170,6 +175,7 @@ class Composer:
     def _add_threshold(
         self, model: Any, source: EstimatorInput, threshold: DecisionThreshold
     ) -> str:
+        """Add the class index of a binary classifier that decides by `threshold`."""
         nodes = self.nodes
         # `positive` is the index, 0 or 1, of the class whose score is compared with the threshold.
         # A decision function scores class 1, so its sign is flipped for class 0.

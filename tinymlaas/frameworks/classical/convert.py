@@ -1,4 +1,9 @@
-"""Converts a fitted model to ONNX, and refuses it unless that gives the library's predictions."""
+"""Converts a fitted model to ONNX, and refuses it unless that gives the library's predictions.
+
+A "module" is the compiled model. A "booster" is a model of XGBoost, LightGBM or CatBoost. A
+`probes.Feature` says what is known of one input column, so that test rows can be generated. In this
+file, `value` is the name of an ONNX tensor.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +64,7 @@ _MAX_NAMED_LIBRARIES = 2  # `add_mark` keeps only 48 characters of their names a
 _FLOAT = 1
 _INT64 = 7
 _IR_VERSION = 8
+# The prefix of the new tensors' names, and then the names of the possible outputs.
 _PREFIX = "converted"
 _LABEL = "label"
 _PROBABILITIES = "probabilities"
@@ -78,6 +84,7 @@ class _Export:
     features: list[probes.Feature]
     outputs: list[tuple[str, Prediction]] = field(default_factory=list)
     base: Any = None  # the ONNX model of skl2onnx, which comes before `nodes`
+    # A classifier's ``classes_``, and the `Meaning` of those outputs whose meaning is known.
     classes: Any = None
     meanings: dict[str, str] = field(default_factory=dict)
     marks: str = ""  # appended to the ONNX doc_string, to record columns and a decision threshold
@@ -210,6 +217,7 @@ def _read_rows(
 
 
 def _count_columns(first: Any) -> int:
+    """Return the number of columns that a model's `first` step takes. Raises UnsupportedModel."""
     if count := tree_estimators.count_features(first):
         return count
     if tree_estimators.is_tree_estimator(first):
@@ -225,6 +233,7 @@ def _count_columns(first: Any) -> int:
 
 
 def _export_trees(model: Any, predictor: Predictor) -> _Export:
+    """Export a model that is only trees, with our own reader in place of skl2onnx."""
     trees = tree_estimators.read_trees(model)
     nodes = Builder(OPSETS[""], _PREFIX)
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(trees.features)])
@@ -242,6 +251,7 @@ def _add_booster_output(
     export: _Export, predictor: Predictor, trees: TreeModel, value: str
 ) -> None:
     """Add the only output of a regressor, or of a booster that has no estimator around it."""
+    # The link is the function that turns the sums of the leaves into predictions.
     if trees.link is not Link.SOFTMAX:
         scores = trees.link is Link.SIGMOID and type(predictor.model).__name__ == "Booster"
         _add_output(export, predictor, value, _PROBABILITIES if scores else _VALUES, "predict")
@@ -252,6 +262,7 @@ def _add_booster_output(
 
 
 def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
+    """Export an ensemble, or a model with a threshold or target transform, of `count` columns."""
     nodes = Builder(OPSETS[""], _PREFIX)
     estimator = unwrap(model).model
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(count)])
@@ -279,6 +290,7 @@ def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
 
 
 def _export_estimator(model: Any, count: int, predictor: Predictor) -> _Export:
+    """Export a plain estimator or pipeline of `count` columns with skl2onnx."""
     from onnx import compose
 
     model = unwrap(model).model

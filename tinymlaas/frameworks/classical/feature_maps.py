@@ -62,6 +62,7 @@ def add_powers(nodes: Builder, step: Any, x: str) -> str:
 
 
 def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
+    """Add nodes for (x**power - 1) / power, which is log(x) for the power 0."""
     logarithm = nodes.add("Log", x)
     unity = nodes.constant(1.0)
     exponent = nodes.add("Mul", logarithm, nodes.constant(powers))
@@ -103,6 +104,7 @@ def add_splines(nodes: Builder, step: Any, column: int, x: str) -> str:
         x = nodes.add("Clip", x, low, high)
     # Between two knots, each spline is a polynomial of the distance from the first.
     starts = np.unique(knots[knots < knots[-1]])
+    # The index of the piece is the number of later starts that x has reached; type 1 is float.
     is_past = nodes.add("GreaterOrEqual", x, nodes.constant([*starts[1:], np.inf]))
     axis = nodes.constant([1], np.int64)
     piece = nodes.add("ReduceSum", nodes.add("Cast", is_past, to=1), axis, keepdims=0)
@@ -118,6 +120,7 @@ def add_splines(nodes: Builder, step: Any, column: int, x: str) -> str:
     distance = nodes.add("Sub", x, look_up(starts[:, None]))
     result = _add_polynomial(nodes, distance, [*map(look_up, tables)])
     if step.extrapolation == "linear" and degree:
+        # Outside the knots, continue with the first derivative at the nearer end.
         first, last = map(nodes.constant, spline(knots[[0, -1]], 1)[:, spline_columns])
         slopes = nodes.add("Where", nodes.add("Less", original_x, low), first, last)
         result = nodes.add("Add", result, nodes.add("Mul", slopes, nodes.add("Sub", original_x, x)))

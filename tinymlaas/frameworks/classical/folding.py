@@ -3,6 +3,10 @@
 A module would scale in float32, and so send a reading that lies on a threshold to either side.
 To *take* a scaler is to remove it from the pipeline, and to return the function that it computed.
 The thresholds are then moved to the unscaled values by means of that function.
+
+A "module" is the compiled model. A column is *exact* if it reaches the trees without arithmetic.
+Steps are recognised by their attributes: ``powers_`` marks PolynomialFeatures, ``transformers_`` a
+ColumnTransformer, ``steps`` a pipeline, and ``get_support`` a feature selector.
 """
 
 from __future__ import annotations
@@ -94,6 +98,7 @@ def _list_members(model: Any) -> list[Any]:
 def _move_members(model: Any, scale: Scaling | None, products: Products | None) -> None:
     """Move the thresholds of a boosted model's trees to the unscaled inputs, in place."""
     trees = [member.tree_ for member in _list_members(model)]
+    # In scikit-learn's trees, a leaf has the child -1.
     splits = [tree.children_left >= 0 for tree in trees]
     features, values = (
         np.concatenate(
@@ -121,6 +126,7 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
             functions.insert(0, partial(_scale, step))
             steps[index] = name, _make_identity(step.n_features_in_)
             continue
+        # The first step that is no scaler ends the walk. It may hide scalers in or before it.
         earlier: Scaling | None = None
         if (selected_columns := find_selection(step)) is not None:
             head = steps[:index]
@@ -142,6 +148,7 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
 
 
 def _take_column_scalers(step: Any) -> Scaling | None:
+    """Take the trailing scalers from each branch of the ColumnTransformer `step`."""
     functions: list[Scaling] = []
     for index, (name, part, columns) in enumerate(step.transformers_):
         steps = [(name, part)]

@@ -30,11 +30,13 @@ def read_trees(model: Any) -> TreeModel:
         dump = json.loads(Path(path).read_text(encoding="utf-8"))
     features = dump["features_info"]["float_features"]
     (scale, base) = dump["scale_and_bias"]
+    # `base` has the bias of each output, so its length is the number of values in a leaf.
     tree_model = TreeModel(len(features), len(base), _choose_link(model), scale, base)
     tree_model.threshold = float(
         dict(model.get_metadata()).get("binclass_probability_threshold", 0.5)
     )
     for tree in dump.get("oblivious_trees", ()):
+        # A node is (the levels below it, the bits of the leaf's index that are decided so far).
         root = (len(tree["splits"] or ()), 0)
         tree_model.add_tree(root, partial(_read_oblivious_node, features, tree, tree_model.width))
     for tree in dump.get("trees", ()):
@@ -43,6 +45,7 @@ def read_trees(model: Any) -> TreeModel:
 
 
 def _choose_link(model: Any) -> Link:
+    """Return the function that turns the sums of the leaves into the model's predictions."""
     loss = model.get_all_params().get("loss_function", "").partition(":")[0]
     if loss == "RMSEWithUncertainty":
         raise UnsupportedModel(
@@ -63,6 +66,7 @@ def _read_split(features: Any, split: Any, left: Any, right: Any) -> TreeSplit:
 def _read_oblivious_node(features: Any, tree: Any, width: int, node: Any) -> TreeSplit | Leaf:
     """Read a node of a tree with one split for each level; split n gives bit n of the leaf."""
     levels, leaf = node
+    # A leaf adds its `width` values to the outputs, starting at output 0.
     if not levels:
         return Leaf(0, tree["leaf_values"][leaf * width : (leaf + 1) * width])
     bit = levels - 1

@@ -16,6 +16,7 @@ from tinymlaas.frameworks.classical.tree_model import (
     TreeSplit,
 )
 
+# For each objective, the function that turns the sums of the leaves into predictions.
 _LINKS = {
     **dict.fromkeys(("binary", "multiclassova", "cross_entropy"), Link.SIGMOID),
     **dict.fromkeys(("poisson", "gamma", "tweedie"), Link.EXP),
@@ -45,6 +46,7 @@ def read_trees(model: Any) -> TreeModel:
         double=True,
     )
     roots = [tree_info["tree_structure"] for tree_info in dump["tree_info"]]
+    # A random forest takes the mean over the trees of each output.
     if dump["average_output"]:
         tree_model.scale *= tree_model.width / len(roots)
     _read_categories(booster, dump, tree_model)
@@ -87,6 +89,7 @@ def _read_categories(booster: Any, dump: Any, tree_model: TreeModel) -> None:
 
 
 def _read_node(model: TreeModel, column: int, node: Any) -> TreeSplit | Leaf:
+    """Convert a node of the dump; its tree adds to the output `column`."""
     if "leaf_value" in node:
         return _read_linear_leaf(model, column, node) if model.linear else _read_leaf(column, node)
     feature = node["split_feature"]
@@ -99,8 +102,10 @@ def _read_node(model: TreeModel, column: int, node: Any) -> TreeSplit | Leaf:
         )
     threshold = node["threshold"]
     missing = node["missing_type"]
+    # All numbers that count as 0 must go the same way, so the threshold moves to their edge.
     if abs(threshold) <= float(_ZERO):
         threshold = float(_ZERO if threshold >= 0 else np.nextafter(-_ZERO, np.float32(-1)))
+    # With ``zero_as_missing``, 0 marks a missing value in all features but the categorical ones.
     if missing == "Zero" and model.missing is None:
         model.missing_margin = float(_ZERO)
         model.missing = [np.nan if n in model.categories else 0.0 for n in range(model.features)]

@@ -19,6 +19,7 @@ from tinymlaas.frameworks.classical.tree_model import (
 
 _KINDS = ("DecisionTree", "ExtraTree", "RandomForest", "ExtraTrees", "HistGradientBoosting")
 TREE_CLASSES = tuple(kind + task for kind in _KINDS for task in ("Classifier", "Regressor"))
+# By scikit-learn's class: the function that turns the sums of the leaves into predictions.
 _LINKS = {
     "LogLink": Link.EXP,
     "LogitLink": Link.SIGMOID,
@@ -35,7 +36,7 @@ def read_trees(model: Any) -> TreeModel:
     if hasattr(model, "_predictors"):
         return _read_histogram_boosting(model)
     width = model.n_outputs_
-    first = 0
+    first_stored_class = 0
     if hasattr(model, "classes_"):
         if width > 1:
             raise UnsupportedModel(
@@ -43,19 +44,21 @@ def read_trees(model: Any) -> TreeModel:
                 "MultiOutputClassifier of them, or one model for each output"
             )
         # Of two classes only the second is stored, since the probabilities add up to 1.
-        first = int(len(model.classes_) == 2)
-        width = len(model.classes_) - first
+        first_stored_class = int(len(model.classes_) == 2)
+        width = len(model.classes_) - first_stored_class
     trees = [estimator.tree_ for estimator in getattr(model, "estimators_", [model])]
     tree_model = TreeModel(model.n_features_in_, width, average=len(trees) > 1)
     for tree in trees:
+        # These are in the order of the fields of `TreeSplit`. Node 0 is the root.
         names = ("feature", "missing_go_to_left", "children_left", "children_right", "threshold")
         splits = list(zip(*(getattr(tree, name).tolist() for name in names), strict=True))
-        values = tree.value.reshape(tree.node_count, -1)[:, first:]
+        values = tree.value.reshape(tree.node_count, -1)[:, first_stored_class:]
         tree_model.add_tree(0, partial(_read_node, splits, values))
     return tree_model
 
 
 def _read_node(splits: list[Any], values: Any, node: int) -> TreeSplit | Leaf:
+    # A leaf has the child -1. It adds its values to the outputs, starting at output 0.
     split = TreeSplit(*splits[node])
     return Leaf(0, values[node].tolist()) if split.left < 0 else split
 
@@ -84,6 +87,10 @@ def _read_histogram_boosting(model: Any) -> TreeModel:
 def _read_histogram_node(
     model: TreeModel, order: list[int], tree: Any, column: int, number: int
 ) -> TreeSplit | Leaf:
+    """Convert the node `number` of a tree that adds to the output `column`.
+
+    `order` maps the model's internal feature numbers to the user's columns.
+    """
     node = tree.nodes[number]
     if node["is_leaf"]:
         return Leaf(column, [node["value"]])

@@ -17,6 +17,7 @@ from tinymlaas.frameworks.classical.tree_model import (
     TreeSplit,
 )
 
+# For each objective, the function that turns the sums of the leaves into predictions.
 _LINKS = {
     **dict.fromkeys(("reg:logistic", "binary:logistic"), Link.SIGMOID),
     **dict.fromkeys(("multi:softprob", "multi:softmax"), Link.SOFTMAX),
@@ -39,6 +40,7 @@ def read_trees(model: Any) -> TreeModel:
         width=max(int(sizes["num_class"]), int(sizes.get("num_target", 1))),
         link=link,
         base=_base_margin(sizes["base_score"], link),
+        # XGBoost's thresholds may be training values, which go to the right.
         data_side=1,
         zero_is_missing=takes_sparse_input(model),
     )
@@ -59,6 +61,7 @@ def read_trees(model: Any) -> TreeModel:
         trees = trees[
             : forest["iteration_indptr"][int(learner["attributes"]["best_iteration"]) + 1]
         ]
+    # Only DART gives its trees weights. `tree_info` has the output that each tree adds to.
     weights = boosting.get("weight_drop") or forest.get("weight_drop") or [1.0] * len(trees)
     for tree, column, weight in zip(trees, forest["tree_info"], weights, strict=False):
         tree_model.add_tree(
@@ -98,6 +101,7 @@ def _read_encoding(encoding: Any) -> list[Any]:
 
 
 def _category_sets(tree: Any) -> dict[int, list[int]]:
+    """Return the category codes that each categorical split tests for, by its node."""
     parts = (tree[f"categories_{name}"] for name in ("nodes", "segments", "sizes"))
     return {
         node: tree["categories"][start : start + size]
@@ -108,6 +112,10 @@ def _category_sets(tree: Any) -> dict[int, list[int]]:
 def _read_node(
     model: TreeModel, tree: Any, sets: dict[int, list[int]], column: int, weight: float, node: int
 ) -> TreeSplit | Leaf:
+    """Convert a `node` of a tree that adds to the output `column`, times `weight`.
+
+    `sets` has the category codes of the tree's categorical splits.
+    """
     left, right = tree["left_children"][node], tree["right_children"][node]
     if left < 0:  # a leaf, which keeps its value in the place of a threshold
         values = [tree["split_conditions"][node]]

@@ -34,7 +34,7 @@ class Predictor:
         return np.asarray(self._call(method, rows), float).reshape(len(rows), -1)
 
     def predict_labels(self, classes: Any, rows: Array) -> Array:
-        """Return the predicted labels as a module gives them; see `tree_model.add_classes`."""
+        """Return the labels as the compiled model gives them: integers, or else their indices."""
         if classes is None or class_numbers(classes) is not None:
             return self.call("predict", rows)
         class_indices = {str(label): index for index, label in enumerate(classes)}
@@ -43,8 +43,9 @@ class Predictor:
         )
 
     def _call(self, method: str, rows: Array) -> Any:
+        """Convert `rows` to the kind of table that the model takes, and call its `method`."""
         table: Any = rows
-        words = {
+        decoded_texts = {
             position: text_column.decode(rows[:, position])
             for position, text_column in self.texts.items()
         }
@@ -52,14 +53,14 @@ class Predictor:
             import pandas as pd
 
             table = pd.DataFrame(table, columns=list(self.columns) or None)
-            for number, column in words.items():
+            for number, column in decoded_texts.items():
                 table.isetitem(number, pd.Series(column, dtype=object))
             for number, values in self.categories.items():
                 codes = pd.Index(values).get_indexer(rows[:, number].astype(float))
                 table.isetitem(number, self._to_categorical(number, codes))
-        elif words:
+        elif decoded_texts:
             table = table.astype(object)
-            table[:, list(words)] = np.stack(list(words.values()), axis=1)
+            table[:, list(decoded_texts)] = np.stack(list(decoded_texts.values()), axis=1)
         if library_of(self.model) == XGBOOST and not hasattr(self.model, "get_booster"):
             import xgboost
 
@@ -88,6 +89,7 @@ def list_labels(model: Any, classes: Any) -> dict[int, str]:
         return dict(zip(numbers or range(len(classes)), map(str, numbers or classes), strict=True))
     if library_of(model) != SKLEARN or hasattr(last := unwrap(model).last, "classes_"):
         return {}
+    # An outlier detector has `offset_`, and a clusterer has centres.
     if hasattr(last, "offset_"):
         return {-1: "-1 (outlier)", 1: "1 (inlier)"}
     centres = getattr(last, "cluster_centers_", getattr(last, "means_", ()))

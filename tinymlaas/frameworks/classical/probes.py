@@ -3,6 +3,11 @@
 There are up to 1,800, and one of each class. They follow the ranges, thresholds and categories of
 all the model's steps and members. They include zeros, large values, missing values, rows that lead
 to up to 256 leaves, and rows on both sides of the borders between classes.
+
+A `Feature` describes one input column. Its typical range is `centre` ± `spread`, which is `known`
+if it comes from the model. Its `thresholds` are where trees split on it, and its `edges` are those
+at which float32 inputs can be tested exactly. `picks` holds one random number from 0 to 1 for each
+row, which all columns of that row share.
 """
 
 from __future__ import annotations
@@ -28,6 +33,7 @@ _GENERATIONS = 24
 _PARENTS = 8
 _MAX_SOUGHT_CLASSES = 16
 
+# A method of the library's model, such as `predict`, from rows to rows.
 _Compute = Callable[[Array], Array]
 
 
@@ -43,6 +49,7 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
         return _draw_rows(features, random, column)
 
     def replace_some(value: float) -> Array:
+        """Return typical rows in which about one value, or else 30% of them, are `value`."""
         rows = draw()
         allowed = [np.isnan(value) or not feature.categories for feature in features]
         shares = random.choice((1 / len(features), 0.3), (_BATCH_ROWS, 1))
@@ -90,6 +97,7 @@ def find_class_rows(
     drawn = random.choice(len(rows), (2, _BATCH_ROWS), p=shares / shares.sum())
     firsts = np.unique(groups, return_index=True)[1]
     yield "inputs of each class", rows[np.unique(np.r_[firsts, drawn[0]])]
+    # Pair up rows of different classes, and approach the border between them.
     start, end = drawn[:, groups[drawn[0]] != groups[drawn[1]]]
     if len(start):
         near = _approach_borders(features, predict, rows[start], rows[end], random)
@@ -212,6 +220,7 @@ def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Arra
 
 
 def _draw_between_thresholds(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
+    """Draw values from the middle half of random gaps between the feature's thresholds."""
     if not feature.thresholds:
         return _draw_typical(feature, random, picks)
     inner = np.unique(feature.thresholds)
@@ -224,6 +233,7 @@ def _draw_between_thresholds(feature: Feature, random: np.random.Generator, pick
 
 
 def _draw_at_edges(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
+    """Draw values that are typical, or the float32 just below or just above a threshold."""
     typical = _draw_typical(feature, random, picks)
     if not feature.edges:
         return typical

@@ -50,7 +50,8 @@ class Products:
 
         A term such as x1 × x2 that lies on a threshold must take the same branch as in training,
         despite float32 rounding. `thresholds` are the training library's, and `terms` says which
-        term each one tests. See `TreeModel` for `double` and `data_side`.
+        term each one tests. `double` says that the library compares in float64. `data_side` is
+        positive if training values may lie just above a threshold.
         """
         placed = placed.astype(float)
         count = self.powers.shape[1]
@@ -75,12 +76,14 @@ class Products:
         # A threshold has the rounding of the two training values beside it, even if it is near 0.
         sizes = abs(targets) + abs(factors) / 10
         tolerance = (_DOUBLE_ROUNDING if double else _ROUNDING) * sizes
+        # The reading that scales to 0. Subtracting it adds to the rounding error.
         origins = abs(self._unscale(np.zeros((1, count)))[0][columns])
         # Bounds on each threshold, which keep a tied product on the side that the library takes.
         low, high = np.full((2, len(pairs)), [[-np.inf], [np.inf]])
         for decimals in range(_MAX_DECIMALS, -1, -1):  # the shortest reading is the likeliest
             readings = tie_readings.round(decimals)
             exact = self._apply(self.scale, columns, readings) * factors
+            # Bound the module's error: move the reading by its rounding, and add the product's own.
             nudged_readings = readings + _ROUNDING * (abs(readings) + origins)
             error = abs(self._apply(self.scale, columns, nudged_readings) * factors - exact)
             error += 2 * _ROUNDING * abs(exact)
@@ -96,6 +99,7 @@ class Products:
         )
 
     def _unscale(self, values: Array) -> Array:
+        """Invert `scale`: return the largest float32 inputs that scale to at most `values`."""
         return place_thresholds(values, self.scale, double=False, data_side=0).astype(float)
 
     def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:

@@ -1,4 +1,9 @@
-"""Infers the ranges of a model's training data from its fitted parameters."""
+"""Infers the ranges of a model's training data from its fitted parameters.
+
+The ranges serve to generate test rows. Throughout, `features` describe a step's input columns and
+are filled in, and `results` describe its output columns, as far as later steps have shown them.
+Steps are recognised by the attributes that fitting has given them.
+"""
 
 from __future__ import annotations
 
@@ -57,6 +62,7 @@ class Feature:
             return
         low, high = np.percentile(values, (5, 95))
         self.known = True
+        # The later ones are fallbacks for a column that is constant.
         spreads = ((high - low) / 2, abs(low) / 2, 1.0)
         self.centre, self.spread = (
             (low + high) / 2,
@@ -130,6 +136,7 @@ def _describe_steps(model: Any, features: Sequence[Feature], results: Sequence[F
 
 
 def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
+    """Update `features` from trees, a ColumnTransformer or categories; pass on other steps."""
     if tree_estimators.is_tree_estimator(step):
         with suppress(UnsupportedModel):  # its converter reports that, if it matters
             describe_trees(tree_estimators.read_trees(step), features)
@@ -151,6 +158,7 @@ def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Fea
 def _describe_numeric_step(
     step: Any, features: Sequence[Feature], results: Sequence[Feature]
 ) -> None:
+    """Update `features` from `results`, and from what the step has stored of its training."""
     if hasattr(step, "transformer_list"):  # a FeatureUnion
         for _, part in step.transformer_list:
             _describe_steps(part, features, ())
@@ -185,6 +193,7 @@ def _describe_imputer(step: Any, features: Sequence[Feature], results: Sequence[
 
 
 def _describe_members(model: Any, features: Sequence[Feature]) -> None:
+    """Update `features` from an ensemble's members, each of which may see only some columns."""
     calibrated = [pair.estimator for pair in getattr(model, "calibrated_classifiers_", ())]
     members = [*getattr(model, "estimators_", ()), *calibrated][:_MAX_DESCRIBED_MEMBERS]
     subsets = getattr(model, "estimators_features_", ())
@@ -255,6 +264,7 @@ def _describe_by_inverse(
     results = results or [Feature() for _ in getattr(step, "components_", features)]
 
     def invert(columns: Sequence[Sequence[float]]) -> Array:
+        """Map values for each output back to input rows; shorter lists are repeated."""
         length = max(map(len, columns))
         filled = [
             np.resize(column or [output.centre], length)

@@ -1,4 +1,9 @@
-"""Gives skl2onnx our converters where it has none, or where those of version 1.20 are wrong."""
+"""Gives skl2onnx our converters where it has none, or where those of version 1.20 are wrong.
+
+skl2onnx takes three callbacks for an estimator. A parser declares its operator and outputs, a shape
+calculator gives these their shapes, and a converter writes the nodes. The estimator is the
+operator's `raw_operator`. A Cast with ``to=1`` converts to float32.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +16,7 @@ from tinymlaas.frameworks.classical import folding, gaussians, tree_estimators
 from tinymlaas.frameworks.classical.tree_model import OPSETS, Link, TreeInputs
 from tinymlaas.models.onnx.nodes import Builder
 
+# The names under which our converters are registered, and the options that skl2onnx may pass.
 _ALIAS = "TinymlaasTrees"
 _GAUSSIAN = "TinymlaasGaussians"
 _OPTIONS = {name: [True, False] for name in ("zipmap", "raw_scores", "nocl")}
@@ -74,6 +80,7 @@ def _declare_outputs(scope: Any, model: Any, inputs: Any, custom_parsers: Any = 
 
 def _declare_shapes(operator: Any) -> None:
     model = operator.raw_operator
+    # A classifier has two outputs: its label, and at least two probabilities.
     rows = operator.inputs[0].get_first_dimension()
     width = tree_estimators.read_trees(model).width
     if len(operator.outputs) > 1:
@@ -84,6 +91,7 @@ def _declare_shapes(operator: Any) -> None:
 
 def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
     model = operator.raw_operator
+    # The inputs of the whole model (`is_root`) are exact. Others were computed in float32.
     input_variable = operator.inputs[0]
     nodes = Builder(OPSETS[""], scope.get_unique_variable_name("trees"))
     trees = tree_estimators.read_trees(model)

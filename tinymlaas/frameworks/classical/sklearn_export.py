@@ -96,6 +96,7 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
 
 def walk_estimators(model: Any) -> Iterator[Any]:
     """Yield `model` and all estimators in it, but not the members of a forest."""
+    # The parts of a CalibratedClassifierCV are no models, but hold some. They have `calibrators`.
     visited_ids = set[int]()
     pending = [model]
     while pending:
@@ -138,6 +139,7 @@ def _name_inputs(branch: Any, parent: Any, places: list[int]) -> None:
 
 
 def _simplify_step(step: Any, *, is_last: bool) -> Any:
+    """Return an equivalent of `step` that skl2onnx converts correctly; `step` may be changed."""
     if is_kind(step, "FastICA") or (is_kind(step, "LinearDiscriminantAnalysis") and not is_last):
         return to_pca(step)
     if is_kind(step, "KBinsDiscretizer") and step.encode == "onehot":
@@ -182,6 +184,7 @@ def _reject_unknown_steps(model: Any) -> None:
 def _mend_linear_classifier(graph: Any, model: Any) -> None:
     """Correct two mistakes of skl2onnx 1.20, if the last step `model` is affected."""
     kind = type(model).__name__
+    # The last node of each operator type.
     last = {node.op_type: node for node in graph.node}
     if kind == "LinearDiscriminantAnalysis" and len(model.classes_) == 2:
         for attribute in last["LinearClassifier"].attribute:  # softmax would double the decision

@@ -13,7 +13,11 @@ _JOINED = r"sklearn_transformed_column\d*"
 
 
 def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
-    """Return a pipeline's `Conversion.layer_names`; none if its steps cannot be told apart."""
+    """Return (node, name of its step) for the ONNX file `converted` of the pipeline `model`.
+
+    Each node is listed by its name, and by its kind and index. The list is empty if the steps
+    cannot be told apart.
+    """
     import onnx
 
     steps = list(getattr(model, "steps", ()))
@@ -21,6 +25,7 @@ def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
     if not steps or None in ends:
         return []
     layer_names = []
+    # The nodes are in the order of the steps. A step ends with the node that gives its result.
     step_index = 0
     for index, node in enumerate(onnx.load_from_string(converted).graph.node):
         kind = ".".join(filter(None, (node.domain, node.op_type)))

@@ -1,4 +1,9 @@
-"""Writes encoders, imputers, features and the inverses of targets' transformers as ONNX nodes."""
+"""Writes encoders, imputers, features and the inverses of targets' transformers as ONNX nodes.
+
+Each `add_` function appends nodes, and returns the name of their result. `x` and `row` name ONNX
+tensors. `categories.prepare_step` gives an encoder its tables in ``lookups_``, and an imputer the
+value that marks a missing cell in ``missing_``.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +42,7 @@ _EXTREME_POINTS = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
 # Categories, and what loggers write for a missing reading. A function may treat these specially.
 _SPECIAL_VALUES = (*range(1001), 9999, 99999, 32767, 32768, 65535, 99.9, 999.9, 9999.9)
 
+# Adds the nodes of a function of a tensor, and returns the result's name.
 _Write = Callable[[Builder, str], str]
 
 
@@ -125,12 +131,15 @@ def _join(nodes: Builder, parts: list[str]) -> str:
 
 
 def _add_line(nodes: Builder, x: str, slope: Any, offset: Any) -> str:
+    """Add nodes for slope × x + offset, without those that would change nothing."""
     if np.any(slope != 1):
         x = nodes.add("Mul", x, nodes.constant(slope))
     return nodes.add("Add", x, nodes.constant(offset)) if np.any(offset) else x
 
 
 def _add_inverse_power(nodes: Builder, step: Any, row: str, column: int) -> str:
+    """Add nodes that invert a PowerTransformer for `column`: (1 + power × x) ** (1 / power)."""
+
     def add_box_cox(x: str, power: float) -> str:
         if abs(power) < 1e-4:  # the first terms of the series, as 1 + power * x loses x in float32
             return nodes.add("Exp", nodes.add("Mul", x, _add_line(nodes, x, -power / 2, 1)))
@@ -197,6 +206,7 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
 
 
 def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
+    """Add nodes that encode `column`. The table's row 0 is for unknown values, then one per key."""
     keys = lookup.keys.astype(np.float32)
     rows = lookup.rows
     is_one_hot = not rows[0].any() and np.isin(rows, (0, 1)).all() and (rows.sum(axis=0) == 1).all()
@@ -207,6 +217,7 @@ def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
 
 
 def _add_imputer(nodes: Builder, step: Any, x: str) -> str:
+    """Add the nodes of a SimpleImputer: the filled columns, followed by any indicators."""
     markers = np.array(step.missing_)
     imputed_columns = find_imputed_columns(step)
     missing = nodes.add("IsNaN", x)
@@ -241,6 +252,7 @@ def _parse_column_transformer(
 
 
 def _declare_shape(operator: Any) -> None:
+    """Tell skl2onnx the output width of the step in `operator`, and prepare that step."""
     from skl2onnx.common.data_types import FloatTensorType
 
     step = operator.raw_operator
@@ -258,6 +270,10 @@ def _declare_shape(operator: Any) -> None:
 
 
 def _convert(scope: Any, operator: Any, container: Any) -> None:
+    """Write the step in `operator` as nodes; this is the converter that skl2onnx calls.
+
+    A user's function is first traced on symbols. If that fails, it is recognised by its values.
+    """
     step = operator.raw_operator
     input_variable = operator.inputs[0]
     nodes = Builder(OPSETS[""], scope.get_unique_variable_name("step"))

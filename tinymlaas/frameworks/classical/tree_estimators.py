@@ -1,4 +1,8 @@
-"""Writes a model that is made of trees, of any of the four libraries, as ONNX nodes."""
+"""Writes a model that is made of trees, as ONNX nodes.
+
+It may be of XGBoost, LightGBM, CatBoost or scikit-learn. A `TreeModel`'s `width` is the number of
+its predictions, which is 1 for two classes.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +57,7 @@ def add_outputs(nodes: Builder, model: Any, trees: TreeModel, predictions: str) 
     classes = find_classes(model, trees)
     label, probabilities = add_classes(nodes, predictions, trees.width, classes)
     if trees.threshold != 0.5 and trees.width == 1:
+        # Shift the probability, so that the model's own decision threshold lies at 0.5.
         moved = nodes.add("Add", predictions, nodes.constant(0.5 - trees.threshold))
         label = add_classes(nodes, moved, 1, classes)[0]
     return label, probabilities
@@ -60,6 +65,7 @@ def add_outputs(nodes: Builder, model: Any, trees: TreeModel, predictions: str) 
 
 def find_classes(model: Any, trees: TreeModel) -> Any:
     """Return the classes of a classifier; None if it gives several labels, each 0 or 1."""
+    # Several sigmoids are independent labels, except in LightGBM's and CatBoost's one-vs-all.
     if trees.width > 1 and trees.link is Link.SIGMOID and library_of(model) != LIGHTGBM:
         loss = model.get_all_params()["loss_function"] if library_of(model) == CATBOOST else ""
         if not loss.startswith("MultiClassOneVsAll"):

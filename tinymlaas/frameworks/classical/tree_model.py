@@ -2,6 +2,7 @@
 
 The nodes of all trees are kept in the parallel lists of ONNX's TreeEnsembleRegressor. A node's
 *position* is its index in those lists, and its *number* is its index within its own tree.
+A "module" is the compiled model.
 """
 
 from __future__ import annotations
@@ -163,6 +164,11 @@ class TreeModel:
         self._trees += 1
 
     def _add_node(self, start: int, mode: str, feature: int, value: float, missing: bool) -> int:
+        """Append a node to the tree that begins at the position `start`, and return its number.
+
+        `missing` says that a missing value takes the true branch. The false branch leads to the
+        next node, as a chain needs, until `add_tree` sets it.
+        """
         number = len(self._lists["nodes_modes"]) - start
         fields = {
             "treeids": self._trees,
@@ -180,6 +186,7 @@ class TreeModel:
 
     def _add_leaf(self, leaf: Leaf, start: int) -> None:
         number = self._add_node(start, "LEAF", 0, 0.0, False)
+        # Only weights other than zero are stored, but every leaf gets at least one entry.
         votes = [vote for vote in enumerate(leaf.weights, leaf.first) if vote[1]]
         for column, weight in votes or [(leaf.first, 0.0)]:
             fields = {"treeids": self._trees, "nodeids": number, "ids": column}
@@ -224,6 +231,7 @@ class TreeModel:
         return bounds
 
     def _choose_leaves(self, limit: int) -> list[int]:
+        """Return the positions of up to `limit` leaves: extreme ones first, then random ones."""
         names = ("treeids", "nodeids", "ids", "weights")
         trees, numbers, scores, weights = (np.array(self._lists[f"target_{n}"]) for n in names)
         positions = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
@@ -262,6 +270,7 @@ class TreeModel:
         if not self._trees:
             raise UnsupportedModel("the model has no trees: train it for at least one round")
         tree_input = x
+        # The trees know only NaN as missing, so other markers are replaced by it.
         if self.missing is not None:
             distance = nodes.add("Abs", nodes.add("Sub", x, nodes.constant(self.missing)))
             marked = nodes.add("LessOrEqual", distance, nodes.constant(self.missing_margin))
@@ -271,6 +280,7 @@ class TreeModel:
             is_zero = self._add_zero_test(nodes, x, inputs.scale)
             tree_input = nodes.add("Where", is_zero, nodes.constant(np.nan), tree_input)
         scores = self._add_trees(nodes, tree_input, inputs)
+        # Multiply each prediction's sums with (1, features), and add them up.
         if self.linear:
             x_without_nan = nodes.add(
                 "Where", nodes.add("IsNaN", tree_input), nodes.constant(0.0), x
@@ -289,6 +299,8 @@ class TreeModel:
         """Add nodes that tell which features are 0 once they have their `scale`."""
         if scale is None:
             return nodes.add("Equal", x, nodes.constant(0.0))
+        # An input scales to 0 if it is above the last one that gives a negative number, and at most
+        # the last one that gives 0.
         limits = np.full((2, self.features), [[-np.finfo(np.float32).smallest_subnormal], [0.0]])
         below, last = place_thresholds(limits, scale, double=False, data_side=0)
         is_above = nodes.add("Greater", x, nodes.constant(below))

@@ -136,6 +136,7 @@ def _unwrap_pipeline(model: Any, *, is_last: bool) -> Unwrapped:
 
 
 def _read_threshold(model: Any) -> DecisionThreshold:
+    """Return the rule of a TunedThresholdClassifierCV or a FixedThresholdClassifier."""
     method = model.response_method
     if method == "auto":
         method = "predict_proba" if hasattr(model, "predict_proba") else "decision_function"
@@ -147,4 +148,5 @@ def _read_threshold(model: Any) -> DecisionThreshold:
         label = model.pos_label
     if value == "auto":
         value = 0.5 if method == "predict_proba" else 0.0
+    # The positive class is the second one, unless the user has named the first.
     return DecisionThreshold(method, float(value), int(label is None or label != model.classes_[0]))
