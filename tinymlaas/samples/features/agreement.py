@@ -12,6 +12,7 @@ from tinymlaas.models.arrays import Array
 
 # Common numbers of features in a frame. They are tried on a flat array that ours does not divide.
 _USUAL_WIDTHS = (10, 13, 40, 64)
+# The smallest spread that is divided by.
 _TINY = 1e-30
 _MIN_FRAMES = 8  # with fewer, a line through each feature's values fits nearly anything
 
@@ -107,6 +108,7 @@ def _compare_features(our_features: Array, user_features: Array) -> Agreement:
     by_column = overall
     if frames >= _MIN_FRAMES:
         # Each feature counts the same, or the first coefficient of MFCC would decide alone.
+        # The 1e-3 keeps a feature that hardly varies from dividing by almost 0.
         by_column = float((residuals(0).std(axis=0) / (y.std(axis=0) + 1e-3 * spread)).mean())
     # `unfitted` is the relative RMS difference as it is. u / (1 + u) keeps its term below 1.
     unfitted = float(np.sqrt(((x - y) ** 2).mean())) / spread

@@ -1,4 +1,9 @@
-"""Lists feature settings to try when a user's training features differ from ours."""
+"""Lists feature settings to try when a user's training features differ from ours.
+
+A `Definition` has the settings of a features file with all defaults filled in. Its `like` names
+the library that the features imitate, and is None for kinds that imitate none. Its `span` is the
+number of samples that one frame covers. Deltas are differences of the features over time.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +41,10 @@ _VALUES: dict[str, tuple[Any, ...]] = {
     "tables": ("tflm", "tensorflow"),
     "arithmetic": ("float",),
 }
+# Common values for the upper edge of the mel filters, in hertz.
 _UPPER_FREQUENCIES = (3400, 3800, 4000, 6000, 7000, 7500, 7600, 8000)
 _BANDS = (13, 20, 23, 24, 26, 30, 32, 40, 64, 80, 128)
+# Common lengths in samples of a window, a hop or an FFT.
 _SIZES = (128, 256, 400, 512, 1024, 2048)
 _WINDOW_MS = (20, 25, 30, 32, 40, 50, 64)
 _HOP_MS = (5, 8, 10, 12.5, 15, 16, 20, 25, 30, 32, 40)
@@ -45,6 +52,7 @@ _LOG_FLOORS = (1e-12, 1e-10, 1e-9, 1e-8, 2.0**-23, 1e-6, 1e-5, 1e-3, 1e-2, 1.0)
 _LIBROSA_RATE = 22050  # what `librosa.load` resamples to, unless it is told otherwise
 _REMOVE_MFCC_KEYS = dict.fromkeys(("coefficients", "lifter", "energy", "energy_floor"))
 _REMOVE_MEL_KEYS = dict.fromkeys(("bands", "mel_scale", "mel_norm", "remove_dc"))
+# The user's keys that stay when all others are reset to a library's defaults.
 _KEYS_KEPT_BY_PRESETS = (
     "kind",
     "sample_rate",
@@ -89,6 +97,7 @@ def changes(
 
 def _width_changes(definition: Definition, width: int) -> Iterator[Keys]:
     """Yield the changes that would give each frame `width` features, with or without deltas."""
+    # Each order of deltas repeats the features of a frame once more.
     for deltas in range(3):
         without_deltas, remainder = divmod(width, 1 + deltas)
         if remainder:
@@ -137,11 +146,13 @@ def _library_presets(keys: Keys, definition: Definition) -> Iterator[Keys]:
 
 
 def _length_changes(definition: Definition) -> Iterator[Keys]:
+    """Yield common lengths of the window and of the FFT, alone and together."""
     if definition.kind == "motion":
         yield from ({"fft": fft} for fft in (8, 16, 32, 64, 128, 256, definition.window))
         return
     for window in (*(round(ms * definition.sample_rate / 1000) for ms in _WINDOW_MS), *_SIZES):
         yield {"window": window}
+        # The FFT is often the window's length rounded up to a power of two.
         yield {"window": window, "fft": 1 << (window - 1).bit_length()}
         yield (
             {"window": None, "fft": window}

@@ -183,10 +183,12 @@ class Fixed:
         shift = bit_length(real | imaginary) - 15
         squares = _shift_right(real, shift) ** 2 + _shift_right(imaginary, shift) ** 2
         exponents = exponents + shift
+        # A root has only 16 bits, so it is shifted up to fill the mantissa.
         parts = (squares, 2 * exponents) if power == 2 else (isqrt(squares) << 15, exponents - 15)
         return np.stack([parts[0], np.where(squares > 0, parts[1], _NO_EXPONENT)], axis=-1)
 
     def constant(self, energy: float) -> Array:
+        # The fraction is from ½ to 1, and becomes a mantissa of 30 bits.
         fraction, exponent = frexp(energy)
         return np.array([int(fraction * 2**30), exponent - 30 if energy else _NO_EXPONENT])
 
@@ -194,6 +196,7 @@ class Fixed:
         return np.stack([self.multiply(energies[..., 0], factors), energies[..., 1]], axis=-1)
 
     def add(self, first: Array, other: Array) -> Array:
+        # Align both mantissas to the larger exponent. A sum beyond 31 bits is halved.
         exponent = np.maximum(first[..., 1], other[..., 1])
         total = sum(
             addend[..., 0] >> np.minimum(exponent - addend[..., 1], 31) for addend in (first, other)
@@ -216,10 +219,12 @@ class Fixed:
         return round(value / self.log_unit)
 
     def mean(self, values: Array, axis: int) -> Array:
+        # The division rounds towards zero, as in C.
         sums = values.sum(axis, keepdims=True)
         return np.asarray(np.sign(sums) * (np.abs(sums) // values.shape[axis]))
 
     def reciprocal(self, peaks: Array) -> tuple[Array, Array]:
+        # 1 / peak = (2^e / peak) × 2^-e. With e = floor(log2(peak)), the first factor fits Q15.
         exponents = bit_length(peaks) - 1
         return (_ONE << exponents) // peaks.astype(np.int64), -exponents
 
@@ -250,6 +255,7 @@ class FixedQ30(Fixed):
 
     def multiply(self, values: Array, factors: Array) -> Array:
         high, low = (values * part >> 15 for part in (factors >> 15, factors & 0x7FFF))
+        # The low half's product is rounded up, which offsets the rounding down of the high half's.
         return np.asarray(high + (low + 0x7FFF >> 15))
 
     def scale_for_fft(self, frames: Array) -> tuple[Array, Array]:

@@ -41,7 +41,8 @@ class InputConversion:
     def for_input(definition: Definition, unit: float, feeds: TensorSpec | None) -> InputConversion:
         """Return the conversion of raw features, in steps of `unit`, to the network input `feeds`.
 
-        Without `feeds`, the result is float32.
+        Without `feeds`, the result is float32. The real feature is raw × `unit` × scale + offset,
+        with the scale and offset of `definition`. Quantisation is merged into the same formula.
         """
         factor = float(unit * definition.scale)
         (low, high) = definition.clip or (-inf, inf)
@@ -51,11 +52,13 @@ class InputConversion:
             )
         quantization = feeds.quantization or Quantization(scale=1, zero_point=0)
         limits = np.iinfo(feeds.dtype.value)
+        # The limits of the clipping in quantised steps, within the range of the input's type.
         ends = np.floor(np.array([low, high]) / quantization.scale + quantization.zero_point + 0.5)
         lowest, highest = map(int, ends.clip(limits.min, limits.max))
         factor = factor / quantization.scale
         # The added half makes the later rounding down a rounding to the nearest step.
         addend = definition.offset / quantization.scale + quantization.zero_point + 0.5
+        # In these two cases the raw features are floats. Otherwise they are integers.
         if definition.arithmetic == "float" or definition.log == "none":
             return InputConversion(
                 feeds.dtype,

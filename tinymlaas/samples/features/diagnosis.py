@@ -32,7 +32,8 @@ _PROGRESS = 0.98  # a change is pursued only if it shrinks the distance below th
 _BRANCHES = 3
 # The budget of a search, counted in FFT points. Each trial costs at least `_MIN_WORK`.
 _MAX_WORK, _MIN_WORK = 90e6, 60e3
-# The keys that are left out of the comparison.
+# The keys that only say how a compiled module arranges or streams its features. They are left out
+# of the comparison.
 _OF_THE_MODULE = {"layout", "continuous", "delta_axis"}
 # The default sample rates of libraries, and the argument that overrides each.
 _DEFAULT_RATES = {
@@ -47,7 +48,10 @@ _AFFINE = dict.fromkeys(("scale", "offset", "mean", "std"))
 class _Trial:
     """The features that one set of `keys` gives for the clip, compared with the user's.
 
-    `found` is the full definition that the keys resolve to, and `result` is the comparison.
+    `found` is the full definition that the keys resolve to, and `result` is the comparison. That
+    has four measures: `error`, the largest difference as a share of the range; `overall` and
+    `by_column`, the residuals after fitting a scale and an offset to all values or to each feature;
+    and `distance`, which combines the residuals and guides the search.
     """
 
     keys: Keys
@@ -82,14 +86,17 @@ def diagnose(
         their_shape=user_features.shape,
     )
     if report.matches:
+        # Also tell the user how closely fixed-point arithmetic would match.
         fixed = search.try_change(keys, {"arithmetic": "fixed"})
         return report.model_copy(update={"fixed_error": fixed.result.error if fixed else None})
     if rate_note := search.diagnose_default_rate():
         return report.model_copy(update={"explained": True, "notes": (rate_note,)})
     # Values that a wrong scale pushes beyond `clip` would give the search nothing to go by.
     best = search.fit_scale_and_offset(first) if "clip" in keys else first
+
     if best.error > _EXACT:
         best = search.undo_needless_changes(search.find_closest_settings())
+    # If the features still differ, try scaling as the cause, and then give hints.
     notes = [*_per_clip_scaling_notes(best.result)]
     if best.error > TOLERANCE and not notes:
         best = search.fit_scale_and_offset(best)
@@ -121,7 +128,9 @@ class _SettingsSearch:
         self._clip_at = clip_at
         self._rate = rate
         self._theirs = user_layouts
+        # The definitions and clip lengths that were tried.
         self._seen = set[tuple[Definition, int | None]]()
+        # The FFT points computed so far, which count against `_MAX_WORK`.
         self._work = 0.0
         self.first = self._compute_trial(keys, Features.model_validate(keys).definition)
 
@@ -191,6 +200,7 @@ class _SettingsSearch:
                 if neighbour.result.distance < limit
             ]
             better.sort(key=self._rank)
+            # Stop at a dead end if the best trial matches, at least up to a scale and an offset.
             if not better and min(best.error, best.result.by_column) <= TOLERANCE:
                 break
             best = min([best, *better], key=self._rank)
@@ -203,6 +213,7 @@ class _SettingsSearch:
         return (trial.result.distance + _EXACT) * 1.03 ** len(_diff(self.first.keys, trial.keys))
 
     def _neighbours(self, trial: _Trial) -> Iterator[_Trial]:
+        """Yield the new trials that are one change away from `trial`, while the budget lasts."""
         samples = trial.keys.get("samples", len(self._clip_at(trial.found.sample_rate)))
         shapes = [(view.shape[0], view.shape[1]) for view in self._theirs]
         for change in alternatives.changes(trial.keys, trial.found, shapes, samples, self._rate):
@@ -230,6 +241,7 @@ class _SettingsSearch:
             both = {"scale": scale, "offset": offset}
             limits = (_round(user_features.min()), _round(user_features.max()))
             fits += [{"scale": scale}, {"offset": offset}, both, both | {"clip": limits}]
+        # Fit a line to each feature: factor × x + addend = (x − mean) / std.
         factors, addends = fit_line(our_features, user_features, 0)
         if factors.min() > 0 and trial.result.by_column <= TOLERANCE:
             mean = tuple(map(_round, -addends / factors / plain.found.scale))

@@ -1,4 +1,10 @@
-"""Computes features in NumPy, both for users' clips and as the reference for a module's C."""
+"""Computes features in NumPy, both for users' clips and as the reference for a module's C.
+
+A module is the C code that is generated for a model. Its front end turns a signal into features,
+and `feeds` is the network input that takes them. Sensor counts are the sensor's 16-bit integers.
+Raw features are those before scaling and quantisation. A `continuous` front end treats the signals
+of successive calls as one stream.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +31,7 @@ from tinymlaas.samples.features.motion import MotionPlan, clipping_text
 Plan = MelPlan | MicroPlan | MotionPlan
 
 _SAMPLES_PER_BATCH = 1 << 20
+# A last axis up to this long is more likely the channels of a recording than its time.
 _MAX_CHANNELS = 8
 # Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
 # A signal is refused if more than this share of its samples lies beyond this sensor count.
@@ -77,6 +84,7 @@ def extract_features(definition: Definition, signal: Array) -> Array:
             f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
             f"delta_window, {definition.delta_window}, frames or more: give a longer clip"
         )
+    # Compute the clips in batches to bound the memory. Each clip's history is silence.
     clips = signal.reshape(-1, samples, *trailing)
     history_length = history_samples(definition)
     padding = ((0, 0), (history_length, 0), *[(0, 0)] * len(trailing))
@@ -114,6 +122,7 @@ def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
         raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
     if not np.isfinite(signal).all():
         raise UsageError("features: the samples hold NaN or infinity")
+    # A resolution is the real value of one count.
     counts = signal.astype(np.float64) / np.array(definition.resolutions)
     if (np.abs(counts) > _MAX_PLAUSIBLE_COUNT).mean() > _MAX_IMPLAUSIBLE_SHARE:
         farthest = int(np.abs(counts).argmax())
@@ -151,10 +160,12 @@ class Extractor:
 
     def reset(self) -> None:
         """Clear the sample history and the noise estimate that earlier calls left."""
+        # The input is [batch, samples] for audio, and [batch, samples, axes] for motion.
         sample_shape = self._front_end.input.shape[2:]
         self._before: Array = np.zeros(
             (1, history_samples(self._definition), *sample_shape), np.int16
         )
+        # Only TensorFlow Lite Micro's front end (`MicroPlan`) keeps a noise estimate for each band.
         self._noise = np.zeros((1, self._definition.bands), np.int64)
 
     def __call__(self, inputs: Sequence[Array]) -> list[Array]:

@@ -49,6 +49,7 @@ class Fourier:
     @property
     def buffer(self) -> int:
         """The number of values in each of the FFT's two working buffers."""
+        # Each point has two parts. Splitting a halved FFT gives one more bin, at Nyquist.
         return 2 * (self.points + self.halved)
 
     @cached_property
@@ -97,6 +98,7 @@ class Fourier:
         return real[: self.size // 2 + 1].T, imaginary[: self.size // 2 + 1].T
 
     def _twiddle(self, x: Pair, by: Array) -> Pair:
+        """Return the complex product of `x` and twiddle factors `by` [..., real and imaginary]."""
         times = self.arithmetic.multiply
         cosine = by[..., 0]
         sine = by[..., 1]
@@ -118,6 +120,8 @@ class Fourier:
             y = [(ar + cr, ai + ci), (br + di, bi - dr), (ar - cr, ai - ci), (br - di, bi + dr)]
         else:
             y = self._odd_radix_butterflies(stage.radix, r, i)
+        # Output j of group g is turned by the twiddle factor of power j × g × stride. For output 0,
+        # and in a stage of one group, that factor is 1.
         group_powers = (np.arange(stage.groups) * stage.stride)[:, None, None]
         for j in range(1, stage.radix if stage.groups > 1 else 0):
             y[j] = self._twiddle(y[j], self.twiddles[group_powers * j])

@@ -4,7 +4,8 @@ Each pixel is decoded to 8 bits of red, green and blue, or of grey. These are re
 for each channel then applies mean, deviation and quantisation.
 
 A `Span` maps one axis: `read` pixels of the frame, from `first` on, are resized to `filled` pixels
-of the model's input, which follow a `border`. `keys` are the user's settings of the features.
+of the model's input, which follow a `border`. `keys` are the user's settings of the features:
+their `depth` is the number of the model's channels, and their `border` the value of padding pixels.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class YuvFactors:
         black, brightness, colour = (16, 255 / 219, 255 / 224) if limited else (0, 1, 1)
         red = 2 * (1 - _RED) * colour
         blue = 2 * (1 - _BLUE) * colour
+        # Green follows from Y = _RED × R + _GREEN × G + _BLUE × B.
         factors = (brightness, red, -blue * _BLUE / _GREEN, -red * _RED / _GREEN, blue)
         return YuvFactors(black, *(round(factor * _ONE) for factor in factors))
 
@@ -190,6 +192,7 @@ def _rgb_to_luma(rgb: Array) -> Array:
 
 
 def _from_yuv(keys: ImageFeatures, frame: Array) -> Array:
+    """Decode a YUV 4:2:2 frame [height, width, 2] to RGB, or to grey for a grey model."""
     factors = YuvFactors.for_features(keys)
     luma_byte = 0 if keys.format == "yuyv" else 1
     base = (frame[..., luma_byte] - factors.black) * factors.brightness + _ONE // 2
@@ -209,12 +212,14 @@ def encode_camera_frame(keys: ImageFeatures, rgb: Array) -> Array:
         return _rgb_to_luma(wide).astype(np.uint8)
     if keys.is_yuv:
         return _to_yuv(keys, wide)
+    # RGB565: round each colour to its 5, 6 or 5 bits.
     red, green, blue = np.moveaxis((wide * np.array([31, 63, 31]) + 127) // 255, -1, 0)
     word = (red << 11 | green << 5 | blue).astype(">u2" if keys.format == "rgb565-be" else "<u2")
     return np.asarray(np.ascontiguousarray(word).view(np.uint8).reshape(keys.frame_shape))
 
 
 def _to_yuv(keys: ImageFeatures, rgb: Array) -> Array:
+    """Encode `rgb` as YUV 4:2:2, in which two neighbouring pixels share their mean colour."""
     factors = YuvFactors.for_features(keys)
     luma = rgb @ np.array(LUMA)
     brightness = luma / factors.brightness + factors.black
@@ -239,11 +244,11 @@ def preprocess(features: ImageFeatures, frames: Array, feeds: TensorSpec | None 
     plan = ImagePlan(features, feeds)
     flat_frames = frames.reshape(-1, *features.frame_shape)
     first = plan(flat_frames[0])
-    result = np.empty((len(flat_frames), *first.shape), first.dtype)
-    result[0] = first
-    for number in range(1, len(flat_frames)):
-        result[number] = plan(flat_frames[number])
-    return result.reshape(*frames.shape[:-3], *first.shape)
+    inputs = np.empty((len(flat_frames), *first.shape), first.dtype)
+    inputs[0] = first
+    for index in range(1, len(flat_frames)):
+        inputs[index] = plan(flat_frames[index])
+    return inputs.reshape(*frames.shape[:-3], *first.shape)
 
 
 def _to_frame_bytes(keys: ImageFeatures, frames: Array) -> Array:

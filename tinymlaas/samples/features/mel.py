@@ -42,15 +42,19 @@ class MelPlan:
         self.window = self.fourier.arithmetic.to_table(
             tables.window(definition, definition.window)[: definition.fft]
         )
+        # The pre-emphasis factors: one for the whole signal, and one applied within each frame.
         self.emphasis = arithmetic.to_table(np.array(definition.preemphasis))
         self.frame_emphasis = arithmetic.to_table(np.array(definition.frame_preemphasis))
         self.bands, largest_weight = self._normalised_filters()
         # The value that one count of the signal has in the library that is imitated.
         count_value = definition.full_scale * (1 if definition.normalize else definition.resolution)
         # Energies are computed without these factors, which the logarithm makes one addend.
+        # A `halved` FFT gives twice the spectrum.
         gain = largest_weight * (count_value / (1 + self.fourier.halved)) ** definition.power
         if definition.like == "python_speech_features":
             gain /= definition.fft
+        # `offset` is added to each band before the logarithm. `gain` is added after it, and `floor`
+        # is the lowest result. `frame_gain` and `frame_floor` do the same for a frame's energy.
         self.offset = arithmetic.constant(definition.log_offset / gain)
         self.gain = arithmetic.encode_log2(log2(gain))
         self.floor = arithmetic.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
@@ -72,12 +76,14 @@ class MelPlan:
             ones = np.ones(definition.bands, np.int64)
             return tables.SparseFilterBank(np.array(definition.bins), ones, table(ones)), 1.0
         filters = tables.mel_filters(definition)
+        # One more filter, of ones, sums the energy of the whole spectrum.
         if definition.energy and not self.frame_energy:
             filters = np.vstack([filters, np.ones(filters.shape[1])])
         largest = float(filters.max()) or 1.0
         return tables.SparseFilterBank.from_dense(table(filters / largest)), largest
 
     def _feature_units(self, gain: float) -> Array:
+        """Return each feature's unit, which holds the constant factors that were left out."""
         definition = self.found
         if definition.log == "none":
             return np.full(definition.width, gain)
@@ -109,6 +115,7 @@ class MelPlan:
         """
         definition = self.found
         arithmetic = self.arithmetic
+        # Each frame gets the normalising factor and exponent of its clip.
         gains = [
             np.repeat(clip_gains, frames)[:, None]
             for clip_gains in self._normalisation_gains(signal)
@@ -154,7 +161,10 @@ class MelPlan:
         return windows[..., : len(self.window)]
 
     def _log_bands(self, frames: Array, factors: Array, shifts: Array) -> Array:
-        """Return the log energy in each band of audio frames; linear if `log` is "none"."""
+        """Return the log energy in each band of audio frames; linear if `log` is "none".
+
+        To normalise it, each frame is multiplied by its entry of `factors`, and by 2^`shifts`.
+        """
         definition = self.found
         arithmetic = self.arithmetic
         fft_arithmetic = self.fourier.arithmetic
@@ -197,6 +207,7 @@ class MelPlan:
         return sums
 
     def _compute_cepstra(self, logs: Array, dct: Array) -> Array:
+        """Apply the DCT to log bands. With `energy`, the log energy replaces coefficient 0."""
         sums = np.zeros((*logs.shape[:2], len(dct)), logs.dtype)
         for band in range(self.found.bands):
             sums += self.arithmetic.multiply(logs[..., band, None], dct[:, band])
@@ -205,6 +216,7 @@ class MelPlan:
         return sums
 
     def _append_deltas(self, values: Array) -> Array:
+        """Append to each frame of `values` [clips, frames, width] its derivatives over time."""
         frames = values.shape[1]
         planes = [values]
         for matrix in self.deltas(frames):

@@ -35,6 +35,8 @@ class MicroPlan:
         """Precompute the window, FFT, mel filter, gain and logarithm tables."""
         self.found = definition
         self.arithmetic = ARITHMETICS["fixed"]
+        # A real FFT is computed as a complex one of half as many points. `splitters` are the
+        # twiddle factors that turn its result into the real signal's spectrum.
         self.points = points = definition.fft // 2
         self.window = micro_tables.hann_window(definition)
         self.twiddles = _twiddle_table(-2 * np.pi * np.arange(max(3 * points // 4, 1)) / points)
@@ -48,6 +50,8 @@ class MicroPlan:
         # size, and the filter weights add 12 bits, of which the square root leaves 6.
         self.correction = definition.fft.bit_length() - 7
         # The factors of noise reduction have 14 bits after the point.
+        # `smoothing` is the weight of a new frame in the noise estimate of even and of odd bands.
+        # `remaining` is the share of the signal that is always kept.
         self.smoothing = [
             int(_F(s) * _F(1 << 14)) for s in (definition.even_smoothing, definition.odd_smoothing)
         ]
@@ -168,6 +172,7 @@ class MicroPlan:
         start_gain, slope, curve = np.moveaxis(self.gains[octave].astype(np.int64), -1, 0)
         # The position within the octave: the 10 bits that follow the leading 1.
         fraction = noise << 11 >> octave & 0x3FF
+        # start_gain + slope × x + curve × x², rounded, where x is `fraction` / 1024.
         return _to_int16(
             (((curve * fraction >> 5) + slope * 32) * fraction + (1 << 14) >> 15) + start_gain
         )
@@ -187,10 +192,12 @@ class MicroPlan:
 
 
 def _twiddle_table(angles: Array) -> Array:
+    """Return the cosine and sine of each angle in Q15, which has 15 bits after the point."""
     return np.floor(0.5 + 32767 * np.stack([np.cos(angles), np.sin(angles)], -1)).astype(np.int16)
 
 
 def _digit_reversal_order(places: Array) -> Array:
+    """Return the indices `places` in the order in which a radix-4 FFT reads its input."""
     if len(places) < 4:
         return places
     return np.concatenate([_digit_reversal_order(places[first::4]) for first in range(4)])
@@ -202,10 +209,12 @@ def _to_int16(values: Array) -> Array:
 
 
 def _divide_q15(values: Array, by: int) -> Array:
+    """Divide `values` by multiplying with the Q15 reciprocal of `by`, and round."""
     return np.asarray(values * (32767 // by) + (1 << 14) >> 15)
 
 
 def _twiddle(real: Array, imaginary: Array, by: Array) -> Pair:
+    """Return the rounded complex product with the Q15 twiddle factors `by`."""
     cosine = by[:, 0]
     sine = by[:, 1]
     return (

@@ -51,6 +51,7 @@ def mel_filter_weights(definition: Definition) -> Array:
 
     points = definition.fft // 2
     (low, high) = mels([definition.low, definition.high])
+    # The corners of the triangular filters are evenly spaced in mels.
     corners = low + (high - low) / _F(definition.bands + 1) * np.arange(
         definition.bands + 2, dtype=_F
     )
@@ -67,13 +68,17 @@ def mel_filter_weights(definition: Definition) -> Array:
     falling = (
         (corners[interval + 1] - bin_mels) / (corners[interval + 1] - corners[interval])
     ).astype(float_type)
+    # The first and the last row take the sides that belong to no band, and are dropped.
     matrix = np.zeros((definition.bands + 2, points), np.int16)
     matrix[interval, bins], matrix[interval + 1, bins] = _to_q12(falling), _to_q12(1 - falling)
     return matrix[1:-1]
 
 
 def pcan_gain_table(definition: Definition, fraction_bits: int) -> Array:
-    """Return the automatic gain (PCAN) table: value, slope and curvature per octave of noise."""
+    """Return the automatic gain (PCAN) table: value, slope and curvature per octave of noise.
+
+    PCAN is per-channel amplitude normalisation. The noise has `fraction_bits` after the point.
+    """
     # The gain is (noise + offset) ** -strength. Each octave gets the parabola start + slope x +
     # curvature x² through its gains at x = 0, 1/2 and 1.
     octave_starts = np.array([0, *(1 << bits for bits in range(32))])

@@ -38,7 +38,9 @@ class MotionPlan:
         self.segments = range(
             0, definition.window - definition.fft + 1, definition.fft - definition.fft // 2
         )
+        # Dividing by this turns the sum of the segments' energies into a power spectral density.
         density = definition.sample_rate * (window**2).sum() * len(self.segments)
+        # A resolution is the real value of one sensor count. A `halved` FFT doubles its results.
         gains = [
             (resolution / (1 + self.fourier.halved)) ** 2 / density
             for resolution in definition.resolutions
@@ -51,6 +53,7 @@ class MotionPlan:
                 for gain in gains
             ]
         )
+        # The lowest log2 of a density.
         self.floor = arithmetic.encode_log2(log2(max(definition.log_floor, MIN_ENERGY)))
         log_units = [arithmetic.log_unit * PER_OCTAVE[definition.log]] * len(sides)
         # The raw mean counts in 1/256. So does the raw deviation, which is the root of a sum of

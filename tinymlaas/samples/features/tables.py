@@ -1,4 +1,7 @@
-"""Windows, mel filters, the DCT and the filters of deltas, as each library defines them."""
+"""Windows, mel filters, the DCT and the filters of deltas, as each library defines them.
+
+`definition.like` names the library that is imitated. Deltas are derivatives of features over time.
+"""
 
 from __future__ import annotations
 
@@ -63,6 +66,7 @@ def mel_filters(definition: Definition) -> Array:
     """
     bins = definition.fft // 2 + 1
     half = definition.sample_rate / 2
+    # The frequency of each bin. torchaudio rounds the highest one down to whole hertz.
     hertz = np.linspace(0, half // 1 if definition.like == "torchaudio" else half, bins)
     if definition.like in ("librosa", "kaldi"):
         hertz = np.arange(bins) * definition.sample_rate / definition.fft
@@ -86,6 +90,7 @@ def mel_filters(definition: Definition) -> Array:
 
 
 def _triangular_filters(places: Array, corners: Array) -> Array:
+    """Return a triangle for each three neighbouring `corners`, sampled at the bins' `places`."""
     left = corners[:-2]
     middle = corners[1:-1]
     right = corners[2:]

@@ -64,7 +64,10 @@ def layout_of(array: Shape, input_shape: Shape) -> ArrayLayout:
 
 
 def _find_axis_order(sample: Shape, input_shape: Shape) -> Shape | None:
-    """Return the order of a sample's axes for the `input_shape`; None if it is right already."""
+    """Return the order of a sample's axes for the `input_shape`; None if it is right already.
+
+    Axes of length 1 are ignored, and are put first. Raises `LayoutMismatch` unless one order fits.
+    """
     long_axes = [axis for axis, size in enumerate(sample) if size != 1]
     sizes = [sample[axis] for axis in long_axes]
     target = [size for size in input_shape if size != 1]

@@ -1,4 +1,10 @@
-"""Loads samples for a network that takes features, computing them if the file has raw signals."""
+"""Loads samples for a network that takes features, computing them if the file has raw signals.
+
+A front end is the preprocessing that computes features. A stream is a model that slides a window
+over its signal, by `hop` steps along the time `axis` in each call. A log is a file of a sensor's
+readings. `load` with `readings` may cut a log into windows itself, and with `spread` it takes its
+samples from all over the file.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +92,7 @@ def load_as_features(
             return load(file, name, tensors, limit, spread=True, readings=False)
         except UsageError:
             # The stream's hop counts frames of features, and the recording's counts samples.
+            # In a raw signal, time is axis 1.
             loaded = windows(signal_tensors, hop and hop * features.definition.hop, 1, as_signal)
     extractor = Extractor(clip_front_end)
     computed = np.stack([extractor([clip])[0] for clip in loaded.inputs[0]])
@@ -99,6 +106,7 @@ def _load_images(
     from tinymlaas.samples.features.image import ImageExtractor
 
     frame_tensors = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
+    # Camera frames may be much larger than the network's input, so their bytes are limited too.
     max_frames = 2 * MAX_OUT_BYTES // frame_tensors.sample_bytes
     try:
         loaded = load(
@@ -106,6 +114,7 @@ def _load_images(
         )
     except UsageError as as_frames:
         file.seek(0)
+        # Picture files cannot be the network's input itself. One row is enough to get the names.
         if PICTURES in open_arrays(file, name, 1).names:
             raise
         file.seek(0)

@@ -1,7 +1,10 @@
 """Packs a folder of WAV recordings, pictures or sensors' logs into one samples file.
 
 A "split" is the part of a data set that is for training or for testing. A "group" is the person,
-machine or recording that a sample comes from.
+machine or recording that a sample comes from. A "log" is a file of a sensor's readings. A "module"
+is a compiled model. The "sandbox" is the isolated process that parses users' files, and a "farm" is
+a server that runs jobs. `purpose` is what messages call the folder, such as "data". Large folders
+are run in batches, which are also called pieces.
 """
 
 from __future__ import annotations
@@ -125,7 +128,7 @@ class Folder:
     def from_files(
         path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> Folder:
-        """Read the headers of WAV files in `path`; `open_samples` has the options."""
+        """Read the headers of the WAV files `every` in `path`; `open_samples` has the options."""
         selected_files = _select_files(every, max_files, spread=spread)
         bad_files = BadFiles(file.parent for file in selected_files)
         entries = []
@@ -166,6 +169,7 @@ class Folder:
             )
         count = len(lengths)
         longest = lengths.max()
+        # `np.ptp` is the largest value minus the smallest, so 0 means that all are equal.
         padded = padded and not np.ptp(rates) and 2 * count * longest <= MAX_OUT_BYTES
         steps = np.zeros((count, longest) if padded else lengths.sum(), np.int16)
         offsets = np.arange(count) * longest if padded else lengths.cumsum() - lengths
@@ -187,6 +191,7 @@ class Folder:
         window = cut.window
         if rate is None:
             check_one_rate(self.name, sorted({file.rate for file in self.files}))
+        # The audio samples that one inference needs, at the model's rate.
         needed = window.length if window else max((spec.size for spec in tensors.inputs), default=1)
         group = list[_WavEntry]()
         group_samples = 0.0
@@ -198,6 +203,7 @@ class Folder:
                 else ceil((needed + _MARGIN) * max(ratio, 1))
             )
             file = replace(full_file, frames=min(full_file.frames, max_frames))
+            # A file counts with its length as read, as resampled or as padded, whichever is most.
             size = max(file.frames, file.frames / ratio, needed)
             if group and group_samples + size > AT_ONCE:
                 yield replace(self, files=group, labels=None, groups=None)
@@ -253,7 +259,7 @@ class PictureFolder:
     def from_files(
         path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> PictureFolder:
-        """Measure PNG and JPEG files in the folder `path`; `open_samples` has the options.
+        """Measure the PNG and JPEG files `every` in `path`; `open_samples` has the options.
 
         With `spread` and `max_files`, fewer pictures are taken if together they are too large.
         """
@@ -429,8 +435,8 @@ class FolderChoice:
         pattern: The user's ``--file-pattern``.
         grouped: Whether the groups in the files' paths are read.
         names_are_classes: Whether one log may be a class although no model confirms its name.
-        as_in_0_5: Whether lists of labels are ignored, and classes that file names merge stay
-            merged.
+        as_in_0_5: Whether to read as release 0.5 did: lists of labels are ignored, and classes
+            that file names merge stay merged.
     """
 
     most: int | None = None
@@ -457,6 +463,7 @@ def open_folder(
     listed_rows = _find_listed_files(path, split, choice, training=training)
     if not listed_rows:
         return open_split(split, purpose, choice, notes)
+    # A row's `place` reads "labels.csv, line 3". Only the files that the list labels are read.
     source = next(iter(listed_rows.values())).place.rpartition(", line")[0]
     notes.append(f"the classes are those in {source}")
     names = (name_inside(path, file) for file in _list_files(split)[1] if file not in listed_rows)
@@ -496,6 +503,7 @@ def _find_listed_files(
     classes = {*(choice.classes or ()), *(row.label for row in rows_by_file.values())}
     if len(rows_by_file) < len(lists.rows) / 2 and not split.name:  # the list cuts files into parts
         return {}
+    # If every file lies in a folder that is named after a class, the folders give the labels.
     if all(classes.intersection(file.relative_to(root).parts[:-1]) for file in rows_by_file):
         return {}
     split_rows = {
@@ -514,20 +522,23 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     """
     path = split.folder
     (kind, files) = _list_files(split)
+    # An array of labels, such as y_test.npy, shows that the files are arrays of many samples.
     if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in files):
         return ArrayFolder(path, files, tuple(notes))
+    # Label the files by the user's pattern, or else by their folders and names.
     by_pattern = apply_pattern(path, files, choice.pattern, notes)
     label_notes = list[str]()
     labelling = by_pattern
     if choice.labelled and not by_pattern.labels and files:
-        are_long = choice.names_are_classes and kind is LogFolder
+        are_long_logs = choice.names_are_classes and kind is LogFolder
         labelling = label_files(
-            path, by_pattern.files, choice.classes, label_notes, are_long=are_long
+            path, by_pattern.files, choice.classes, label_notes, are_long=are_long_logs
         )
         if choice.grouped and not by_pattern.groups:
             labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
     if choice.labelled and not choice.as_in_0_5 and (choice.names_are_classes or choice.classes):
         labelling = restore_merged_classes(labelling, choice.classes, label_notes)
+    # Choose the files, and attach their groups. Annotations, if there are any, replace classes.
     folder = kind.from_files(path, labelling.files, purpose, choice.most, spread=choice.spread)
     if (groups := by_pattern.groups or labelling.groups) and choice.grouped:
         folder = replace(folder, groups=np.array([path_text(groups[x]) for x in folder.paths]))
@@ -542,6 +553,7 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
             folder, labels=to_labels([labelling.labels[file] for file in folder.paths])
         )
     else:
+        # The labels are unwanted, absent or merely the groups, so the notes on them are dropped.
         label_notes = [
             note for note in label_notes if not (labelling.labels and note in labelling.name_notes)
         ]

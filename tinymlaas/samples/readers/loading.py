@@ -3,7 +3,8 @@
 `load` opens the file as named arrays, cuts recordings, assigns the arrays to inputs and labels,
 picks a subsample if asked to, and converts to the inputs' types. It may run in a sandbox on an
 excerpt, which holds only some byte ranges of the file. A label is foreign if it is none of the
-model's classes.
+model's classes. A log is a file of a sensor's readings. A front end is a compiled model's own
+feature extraction, which takes raw signals. A stream is a model that takes a recording in steps.
 """
 
 from __future__ import annotations
@@ -241,6 +242,7 @@ def load(
         _checked_layout(arrays.head(array), array, spec, specs, name)
         for array, spec in zip(roles.inputs, specs, strict=True)
     ]
+    # All arrays must have one count of samples. With `spread`, a subsample replaces them.
     counts = {layout.count for layout in layouts}
     subsample = None
     if spread and limit and len(counts) == 1 and (total := layouts[0].count) > limit:
@@ -274,6 +276,7 @@ def load(
             f"{max_bytes >> 20:,} "
             f"are read at once: take the first {count * max_bytes // needed_bytes:,}"
         )
+    # Convert the samples, and assemble the result with its remarks, groups and answers.
     remarks = [*arrays.remarks, *_unread_array_remarks(opened, roles, tensors, unlabelled)]
     if selection.columns and not is_table(arrays):
         remarks.append(f"{name}: is not a table, so --columns does not apply to it")
@@ -302,7 +305,10 @@ def _convert_inputs(
     count: int,
     places: Array | None,
 ) -> tuple[list[Array], list[str]]:
-    """Return `count` samples for each input in its type and shape, and remarks on that."""
+    """Return `count` samples for each input in its type and shape, and remarks on that.
+
+    `places` are the samples' numbers in the file, for messages.
+    """
     declared = _is_declared_quantised(arrays, tensors, name)
     inputs = []
     remarks = list[str]()
@@ -323,6 +329,7 @@ def _convert_inputs(
         if resolution and real and rows.dtype.kind in "iu":
             rows = rows * np.float32(resolution)
             remarks.append(f"{name}: '{array}' was multiplied by its resolution, {resolution:g}")
+        # A motion sensor may have another resolution on each axis.
         units = front_end.features.definition.by_axis if front_end and real else ()
         converted = numbers.convert_samples(
             rows, layout, spec, name, real=real, places=places, gaps=tensors.gaps, units=units
@@ -346,6 +353,7 @@ def _read_resolution(arrays: Arrays, tensors: ModelTensors) -> float | None:
 def _with_groups(
     loaded: LoadResult, arrays: Arrays, array: str | None, total: int, count: int
 ) -> LoadResult:
+    """Add the first `count` groups in `array`, or a remark unless that has `total` of them."""
     if array is None:
         return loaded
     if (groups := read_groups(arrays, array, total, count, loaded.group_names)) is None:
@@ -357,6 +365,7 @@ def _with_groups(
 def _with_answers(
     loaded: LoadResult, labels: Labels, count: int, tensors: ModelTensors
 ) -> LoadResult:
+    """Add the first `count` labels or other truth; drop or mark the samples with foreign labels."""
     if labels.truth is not None:
         return replace(loaded, truth=take_truth(labels.truth, slice(count)), output=labels.output)
     loaded = replace(
@@ -584,7 +593,11 @@ def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> 
 def _are_real_values(
     rows: Array, spec: TensorSpec, tensors: ModelTensors, declared: bool | None
 ) -> tuple[bool, str]:
-    """Decide whether samples are real values or already quantised; also return any warning."""
+    """Decide whether samples are real values or already quantised; also return any warning.
+
+    `declared` is the result of `_is_declared_quantised`. `tensors.beside_float` means that the
+    model was quantised here from a float one, so its user is likely to give real values.
+    """
     if spec.quantization is None:
         return True, ""
     if declared is not None:

@@ -1,4 +1,8 @@
-"""Describes the model that samples are read for, and what it takes from a table."""
+"""Describes the model that samples are read for, and what it takes from a table.
+
+A log is a table with a row for each reading of a sensor. A stream is a model that takes a recording
+piece by piece. If it slides a window, each call brings a hop of new time steps.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +29,8 @@ class ModelTensors:
     """Describes the model that samples are loaded for: its inputs, outputs and classes.
 
     Attributes:
+        inputs: The model's inputs.
+        output: Its first output; `further_outputs` has the rest.
         beside_float: Whether we quantised the model from a float one, so users give real numbers.
         quantised: What the user says about integers of the input's type. True means that they are
             quantised already, and False that they are real values.
@@ -164,6 +170,7 @@ class ModelTensors:
         )
         if not readings or len(self.inputs) != 1:
             return replace(selection, apart=len(self.inputs) > 1)
+        # Find the number of values in one reading, from whatever is known about the model.
         if width is None and self.front_end is not None:
             features = self.front_end.features.definition
             width = features.axes if features.kind == "motion" else None

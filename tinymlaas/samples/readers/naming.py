@@ -29,6 +29,7 @@ IN_PIXELS = "boxes_in_pixels"
 MASK_PICTURES = "mask_pictures"
 """The array with the masks of pictures: packed, the bytes of their PNG files."""
 MASK_SIZES = "mask_sizes"
+# The arrays that hold answers other than classes.
 _TRUTH = (BOXES, MASK_PICTURES, "masks", "mask")
 # The array that feeds a model's only input, whatever that input is called.
 ANONYMOUS = "x"
@@ -173,7 +174,10 @@ def _stem(name: str) -> str:
 def _find_label_array(
     left: Sequence[str], names: Sequence[str], inputs: Sequence[str]
 ) -> tuple[str | None, str]:
-    """Return the name of the array of labels, or None and a reason if that is ambiguous."""
+    """Return the name of the array of labels, or None and a reason if that is ambiguous.
+
+    `names` are all arrays of the file, `inputs` those that feed the model, and `left` the others.
+    """
     if LABELS in left:
         return LABELS, ""
     candidates = [name for name in left if is_label(name)]

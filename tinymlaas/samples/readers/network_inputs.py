@@ -95,6 +95,7 @@ class RecordedCalls:
 
 def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> int | None:
     """Return how many recent calls affect a streaming module's output; None if all do."""
+    # The "micro" front end, TensorFlow Lite Micro's, keeps a running estimate of the noise.
     estimates_noise = front_end and front_end.continuous and front_end.features.kind == "micro"
     if estimates_noise or (stream and stream.state):
         return None
@@ -128,6 +129,7 @@ def read_calls(
     window = window_of(module.stream, module.front_end)
     cut = CutSettings(window, stream=module.streams)
     recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
+    # `ends` are the calls that complete a labelled clip. `window.hops` calls fill one window.
     clip_ends = recording.ends if isinstance(recording, Recording) else None
     if clip_ends and every_call:
         call_groups = take_groups(
@@ -197,6 +199,8 @@ def _cut_raw_signals(
     x = loaded.inputs[0]
     if not isinstance(front_end, FrontEnd):
         return None
+    # The network's input has `frames` frames of features, and one call gives `front_end.frames`.
+    # `calls[call][0][0]` below is the signal of a call: its first input, without the batch axis.
     frames = x[0].size // front_end.features.definition.width
     if frames != front_end.frames and not front_end.continuous:
         return None
@@ -246,6 +250,7 @@ def play_hops(
     hops: Iterable[Sequence[Array]], stream: Stream, run: Run
 ) -> Iterator[tuple[list[Array], Sequence[Array]]]:
     """Yield the network's inputs and outputs at each hop, with its state fed back."""
+    # `given` are the inputs that the caller feeds. `state` pairs the others with their outputs.
     fed_inputs = stream.given
     window = stream.window
     inputs = [
@@ -257,6 +262,7 @@ def play_hops(
             if window is None or index not in window.inputs:
                 inputs[index] = values
             else:
+                # Slide the window: append the new hop, and drop the oldest.
                 joined = np.concatenate([inputs[index], values], window.axis)
                 inputs[index] = joined.take(
                     range(window.hop, joined.shape[window.axis]), window.axis

@@ -42,7 +42,7 @@ def are_unquantised_integers(array: Array, spec: TensorSpec, *, beside_float: bo
 
     That is so if the model was quantised here from a float one, which its user may not know, unless
     the calibrated range excludes such numbers. Samples for other quantised models are used
-    unchanged.
+    unchanged. `beside_float` says that it was quantised here.
     """
     if spec.quantization is None or not beside_float:
         return False
@@ -87,6 +87,7 @@ def convert_samples(
 def _to_input_dtype(
     rows: Array, spec: TensorSpec, real: bool, gaps: bool, places: Array, name: str
 ) -> Array:
+    """Quantise or cast a batch of samples; `convert_samples` describes the arguments."""
     dtype = np.dtype(spec.dtype.value)
     if spec.quantization is not None and real:
         _check_finite(rows, spec, places, name)
@@ -105,6 +106,7 @@ def _to_input_dtype(
 
 
 def _check_finite(rows: Array, spec: TensorSpec, places: Array, name: str) -> None:
+    """Raise UsageError for the first sample with NaN or infinity, by its number in `places`."""
     if rows.dtype.kind != "f" or np.isfinite(rows).all():
         return
     index = next(i for i, sample in enumerate(rows) if not np.isfinite(sample).all())

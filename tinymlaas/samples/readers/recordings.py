@@ -73,6 +73,10 @@ def load_recording_part(
 def _load_clips(
     file: ExcerptReader, name: str, tensors: ModelTensors, window: Window, limit: int | None
 ) -> LoadResult:
+    """Load a file's rows as pieces of the length that they have, enough for `limit` hops or clips.
+
+    The inputs in `window.inputs` are those that the window slides over.
+    """
     spec = tensors.inputs[window.inputs[0]]
     stepped = replace(tensors, step=max(spec.size // window.hop, 1))
     length = _steps_per_row(file, name, stepped, spec, window)
@@ -103,6 +107,7 @@ def load_windows(
     (spec,) = tensors.inputs
     by_axis: dict[int, LoadResult] = {}
     errors_by_length: dict[int, UnfitLog] = {}
+    # Try to read the file with each axis of the input as its time.
     for time_axis, length in enumerate(spec.shape):
         if length < 2 or axis not in (None, time_axis):
             continue
@@ -255,6 +260,7 @@ def split_into_calls(
     part: LoadResult, tensors: ModelTensors, cut: CutSettings, name: str
 ) -> Samples:
     """Split loaded samples into the inputs of a module's successive calls, as hops if needed."""
+    # `part.starts` is set if the samples come from the files of a folder.
     if cut.window is not None:
         return split_into_hops(part, tensors, cut.window, name, cut.limit)
     if cut.stream and part.starts is not None:
@@ -304,6 +310,7 @@ def split_into_hops(
             f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
             f"{window.length:,}: give longer clips, or a row for each step of a recording"
         )
+    # A clip is padded to whole hops, and to at least the `window.hops` that fill a window.
     padded_length = max(-(-length // hop), window.hops) * hop if are_clips else length
     hops, leftover_steps = divmod(count * padded_length, hop)
     if not hops:
@@ -322,6 +329,7 @@ def split_into_hops(
     remarks = list(pieces.remarks)
     labels = pieces.labels
     ends = None
+    # A clip's label applies to its last hop. Otherwise each hop has the label of its last step.
     if are_clips:
         ends = range(padded_length // hop - 1, hops, padded_length // hop)
         remarks.append(

@@ -25,6 +25,7 @@ _CUTOFF = 0.95  # of the lower Nyquist frequency
 _KAISER_BETA = 7.9
 # The most filters for the positions between two samples of the lower rate.
 _PHASES = 8192
+# The size of the table from which Kaiser's window is interpolated.
 _WINDOW_POINTS = 1 << 14
 _BLOCK = 1 << 17  # products that are computed at once
 
@@ -65,6 +66,7 @@ class Resampler:
         """
         if self._step == 1:
             return _as_float_array(read(first, count))
+        # Output n lies at n × down / up in the input. Read the inputs that the filters reach.
         phases, taps = _measure_filters(self._step)
         down, up = self._step.as_integer_ratio()
         start = first * down // up - taps // 2 + 1
@@ -74,7 +76,7 @@ class Resampler:
         windows = sliding_window_view(np.pad(original, margins, "edge"), taps, axis=0)
         # A short recording may have a rate of its own, and needs few of the filters.
         filters = _polyphase_filters(self._step).astype(original.dtype) if count > phases else None
-        result = np.empty((count, *original.shape[1:]), original.dtype)
+        resampled = np.empty((count, *original.shape[1:]), original.dtype)
         block = max(_BLOCK // max(windows[0].size, 1), 1)
         for offset in range(0, count, block):
             numbers = np.arange(first + offset, first + min(offset + block, count), dtype=np.int64)
@@ -87,8 +89,8 @@ class Resampler:
             else:
                 weights = filters[rows]
             around = windows[before - first * down // up]
-            result[offset : offset + block] = np.einsum("n...t,nt->n...", around, weights)
-        return result
+            resampled[offset : offset + block] = np.einsum("n...t,nt->n...", around, weights)
+        return resampled
 
 
 def resample(samples: Array, rate: float, target_rate: float, name: str = "the recording") -> Array:

@@ -22,6 +22,7 @@ from tinymlaas.samples.readers.formats import edge_impulse
 
 _NOISES = "_background_noise_"
 _LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
+# The stems of files that describe a data set, and are no logs.
 _NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORECASE)
 _TRAINING = ("train", "training")
 _TESTING = ("test", "testing", "val", "valid", "validation")
@@ -34,9 +35,11 @@ _SPLIT_IN_NAME = re.compile(
 )
 # Remarks that differ only in these numbers are of one kind.
 _NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
+# The remarks which say that data was lost.
 _DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out|it has other columns")
 _MAX_NOTES = 20
 _MAX_NAMED_FILES = 8
+# One file in this many may be unreadable. A data set needs the second number to spare any.
 _FILES_PER_BAD_FILE = 10
 _MIN_FILES_TO_SPARE_ONE = 4
 
@@ -176,6 +179,7 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
         ]:
             notes.append(describe_left_out(stray_names, "a folder beside the splits"))
         return [Split(subfolder.name, subfolder) for subfolder in filled]
+    # Without folders for the splits, look for them in the names of the files.
     tables = [
         x for x in folder.glob("[!.]*") if is_log(x) or is_text(x) or file_types.NPY.has_suffix(x)
     ]
@@ -298,6 +302,7 @@ class FileNotes:
                 notes += (about_file(path_text(file), text) for file, text in remarks)
         summed = [remarks for remarks in losses if len(remarks) > _MAX_NAMED_FILES]
         summed += [remarks for remarks in kinds if not _DATA_LEFT_OUT.search(remarks[0][1])]
+        # Each other kind gets one note, with its first file and a count of the rest.
         for (first, text), *further_remarks in summed:
             other_files = {file for file, _ in further_remarks} - {first}
             count = f" and {len(other_files):,} more" if other_files else ""

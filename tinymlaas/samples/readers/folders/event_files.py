@@ -90,6 +90,7 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
     rows, separator = _read_rows(data, name)
     if not rows:
         return []
+    # A row is its line number and its cells. The headings are among the first rows without a time.
     header_rows = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
     heading_layouts = [
         (index, row_layout)
@@ -121,15 +122,16 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
         line = laid_out.pop()[0]
         if notes is not None:
             notes.add(name, f"its last line, {line:,}, is a total and was not read")
-    marks = (
+    events = (
         _parse_event(cells, line_layout, to_plain_number, name, line)
         for line, cells, line_layout in laid_out
     )
     # Raven lists each selection once for each view. One detection matches only one event, so the
     # repeated ones would count as missed.
     distinct: dict[MarkedEvent, MarkedEvent] = {}
-    for mark in filter(None, marks):
-        distinct.setdefault(mark._replace(line=0), mark)
+    for event in filter(None, events):
+        distinct.setdefault(event._replace(line=0), event)
+    # Tell the user of the columns that have content but no role.
     unread = {
         column
         for _, cells, line_layout in laid_out
@@ -194,7 +196,11 @@ def _find_notation(
 def _ends_with_totals(
     rows: Sequence[tuple[int, list[str], _Layout]], plain: Callable[[str], str]
 ) -> bool:
-    """Return whether the last row adds up the others; an event may be called 'total' too."""
+    """Return whether the last row adds up the others; an event may be called 'total' too.
+
+    It must have a word such as "total", and a start that is missing or within 1% of the sum of the
+    other starts. `plain` rewrites a cell as a plain number.
+    """
     if len(rows) < 2 or not any(map(is_total, rows[-1][1])):
         return False
     *starts, last = (

@@ -29,6 +29,7 @@ from tinymlaas.samples.readers.folders.data_sets import (
 )
 from tinymlaas.samples.readers.formats import edge_impulse
 
+# Words that name a person or a session if a number follows, as in subject3 or S03.
 _PEOPLE = "subject|subj|sub|user|person|participant|patient|speaker|volunteer|session|[psu]"
 _PERSON = re.compile(rf"(?:^|(?<=[ _-]))(?:{_PEOPLE})[ _-]?\d+(?=$|[ _-])", re.IGNORECASE)
 # Generic words in file names, as in data_part1.csv. They do not name a class.
@@ -135,6 +136,7 @@ def label_files(
     if loose:
         notes.append(describe_left_out([file.name for file in loose], "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
+    # If all files lie two folders deep, and the inner ones differ, either level may be the class.
     outer = {file: str(find_subfolder(folder, file)) for file in files}
     outer_folders = {name: folder / name for name in set(outer.values())}
     inner = {file: find_subfolder(outer_folders[outer[file]], file) or "" for file in files}
@@ -154,11 +156,13 @@ def reconsider_folders(
     folder_of = {file: find_subfolder(folder, file) or "" for file in labelling.files}
     folders = {*folder_of.values()}
     spellings = {_to_words(name): name for name in classes or ()}
+    # Nothing changes unless the folders gave the labels, and none of them is a class of the model.
     if "" in folders or folder_of != labelling.labels or spellings.keys() & map(_to_words, folders):
         return labelling
     names = {file: _label_by_name(file.stem, spellings) for file in labelling.files}
     distinct_names = {*names.values()}
     pairs = {(folder_of[file], name) for file, name in names.items()}
+    # The names say nothing new if one is empty, or if each folder has only one.
     if "" in distinct_names or len(pairs) == len(folders):
         return labelling
     file = labelling.files[0]
@@ -233,7 +237,9 @@ def _choose_level(
     if are_people[1]:
         return FileLabels(files, first, second)
     pairs = {(first[file], second[file]) for file in files}
-    # Only training doubts more readily: a job packs this note, and its bytes must not change.
+    # Inner names that recur in several outer folders may be the classes. Training (`are_long`)
+    # says so at any recurrence. Other jobs need each name twice on average: they pack this note
+    # with their samples, whose bytes must not change.
     are_repeated = len(pairs) > len(inner) if are_long else len(pairs) >= 2 * len(inner)
     if not class_keys and (len(outer) == 1 or are_repeated):
         notes.append(
@@ -286,9 +292,10 @@ def label_loose_files(
         else class_names.intersection(classes)
     )
     if (
+        # Classes need two names or more, each with a letter.
         len(class_names) < 2
         or not is_plausible
-        or not all(re.search(r"[^\W\d_]", kind) for kind in class_names)
+        or not all(re.search(r"[^\W\d_]", class_name) for class_name in class_names)
     ):
         return {}
     first = next(file for file in files if labels[file])

@@ -48,6 +48,7 @@ _HEADINGS = {
 _VAGUE_FILE_HEADINGS = ("recording|audio|wav|clip|sample", "name|id")
 _MISSING = ("NA", "NaN", "nan", "#N/A")  # as R, pandas and spreadsheets write an empty cell
 # Values of the column "used".
+# `_COPY` marks a take that repeats other readings. Spreadsheets translate TRUE and FALSE.
 _COPY = "copy"
 _YES = ("yes", "y", "true", "1", "x", "ja", "wahr", "oui", "vrai")
 _NO = ("no", "n", "false", "0", "nein", "falsch", "non", "faux")
@@ -212,6 +213,7 @@ def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Ro
     except NotText as error:
         raise NotAnIndex(f"{file.name}: {error}") from None
     head = re.split(r"\r\n?|\n", text, maxsplit=HEAD_LINES)[:HEAD_LINES]
+    # "PK\x03\x04" begins a ZIP file, such as an Excel workbook.
     if "\0" in text or file.data.startswith(b"PK\x03\x04"):
         raise NotAnIndex(f"{file.name}: is not text: save the sheet as CSV")
     # A title may happen to be a heading, so the line that has the most headings counts.
@@ -222,6 +224,7 @@ def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Ro
         for separator in SEPARATORS
         if "file" in (columns := _match_headings(_split_whole(line, separator), is_list=is_list)[0])
     ]
+    # A list without headings must have two columns: the file and its class.
     if not candidates and is_list:
         separator = next((x for x in SEPARATORS if x in head[0]), " ")
         records = list(_iter_records(text, separator, file.name))
@@ -279,7 +282,11 @@ def _match_headings(
 def _parse_row(
     texts: dict[str, str], units: dict[str, str], place: str, *, is_list: bool, says_yes: bool
 ) -> IndexRow:
-    """Return the row with these `texts` for its fields; raise ValueError with the reason."""
+    """Return the row with these `texts` for its fields; raise ValueError with the reason.
+
+    `units` has the unit of each time that is not in seconds, and `place` names the table and line.
+    `says_yes` is whether any row of the table says yes in its column "used".
+    """
 
     def parse(name: str, parser: Callable[[str], _Value | None], form: str) -> _Value | None:
         if not (text := texts.get(name, "")):
@@ -340,6 +347,7 @@ def _parse_time(text: str) -> float | None:
 
 
 def _parse_split(text: str | None, *, is_list: bool) -> str | None:
+    """Return the split that a cell names. An unknown name is an error, except in a list."""
     if not text or text.casefold() in SPLIT_NAMES:
         return text
     if is_list:

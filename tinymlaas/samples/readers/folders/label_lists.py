@@ -38,10 +38,12 @@ LIST_SUFFIXES = file_types.list_suffixes(file_types.TABLE, file_types.TEXT)
 RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
     file_types.WAV, file_types.OTHER_TEXT, file_types.NPY, file_types.JSON, file_types.CBOR
 )
+# Words in a path which suggest that the file is a list.
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
 # "file", "path" or a recording's suffix. The optional zero bytes let the words match in UTF-16.
 _FILE_HEADING = re.compile(rb"f\0?i\0?l\0?e|p\0?a\0?t\0?h|\.(csv|wav|txt)", re.IGNORECASE)
 _PEEKED_BYTES = 200
+# The longest name, such as 00000001, that is tried for a number without its leading zeros.
 _MAX_PADDED_DIGITS = 8
 _MAX_LIST_DEPTH = 2  # folders above a list, as in train/meta/labels.csv
 # A table with more rows for a whole file has that file's readings, and is no list.
@@ -56,8 +58,10 @@ class FileFinder:
     def __init__(self, root: Path, names: Iterable[str]) -> None:
         """Know the files with these `names`, which are paths inside the folder `root`."""
         self._names = set(names)
+        # The ways in which a written path may begin with the root.
         self._prefixes = [_fold(f"{x}/") for x in (os.path.abspath(root), root.resolve())]
         self._prefixes.append(_fold(f"{root.resolve().name}/"))
+        # The result of `_list_endings`, which is computed when it is first needed.
         self._by_ending: dict[str, list[str]] | None = None
 
     def find(self, written: str, folder: str = "") -> list[str]:
@@ -141,6 +145,7 @@ def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = T
         and _may_be_list(name, path, is_audio=bool(audio))
         and (rows := _read_list(name, path, finder, labels.notes))
     }
+    # The lists' names give the splits if there is one for training and one for testing.
     splits = {name: find_split_in_name(Path(name).stem) for name in lists}
     are_splits = has_both_splits([*splits.values()])
     for name, rows in lists.items():
@@ -196,6 +201,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     has_readings = whole_files.total() > _MAX_ROWS_PER_FILE * len(whole_files)
     if has_readings or not any(row.label for row in rows):
         return []
+    # Replace each row's file by its real path, and report the rows whose file is missing.
     present = []
     missing = []
     for row in rows:

@@ -60,6 +60,7 @@ from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Unfit
 SIZES = "log_sizes"
 NAMES = "log_names"
 """The arrays with the bytes and the name of each file in `LOGS`."""
+# The arrays that `pack_periods` writes. A period is a labelled part of a log.
 _PERIODS = "log_periods"
 _PERIOD_LABELS = "log_period_labels"
 MAX_FILES = 1 << 20
@@ -111,6 +112,7 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
         sample_counts.append(0)
         if log is None:
             continue
+        # A row that is shorter than the model's input is one reading of a window.
         if pads_takes and log.rows.shape[1] < spec.size:
             samples, last_rows = _cut_takes(log, spec, notes, tensors.min_take_share, has_buffers)
         else:
@@ -154,6 +156,7 @@ def _iter_logs(
     spec = tensors.inputs[0]
     labels, groups = (packed.get(array_name) for array_name in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
+    # Which columns to read. A label column is only guessed if the paths gave no labels.
     selection = replace(
         tensors.log_signal(cut),
         guesses_labels=labels is None,
@@ -236,6 +239,8 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
         raise format_error
     arrays = (LOGS, SIZES, NAMES, LABELS, naming.GROUPS)
     heads = [packed.head(array_name) for array_name in arrays if array_name in packed.names]
+    # The first three are flat arrays of bytes, integers and strings. All but the first have one
+    # entry for each file.
     kinds = [(head.dtype.kind, len(head.shape)) for head in heads[:3]]
     if kinds != [("u", 1), ("i", 1), ("U", 1)] or len({head.shape for head in heads[1:]}) > 1:
         raise format_error
@@ -343,6 +348,7 @@ def _cut_log(
     if count < window.length:
         notes.add(log.name, "is shorter than the window, so its first reading was repeated")
     rows = np.maximum(np.arange(count - steps, count), 0)
+    # Split the readings into hops, and move time to the axis at which the model has it.
     other_sizes = [size for axis, size in enumerate(spec.shape) if axis != window.axis]
     hops = np.moveaxis(log.rows[rows].reshape(-1, window.hop, *other_sizes), 1, 1 + window.axis)
     return hops, rows[window.hop - 1 :: window.hop]

@@ -2,6 +2,8 @@
 
 A log is a table or an array of a sensor's readings. A group is the person or machine that was
 recorded. The argument `signal` says which columns to read, and `gaps` allows missing values.
+`signal.width` is the number of values in one reading. With `signal.takes_row_windows`, a long row
+may be a whole window of readings. `MAGIC` is the beginning of an ``.npy`` file.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ _COUNTER = re.compile(r"[ _-]?\d{1,5}")
 _ROUND_NUMBER = re.compile(r"[ _-]?[1-9]\d*[05]")
 _DATE = re.compile(r"\d{6}|\d{4}[-_]\d\d")
 _MERGED = "{} and {} were merged into the class {}; to keep them apart"
+# Words that only introduce the counter, as in walk_take_3.
 _COUNTING_WORDS = ("take", "trial", "rep", "sample", "part", "copy", "rec", *SPLIT_NAMES)
 
 
@@ -35,6 +36,7 @@ def restore_merged_classes(
 
     A model's `classes` decide that if there are any. Otherwise a merger is always told in `notes`.
     """
+    # For each class that came from the start of file names, find the middle of each of its files.
     middles = defaultdict[str, dict[Path, str | None]](dict)
     for file, label in labelling.labels.items():
         if label and label != file.parent.name and file.stem.startswith(label):
@@ -47,6 +49,7 @@ def restore_merged_classes(
             if middle and label not in classes and label + middle in classes
         }
         return replace(labelling, labels={**labelling.labels, **longer_labels})
+    # Without a model, a class is suspected of a merger if its files have several middles.
     merged = {
         label: file_middles
         for label, file_middles in middles.items()

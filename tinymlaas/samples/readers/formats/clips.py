@@ -62,7 +62,8 @@ class Clips(ABC):
     """Audio recordings presented as an array of `count` clips of `length` samples each.
 
     `fit_to_input` adapts them to a model. `starts` are the rows at which the files of a folder
-    begin. `total` counts the rows in all parts of one file.
+    begin. `total` counts the rows in all parts of one file. `unlabelled` is the explanation to show
+    if the labels prove unusable. `ANONYMOUS` names the array that feeds a model's only input.
     """
 
     names: tuple[str, ...] = (ANONYMOUS,)
@@ -76,6 +77,7 @@ class Clips(ABC):
         self._name = name
         self._count = count
         self._length = length
+        # One for each recorded rate. They change nothing until `fit_to_input` replaces them.
         self._resamplers = {rate: Resampler(rate, rate, name) for rate in rates}
         self._takes_int16 = False
 
@@ -158,6 +160,7 @@ class CutRecording(Clips):
         count, leftover = divmod(samples, length)
         if wav.channels > 1:
             yield f"its {wav.channels} channels were averaged"
+        # Samples that do not fill a clip get silence before or after them, or else are dropped.
         if cut.aligned:
             count = count + bool(leftover)
             self._silence = -samples % length
@@ -184,6 +187,7 @@ class CutRecording(Clips):
     def _read_clips(self, count: int) -> Array:
         wav = self._wav
         resampler = self._resamplers[self._wav.rate]
+        # Positions count resampled samples, at first with the leading silence and then without.
         first = self._first * self._length
         sample_count = count * self._length
         leading_silence = max(self._silence - first, 0)
@@ -248,6 +252,8 @@ class Recordings(Clips):
             if lengths.min() < length:
                 yield f"shorter recordings were filled with silence to {length:,} samples"
             return
+        # A stream gets each recording in whole hops, and at least a window of them. Only its
+        # output for the last hop is scored.
         self._hops = np.maximum(-(-lengths // length), cut.window.hops if cut.window else 1)
         self.starts, self._count = self._hops.cumsum() - self._hops, int(self._hops.sum())
         yield Code.JUDGED_AT_END()
@@ -303,6 +309,7 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
         raise format_error
     rates = integers(RATE)
     lengths = integers(LENGTHS) if LENGTHS in file.names else None
+    # The recordings are either padded rows, or follow each other in a flat array.
     if len(head.shape) == 2 and head.shape[0] <= _MAX_FILES:
         count, width = head.shape
         lengths = np.full(count, width) if lengths is None else lengths

@@ -97,6 +97,7 @@ def read_sample(file: ExcerptReader) -> Table:
 
 
 def _decode(data: bytes) -> object:
+    """Parse JSON or CBOR; raise `NotATable` if it is damaged, or CBOR's library is missing."""
     if _is_json(data[:START_BYTES]):
         try:
             return json.loads(data)
@@ -149,6 +150,7 @@ def find_entry(entries: Mapping[Path, Entry], file: Path) -> Entry:
 
 
 def _to_entry(file: Mapping[str, Any]) -> Entry:
+    """Convert one file's record in the list; raise ValueError for bad boxes or gaps in labels."""
     boxes = [
         (str(box["label"]), [float(box[key]) for key in ("x", "y", "width", "height")])
         for box in file.get("boundingBoxes") or ()
@@ -164,6 +166,7 @@ def _to_entry(file: Mapping[str, Any]) -> Entry:
     parts = sorted(
         (int(x["startIndex"]), int(x["endIndex"]) + 1, x["label"]) for x in label["labels"]
     )
+    # Each part must begin where the one before it ends, and the first at 0.
     if [start for start, *_ in parts] != [0, *(end for _, end, _ in parts)][:-1]:
         raise ValueError(parts)
     return Entry([Period(a / parts[-1][1], b / parts[-1][1], str(x)) for a, b, x in parts], boxes)

@@ -2,6 +2,10 @@
 
 A "log" is a table with a row for each reading of a sensor. A "take" is an uninterrupted recording
 within it, such as one gesture. A "group" is the person, machine or recording of a row.
+
+The argument `signal` says which columns to read. Its `width` is the number of values in one reading
+of a log, or None if the rows are whole samples. `size` is the number of values in one sample.
+`ANONYMOUS` names the array that feeds a model's only input.
 """
 
 from __future__ import annotations
@@ -393,6 +397,7 @@ def _read_table(
     read = partial(read_any_table, file, gaps=gaps, log=log, signal=signal)
     table = read(rows)
     row_count, width = table.values.shape
+    # With fewer rows than were asked for, the file has ended.
     if rows is None or size is None or row_count < rows:
         return table, rows is None or row_count < rows
     file.seek(0)
@@ -416,13 +421,19 @@ def _may_have_times(table: Table) -> bool:
 def split_table(
     table: Table, size: int | None, signal: ColumnSelection, name: str, *, is_complete: bool
 ) -> Arrays:
-    """Split a CSV table into the model's input values and the column of labels."""
+    """Split a CSV table into the model's input values and the column of labels.
+
+    A log is also put in order, resampled, and cut into windows of `size` values. `is_complete`
+    says whether the table has all rows of its file.
+    """
+    # Decide which columns are data, labels or groups, and where a log's takes begin.
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
     roles = assign_column_roles(table, size, signal, name)
     if signal.finds_takes and len(roles.data) == signal.width:
         table = divide_by_columns(table, roles, signal.rate)
         table = table if signal.as_in_0_5 else divide_by_jumps(table, roles)
+    # Select the input values. `rows` has the table's row for each sample.
     original = None
     remarks = [*table.remarks, *logs.describe_column_use(table, roles, signal)]
     rows: Array | slice = slice(None)
@@ -443,6 +454,7 @@ def split_table(
     else:
         values = table.values[:, roles.data]
     names = tuple(table.columns[column] for column in roles.data) if table.columns else ()
+    # One array feeds the model, unless it takes each named column as an input of its own (`apart`).
     inputs = {ANONYMOUS: values}
     if (
         signal.apart
@@ -459,6 +471,7 @@ def split_table(
     source = LogSource(table.lines[rows], int(table.lines.max(initial=0)))
     if (stamps := logs.find_stamps(table, roles)) is not None:
         source = source._replace(stamps=stamps.values[rows], unit=stamps.unit)
+    # Add the truth: labels as text (`words`) or target columns, or else a numeric label column.
     if roles.label is None or table.are_labels_settled:
         words = {} if table.words is None else {LABELS: table.words[rows]}
         lines = None if table.words is None else (table.words, table.lines)

@@ -74,6 +74,7 @@ def collect_samples(
     """
     if callable(source) and not isinstance(source, Iterable) and not _is_indexed(source):
         source = _call_for_iterable(source, name)
+    # Whether each item is a batch; None until the first item has decided it.
     batched = _yields_batches(source)
     is_loader = batched is not None
     at_random = _is_indexed(source) and not in_order
@@ -109,6 +110,7 @@ def collect_samples(
 
 
 def _call_for_iterable(function: Any, name: str) -> Any:
+    """Call a `function` that needs no arguments, and return the iterable that it gives."""
     needed = [
         parameter
         for parameter in inspect.signature(function).parameters.values()
@@ -135,6 +137,7 @@ def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
     count = len(source)
     indices: Iterable[int] = range(count)
     if at_random and count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
+        # One sample beyond the limit lets the caller see that the data set was cut.
         indices = (
             np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
         )
@@ -181,6 +184,7 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
     """Convert one item of a data loader or generator to named arrays of inputs and labels.
 
     `count` is the number of the model's inputs, or 0 if unknown. An empty item raises UsageError.
+    `from_loader` says that the source is a framework's loader or data set, and no plain generator.
     """
     if isinstance(contents, tuple | list | Mapping) and not contents:
         raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
@@ -251,6 +255,7 @@ def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | N
 
 
 def _join(batches: Sequence[Array], name: str) -> Array:
+    """Concatenate `batches`; raise UsageError if their samples differ in shape."""
     shapes = list(dict.fromkeys(batch.shape[1:] for batch in batches))
     if len(shapes) == 1:
         return np.concatenate(batches)

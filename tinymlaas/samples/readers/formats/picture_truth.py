@@ -76,6 +76,8 @@ def _scale_in_input(size: tuple[int, ...], keys: ImageFeatures) -> Array:
     """Return a picture's width and height as shares of the network's input, whose centre it has."""
     # Along each axis, `read` pixels of the frame are scaled to `filled` pixels of the input.
     vertical, horizontal = keys.spans
+    # "fit" stretches the picture to the region that is read. "crop" scales it to cover that
+    # region, and "letterbox" to lie within it.
     shares = np.divide(size, (horizontal.read, vertical.read))
     if keys.resize != "fit":
         shares /= shares.min() if keys.resize == "crop" else shares.max()

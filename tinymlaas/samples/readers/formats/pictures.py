@@ -45,6 +45,8 @@ class Pictures:
     """A samples file whose `array` holds `count` pictures, converted to samples on demand.
 
     A sample is a `camera`'s frame; for a model without a camera, it is the model's real input.
+    A camera is the image preprocessing of a compiled model: its `input` is the frame, and `feeds`
+    is the network's input. `unlabelled` is the explanation to show if the labels prove unusable.
     """
 
     remarks: tuple[str, ...] = ()
@@ -113,6 +115,7 @@ class PictureFiles(Pictures):
                 f"{naming.savez_hint(inputs)} makes samples for all"
             )
         front_end, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
+        # File n has the bytes from `_ends[n]` to `_ends[n + 1]`.
         self._ends = _file_offsets(arrays, name)
         super().__init__(arrays, ANONYMOUS, len(self._ends) - 1, front_end, name)
         self._gives_model_input = camera is None
@@ -155,6 +158,7 @@ class PictureFiles(Pictures):
         return super().get(name, rows)
 
     def _place_truth(self, name: str, rows: Array) -> Array:
+        """Return the boxes or masks (`name`) of the pictures `rows`, cropped and scaled as they."""
         from tinymlaas.samples.readers.formats.picture_truth import place_boxes, place_mask
 
         keys = self._camera.features
@@ -162,6 +166,7 @@ class PictureFiles(Pictures):
         names = self._arrays.get(NAMES)
         are_boxes = name == naming.BOXES
         in_pixels = naming.IN_PIXELS in self._arrays.names
+        # Boxes need their picture's file for its size. A mask is a file itself.
         array, sizes = (PICTURES, SIZES) if are_boxes else (name, naming.MASK_SIZES)
         offsets = _file_offsets(self._arrays, self._name, array, sizes)
         # Boxes have the shape [pictures, boxes, 5].
@@ -277,6 +282,7 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     """
     from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES, ImageFeatures
 
+    # The (height, width, depth) of each possible order of the axes. They must agree.
     image_sizes = set(sizes_by_layout(spec.shape).values())
     if len(image_sizes) != 1 or 3 * prod(min(image_sizes)[:2]) > MAX_FRAME_BYTES:
         raise UsageError(

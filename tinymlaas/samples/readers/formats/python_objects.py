@@ -98,6 +98,7 @@ def pack_samples(
         if _is_one_array_per_input(samples, truth):
             samples = name_inputs(samples, len(samples))
         _check_lengths(samples, truth)
+    # A DataFrame with headings, and rows with text, become CSV. All else becomes an .npz file.
     if _is_table(samples, truth):
         return UserFile.of(_encode_table(samples, truth, groups), name + ".csv" * suffix)
     if (cells := to_text_rows(samples)) is not None:
@@ -174,6 +175,7 @@ def encode_npz(arrays: Any, rows: int | None = None) -> bytes:
         str(name): to_array(array, str(name)) for name, array in named_arrays.items()
     }
     if rows is not None and sum(array.nbytes for array in converted.values()) > _PACKED_WHOLE:
+        # The largest array is taken for the samples. Arrays of another length are kept whole.
         count = len(np.atleast_1d(max(converted.values(), key=lambda array: array.size)))
         labels = naming.assign_roles(tuple(converted), (), lambda _: True, "samples").labels
         kept_rows = stratified_rows(count, rows, None if labels is None else converted[labels])
@@ -262,6 +264,7 @@ def _list_text_headings(source: Any) -> list[str]:
 
 def is_reading(heading: str) -> bool:
     """Return whether a column with this heading holds neither labels nor times."""
+    # A column y may be a sensor's axis.
     return heading.casefold() == _TRUTH or not (
         naming.is_label(heading) or headings.is_time(heading)
     )
@@ -304,6 +307,7 @@ def _encode_text_rows(cells: Array, truth: Array | None, groups: Array | None) -
 
 
 def _encode_columns(columns: list[Column], truth: Array | None, names: list[str]) -> bytes:
+    """Return `columns` and then `truth` as CSV. The truth's heading avoids the frame's `names`."""
     if truth is not None and truth.size > len(truth):
         targets = truth.reshape(len(truth), -1).T
         columns += [(f"target_{number}", values) for number, values in enumerate(targets, 1)]
@@ -338,6 +342,7 @@ def _time_index(frame: Any) -> list[Column]:
     """Return pandas's index as a column if it has time stamps. Any other index is not data."""
     index = getattr(frame, "index", None)
     kind = getattr(getattr(index, "dtype", None), "kind", "")
+    # NumPy's kind "M" is dates, and "m" is durations.
     if kind in ("M", "m"):
         return [("time (s)" if kind == "m" else "time", np.asarray(index))]
     name = getattr(index, "name", None)
@@ -345,6 +350,7 @@ def _time_index(frame: Any) -> list[Column]:
 
 
 def _to_cells(values: Array) -> list[str]:
+    """Return a column as text: durations (NumPy's kind "m") in seconds, missing values as ""."""
     if values.dtype.kind == "m":
         values = values / np.timedelta64(1, "s")
     if values.dtype.kind in "biuf":

@@ -14,6 +14,7 @@ from tinymlaas.samples.readers.formats.file_formats import Arrays, available_row
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.samples.user_files.npz import ArrayHeader
 
+# The most rows that a class is guaranteed, before the rest is shared out.
 _ENOUGH_OF_A_CLASS = 50
 _MAX_LABEL_BYTES = 64 << 20  # a larger array is more likely a model's target pictures
 
@@ -50,6 +51,7 @@ def _class_of_each_row(labels: Array | None, count: int, max_classes: int) -> Ar
     if labels is not None and labels.shape[:1] == (count,) and labels.size:
         flat = labels.reshape(count, -1)
         if flat.shape[1] == 1 or flat.dtype.kind in "biuf":
+            # Rows of several numbers are taken for one-hot labels.
             column = flat[:, 0] if flat.shape[1] == 1 else flat.argmax(axis=1)
             kinds, classes = np.unique(column, return_inverse=True)
             if len(kinds) <= max_classes:

@@ -20,6 +20,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.resampling import Resampler
 
+# The header's codes for the formats of samples. `_WIDTHS` has the valid bytes per sample.
 _PCM = 1
 _FLOAT = 3
 _EXTENSIBLE = 0xFFFE
@@ -107,6 +108,7 @@ class Wav:
             offset += 8
             if kind == b"fmt ":
                 earlier = format_chunk
+                # The extensible format has 40 bytes, and the plain one 16.
                 format_chunk = file.read(min(length, 40))
                 if earlier and earlier != format_chunk:
                     raise _header_error(name, "it describes two formats")
@@ -142,7 +144,7 @@ class Wav:
 
     def read_mono(self, start: int, count: int) -> Array:
         """Return the mean of the channels of `count` frames from `start` on, from −1 to 1."""
-        result = np.empty(count, np.float32)
+        mono = np.empty(count, np.float32)
         frame_bytes = self.channels * self.width
         self.file.seek(self.start + start * frame_bytes)
         content = self.file.read(
@@ -154,18 +156,19 @@ class Wav:
             and len(content) == count * frame_bytes
         ):
             # The usual format, mono with 16 bits, needs no mean and has no NaN.
-            np.multiply(np.frombuffer(content, "<i2"), np.float32(2**-15), out=result)
-            return result
+            np.multiply(np.frombuffer(content, "<i2"), np.float32(2**-15), out=mono)
+            return mono
         for first in range(0, count, _AT_ONCE):
-            part = result[first : first + _AT_ONCE]
+            part = mono[first : first + _AT_ONCE]
             data = content[first * frame_bytes : (first + _AT_ONCE) * frame_bytes]
             with np.errstate(all="ignore"):
                 part[:] = self._decode(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
-        if not np.isfinite(result).all():
+        if not np.isfinite(mono).all():
             raise UsageError(f"{self.name}: the WAV file holds NaN or infinity")
-        return result
+        return mono
 
     def _decode(self, data: bytes) -> Array:
+        """Return the samples in `data` as floats from −1 to 1. Those of 8 bits are unsigned."""
         if self.floats:
             return np.frombuffer(data, f"<f{self.width}")
         if self.width == 1:
@@ -196,6 +199,7 @@ def open_wav(path: Path, name: str | None = None) -> Iterator[Wav]:
 def _parse_format(
     file: _SeekableFile, name: str, format_chunk: bytes, start: int, length: int
 ) -> Wav:
+    """Check a "fmt " chunk, and return the file whose samples are `length` bytes from `start`."""
     # `block` is the header's BlockAlign: the bytes of one frame.
     codec, channels, rate, byte_rate, block, bits = struct.unpack_from("<HHIIHH", format_chunk)
     # The extensible format has the real codec in the first two bytes of its SubFormat GUID.

@@ -53,7 +53,9 @@ def read_answers(
     `tensors` describes the model. Regression targets, masks and boxes are tried first. Otherwise
     `read_class_labels` reads classes, and may raise UsageError.
     """
+    # Masks and boxes refer to the network's input, which with a camera is not the module's.
     feeds = (tensors.camera.feeds,) if tensors.camera else tensors.inputs
+    # With `any_labels`, the labels are not matched to the model's outputs.
     outputs = () if tensors.any_labels else tensors.outputs
     if truth_and_output := read_truth(arrays, roles.labels, feeds, outputs, name, rows):
         return Labels(np.zeros(0, np.int64), truth_and_output[1], truth=truth_and_output[0]), ""
@@ -82,6 +84,7 @@ def read_class_labels(
     outputs = tensors.outputs
     first_output = 0
     all_arrays = arrays.whole if isinstance(arrays, SubsampledArrays) else arrays
+    # An array called "labels:NAME" is for the output NAME alone.
     names_output = roles.labels.startswith(naming.OF_OUTPUT)
     if names_output and outputs:
         first_output = _output_named_by_labels(roles.labels, outputs, name)

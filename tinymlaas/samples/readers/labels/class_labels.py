@@ -25,6 +25,7 @@ from tinymlaas.models.quantising import to_real_values
 from tinymlaas.samples.readers.labels.foreign_labels import ForeignLabels
 from tinymlaas.samples.readers.naming import OF_OUTPUT, name_list
 
+# From this probability on, a single score predicts class 1.
 _HALF = 0.5
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 # What exporters and people call an output that holds the class itself.
@@ -79,6 +80,7 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
         for candidates in (first, second):
             with contextlib.suppress(NotClassLabels, UnknownClasses):
                 return read_labels(array, outputs, candidates)
+    # Try every output, and take the likeliest of those that the labels fit.
     fitting = []
     problems = []
     # Two names are those of a single score only if no output has a score for each.
@@ -118,6 +120,7 @@ def read_indexed_labels(
     used = np.unique(numbers).tolist()
     if not outputs or not used or used[0] < 0 or used[-1] >= len(file_names):
         return read_labels(array, outputs, names)
+    # Find the model's index of each of the file's names, or -1. An exact match wins.
     model_names = names.own if isinstance(names, UserClassNames) else ()
     index_of_name = {
         _clean(name).casefold(): index
@@ -135,6 +138,7 @@ def read_indexed_labels(
         with contextlib.suppress(NotClassLabels):  # an output of one element takes no names
             return read_labels(np.array(names)[model_indices[numbers]], outputs, names)
         return read_labels(model_indices[numbers], outputs, names)
+    # Only some names are known. The numbers can be trusted only if those agree with the model's.
     if any(model_indices[number] not in (-1, number) for number in used):
         _class_name_indices(np.array(file_names)[used][model_indices[used] < 0], names)  # raises
     labels = read_labels(array, outputs, names)
@@ -368,6 +372,7 @@ def predictions(
 
 
 def _predicted_class(out: Array, output: TensorSpec | None, *, numbered: bool, logit: bool) -> int:
+    """Return one sample's class. With `numbered`, `out` is its number; NaN matches no label."""
     if np.size(out) != 1:
         return int(np.argmax(out))
     real = np.asarray(out if output is None else to_real_values(np.asarray(out), output)).flat[0]

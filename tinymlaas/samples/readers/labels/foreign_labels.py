@@ -44,6 +44,7 @@ def list_known_classes(names: Sequence[str], outputs: Sequence[TensorSpec]) -> S
     if names:
         return (*names, *(names.own if isinstance(names, UserClassNames) else ()))
     sizes = [max(output.size, 2) for output in outputs]
+    # Only a single output tells the classes, and a huge one is not listed. One score has two.
     return [*map(str, range(sizes[0]))] if len(sizes) == 1 and sizes[0] <= 1 << 16 else ()
 
 
@@ -55,12 +56,12 @@ def find_foreign_labels(labels: Array | None, known_classes: Sequence[str]) -> F
     """
     if labels is None or labels.dtype.kind not in "US" or labels.size != len(labels):
         return None
-    kinds, places = np.unique(to_names(labels), return_inverse=True)
+    distinct_labels, label_indices = np.unique(to_names(labels), return_inverse=True)
     keys = set(map(_to_key, known_classes))
-    is_foreign = np.array([_to_key(label) not in keys for label in kinds.tolist()], bool)
-    names = tuple(kinds[is_foreign].tolist())
-    mask = is_foreign[places]
-    if not 0 < 2 * len(names) < len(kinds) or 2 * mask.sum() > len(mask):
+    is_foreign = np.array([_to_key(label) not in keys for label in distinct_labels.tolist()], bool)
+    names = tuple(distinct_labels[is_foreign].tolist())
+    mask = is_foreign[label_indices]
+    if not 0 < 2 * len(names) < len(distinct_labels) or 2 * mask.sum() > len(mask):
         return None
     return None if any(map(str.isdecimal, names)) else ForeignLabels(mask, names)
 

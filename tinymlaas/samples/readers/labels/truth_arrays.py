@@ -21,6 +21,7 @@ from tinymlaas.samples.readers.naming import BOXES, LABELS, MASK_PICTURES, OF_OU
 from tinymlaas.samples.readers.numbers import is_whole
 
 _BOX = 5  # class, centre x, centre y, width, height
+# Coordinates are shares of the picture, and may overhang it a little. Larger ones are pixels.
 _MAX_OVERHANG = 1.5  # of the frame
 _NOT_JUDGED = (255, -1, -100)  # as Pascal VOC, Keras and PyTorch mark such pixels
 # An array that is named like labels is taken for classes if it has up to this many distinct
@@ -131,6 +132,7 @@ def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
 
 
 def _truth_for_each_element(values: Array) -> Truth | None:
+    """Return `values` of the output's shape as targets; if all are yes or no, as masks or marks."""
     # Painting programs save a mask as 0 and 255.
     if not (np.isin(values, (0, 1)).all() or (values.ndim > 2 and np.isin(values, (0, 255)).all())):
         return Truth(TruthKind.VALUES, values.astype(np.float64))
@@ -170,6 +172,7 @@ def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -
 
 
 def _as_masks(values: Array, classes: int | None) -> Truth | None:
+    """Return `values` as masks; None unless each pixel is below `classes` or is not judged."""
     if not is_whole(values):
         return None
     judged_pixels = values[~np.isin(values, _NOT_JUDGED)]
@@ -179,6 +182,7 @@ def _as_masks(values: Array, classes: int | None) -> Truth | None:
 
 
 def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
+    """Check `values` [samples, boxes, 5], and return them with the size of the input `picture`."""
     form = (
         f"{file}: '{BOXES}' must have the shape (samples, boxes, {_BOX}), with rows of class, "
         "centre x, centre y, width and height as shares of the picture, and class "

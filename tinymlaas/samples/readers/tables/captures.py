@@ -3,7 +3,8 @@
 A damaged line is left out whole and never mended, so no value gets into another column.
 
 `body` is the lines below the headings. `form` is the table's dialect: it splits a line into its
-`width` cells, of which those at the indices `used` are read as numbers.
+`width` cells, of which those at the indices `used` are read as numbers. `form.begin` is the number
+of lines above the body.
 """
 
 from __future__ import annotations

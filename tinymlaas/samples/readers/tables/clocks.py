@@ -131,7 +131,11 @@ def _start_of_day(year: str, month: str, day: str) -> float:
     try:
         number = int(month) if month.isdecimal() else _MONTHS.split().index(month[:3]) + 1
         return datetime(
-            int(year) + 2000 * (len(year) < 3), number, int(day), tzinfo=UTC
+            # A year of two digits is in this century.
+            int(year) + 2000 * (len(year) < 3),
+            number,
+            int(day),
+            tzinfo=UTC,
         ).timestamp()
     except ValueError:
         return np.nan

@@ -6,7 +6,10 @@ need it. Without a model, `training_sets.role_rules` judges each column on all l
 
 A "log" is a table whose rows are a sensor's readings. A "group" is the person, machine or recording
 of a row. `signal` says which columns are wanted, and its `width` is the values in one reading.
-A table's `words` are its labels.
+A table's `words` are its labels, and its `places` are its columns' positions in the file. `size` is
+the number of values in the model's input. In `signal`, `columns` are the inputs that the user
+named, `named` are the model's own names for them, and `known_headings` are those that it was
+compiled with. `signal.takes_row_windows` allows a row to be a whole window of any length.
 """
 
 from __future__ import annotations
@@ -148,6 +151,7 @@ def are_columns_spare(
         input_columns = {_find_named(names, max(among) + 1, heading) for heading in inputs}
         if signal.columns or None not in input_columns:
             return input_columns.isdisjoint(doubtful)
+    # No names decide. Then the columns x, y and z must stay, and must be all that is needed.
     axes = {column for triple in headings.find_xyz_columns(names) for column in triple}
     if axes.intersection(doubtful):
         return False
@@ -246,6 +250,7 @@ def _has_classes(column: Array, neighbours: Array) -> bool:
 
 
 def _find_roles_by_heading(table: Table) -> dict[str, int]:
+    """Return the columns whose headings suggest groups or labels, if the table lacks these."""
     groups = headings.find_group_heading(table.columns)
     labels = [
         column for column, heading in enumerate(table.columns) if headings.may_be_label(heading)
@@ -277,6 +282,8 @@ def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) 
     if table.words is not None or signal.columns or not signal.guesses_labels:
         return table
     label_column = None
+    # In a log, labels are whole numbers that seldom change. In a table of samples they change
+    # freely, so they must have far fewer distinct values than the columns beside them.
     if signal.width == width - 1:
         ends = [column for column in (0, width - 1) if is_stepwise(table.values[:, column])]
         label_column = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
@@ -350,6 +357,7 @@ def assign_column_roles(
         return ColumnRoles(
             data, _find_label_column(names, spare_columns, sure=False), [], by_name=True
         )
+    # Nobody named the columns. Guess in the known order, and map the result back to the table's.
     order = find_known_order(names, signal.known_headings)
     is_moved = order != list(everything)
     table = table.keep_columns(order) if is_moved else table
@@ -421,6 +429,7 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     likely_times = (
         [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
     )
+    # A doubtful column is the time only if the table fits the model without it, and not with it.
     if not times and input_count and likely_times:
         without_time = _assign_roles(names, likely_times, input_count, log=True)
         with_time = _assign_roles(names, [], input_count, log=True)
@@ -550,6 +559,7 @@ def _roles_for_readings(
         for triple in headings.find_xyz_columns([names[column] for column in data])
     ]
     if len(data) == width:
+        # The count fits. Within the columns of each sensor, put the axes in the order x, y, z.
         places = {
             column: axis
             for triple in triples
@@ -563,10 +573,12 @@ def _roles_for_readings(
         # Each row is a clip. Its headings may show that one axis follows the other.
         steps = [data[column] for step in zip(*axes, strict=True) for column in step]
         return replace(roles, data=steps, by_name=True) if len(axes) == width else roles
+    # The sensors' axes are just what the model takes, so a few other columns are left out.
     if 3 * len(triples) == width and len(data) <= width + _MAX_EXTRA_COLUMNS:
         return replace(roles, data=[column for triple in triples for column in triple])
     if not times and not triples:
         return roles  # the headings say nothing
+    # The table does not fit. Say what it has, and suggest a choice.
     columns = "1 column" if len(data) == 1 else f"{len(data)} columns"
     columns_text = (
         f"has {columns} of readings ({name_list([names[column][:40] for column in data])})"

@@ -31,6 +31,7 @@ _SHORT_WORDS = frozenset(("t", "ts", "ms"))  # T may as well be a temperature
 _FIRST_TIME = re.compile(
     r"(t|ts|time|time ?stamp|seconds|millis|micros|ms|elapsed)([ _(\[].*|ms|us|ns)?", re.IGNORECASE
 )
+# This pattern, `_GROUPS` and `_TAKE` match a heading's words in lower case, joined without spaces.
 _LABEL = re.compile(
     r"(activity|gesture|action|exercise|fault|anomaly|category|class|label)(id|name|label|type)?"
 )
@@ -73,6 +74,7 @@ _cached = lru_cache(maxsize=256)
 
 @_cached
 def _split_words(heading: str) -> tuple[str, ...]:
+    """Return a heading's words in lower case; ``timeMs`` and ``timems`` each have two."""
     parted = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", heading[:_MAX_HEADING_CHARS]).casefold()
     parted = re.sub(r"\b(time|timestamp)(ms|us|ns)\b", r"\1 \2", parted)
     return tuple(re.findall(r"[^\W_]+", parted))
@@ -80,6 +82,7 @@ def _split_words(heading: str) -> tuple[str, ...]:
 
 @_cached
 def _is_named_by(heading: str, names: frozenset[str]) -> bool:
+    """Return whether a heading has one of the `names`, and else only units and `_BESIDE_TIME`."""
     words = set(_split_words(_BRACKETS.sub("", heading[:_MAX_HEADING_CHARS])))
     return bool(words & names) and words <= names.union(_BESIDE_TIME, _UNITS)
 

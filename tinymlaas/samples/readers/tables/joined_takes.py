@@ -19,6 +19,7 @@ _MIN_TAKES = 4
 _LARGEST_JUMPS = 5  # of which any three suggest a length
 _MIN_JUMP_FACTOR = 2  # between a jump and the steps beside it
 _JUMPING_SHARE = 0.8  # of the borders; a take may happen to begin where the last has ended
+# Jumps count as borders only if noise would give them with a probability below this.
 _MAX_CHANCE = 1e-8
 
 
@@ -46,6 +47,7 @@ def find_joined_takes(readings: Array) -> Array:
         for length in range(_MIN_TAKE_READINGS, multiple + 1)
         if not multiple % length
     }
+    # Take the shortest length at whose multiples the signal jumps.
     for length in sorted(lengths):
         starts = np.arange(length, len(readings) - 1, length)
         if len(starts) < _MIN_TAKES - 1 or _are_periodic(steps[starts - 1]):

@@ -8,6 +8,9 @@ Three other forms are repaired, and a remark tells the user of each:
 
 A "burst" looks like a packet, but the sensor really paused after it. It is therefore a "take": an
 uninterrupted recording of its own.
+
+A table's `words` are its labels, and its `clock` has time stamps that were written as text.
+`signal` says which columns the user or the model wants.
 """
 
 from __future__ import annotations
@@ -38,6 +41,7 @@ _PEEKED_ROWS = 24
 _MIN_FALLING_SHARE = 0.1  # of a signal's steps
 _SMOOTH_FACTOR = 2  # between a signal's spread and its mean step
 _JUMP_FACTOR = 1.75  # between the steps across pauses and the others
+# Stamps are even if the 90th percentile of their steps is below this multiple of the 10th.
 _EVEN_STAMPS_FACTOR = 1.25
 _CLOCK_SHARE = 0.95  # of the steps of a clock without a heading do not go back
 
@@ -58,6 +62,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
     if table.words is not None or signal.label or not table.columns:
         return table
     rows = len(table.values)
+    # For each column of a class, find its marked rows: in columns of text, then of 0 and 1.
     marks = dict[str, Array]()
     for name in table.text_columns:
         first = read_cells(name, 1)
@@ -71,6 +76,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
             marks[name] = table.values[:, column] == 1
     if signal.has_class_folders:  # marks under a heading such as "button" are then only events
         marks = {name: is_marked for name, is_marked in marks.items() if _CLASS_PREFIX.match(name)}
+    # A single column is a class only if it has text, and a heading such as "label_walk".
     is_unambiguous = len(marks) > 1 or any(
         x not in table.columns and _CLASS_PREFIX.match(x) for x in marks
     )
@@ -83,6 +89,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
         or not any(map(np.any, marks.values()))
     ):
         return table
+    # Each combination of marks becomes a label, such as "walk+talk".
     classes = [_CLASS_PREFIX.sub("", name, count=1) for name in marks]
     patterns, numbers = np.unique(np.column_stack([*marks.values()]), axis=0, return_inverse=True)
     names = ["+".join(np.array(classes)[pattern]) for pattern in patterns]
@@ -103,6 +110,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
 
 
 def _join_sensors(table: Table, read_cells: ReadCells) -> Table:
+    """Join the rows of several sensors, if a column of numbers or text names each row's sensor."""
     for column, name in enumerate(table.columns):
         if is_sensor_heading(name) and (
             joined := join_sensors(table, table.values[:, column], name)
@@ -135,6 +143,7 @@ def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
 
     The rate then follows from the count of readings, and the pauses divide no takes.
     """
+    # Find the columns of time: by their headings, or else because they hardly ever go back.
     if table.columns:
         signs = (headings.is_time, headings.may_be_time, headings.has_time_unit)
         clocks = [

@@ -3,6 +3,8 @@
 `column_roles` has chosen the columns. Time stamps never reach the model unless the
 user names them: they give the order of the rows, and the rate.
 "Playback" is feeding the readings to a model at an even rate, without the log's gaps.
+A table's `clock` has time stamps that were written as text. If damaged lines were left out, its
+`slots` has the index that each row would have had with them.
 """
 
 from __future__ import annotations
@@ -104,6 +106,7 @@ def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelectio
         for column in range(len(names))
         if column not in used and column not in (*times, roles.label)
     ]
+    # The first column of time is reported as such, and any others as unused.
     clocks = [names[column] for column in times[:1]]
     if not clocks and table.clock is not None and np.isfinite(table.clock.seconds).any():
         clocks = [table.clock.heading[:40]]
@@ -114,6 +117,7 @@ def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelectio
             f"the labels are those in '{names[roles.label]}'; to use those in "
             f"'{table.label_column[:40]}', name it with --label-column"
         )
+    # List the input columns unless they are plainly all columns in the file's order.
     is_moved = roles.data != sorted(roles.data)
     is_log = table.columns and len(roles.data) == signal.width
     if signal.columns or unused or is_log or (is_moved and signal.known_headings):
@@ -222,6 +226,7 @@ def order_and_resample(
             )
         values = values[::-1]
         rows = rows[::-1]
+    # Resample only if both rates are known, and differ by more than jitter or lost lines explain.
     if timing.rate is None or rate is None:
         return values, rows, remarks
     if abs(rate / timing.rate - 1) * len(rows) < _MIN_DRIFT_READINGS:

@@ -5,7 +5,9 @@ read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
 
 A "log", or "capture", has a line for each reading of a sensor, and may have damaged lines. A "take"
 is an uninterrupted recording within it, such as one gesture. `body` is the lines below the
-headings, and `form` is the table's `Dialect`.
+headings, and `form` is the table's `Dialect`: it splits a line into `width` cells, of which those
+at the indices `used` are numbers, and `begin` lines stand above the body. `signal` says which
+columns are wanted. A table's `words` are its labels.
 """
 
 from __future__ import annotations
@@ -107,6 +109,7 @@ def read_table(
     Raises:
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
+    # Rewrite the text as a plain table: no stamps of a serial monitor, marks, names or categories.
     text = read_text(file, None if rows is None else rows + _SPARE_LINES, log=log)
     lines, stamps = strip_serial_monitor(split_lines(text))
     marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
@@ -117,6 +120,7 @@ def read_table(
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines) if ";" in text else lines
+    # Find the table's form, and parse its numbers. A capture gets a second try without its damage.
     dialect = detect_dialect(lines, signal, log=log, headings=value_names)
     body, dialect = _without_odd_end(lines[dialect.begin :], dialect, log=log)
     first_choice = dialect
@@ -131,6 +135,7 @@ def read_table(
         damage = _find_damage(body, replace(dialect, gaps=gaps), signal, error)
         body = damage.blank_out(body, dialect)
         values, dialect = _parse_body(body, dialect, rows, signal, gaps=gaps, log=log)
+    # Build the table, with the columns that are no numbers: the time, labels and groups.
     names = tuple(dialect.columns[column] for column in dialect.used) if dialect.columns else ()
     clock = _read_time_column(body, dialect, len(values)) if log else None
     line_numbers = _line_numbers(body, dialect, len(values))
@@ -153,6 +158,7 @@ def read_table(
         and bool(np.isfinite(values).all()),
     )
     table = _with_text_roles(table, body, replace(dialect, gaps=signal.label_is_value))
+    # Divide a log into takes, drop its odd rows, and repair its form.
     if log and (takes := number_takes(lines, line_numbers, marks, damage)) is not None:
         table = replace(table, takes=takes)
     if is_capture and signal.finds_takes:
@@ -194,6 +200,7 @@ def _read_text_column(
 
 
 def _has_row_windows(form: Dialect) -> bool:
+    """Return whether each row is a whole window of readings, as with the headings aX0, aY0, …"""
     if not form.columns:
         return len(form.used) >= MIN_ROW_WINDOW
     names = [heading for heading in form.columns if any(map(str.isdigit, heading))]
@@ -223,6 +230,7 @@ def _parse_body(
 def _without_odd_columns(
     form: Dialect, body: Sequence[str], signal: ColumnSelection, *, log: bool
 ) -> Dialect:
+    """Return `form` without the columns that need not be numbers: sparse labels, and spare text."""
     sparse = _with_sparse_labels(form, body) if log else None
     lenient = _drop_spare_columns_with_units(sparse or form, body, signal)
     return _without_unused_text(lenient, body, signal)
@@ -400,6 +408,7 @@ def find_notation(rows: Iterable[Row]) -> Callable[[str], str]:
 
 
 def _encode_categories(lines: list[str], columns: TextColumns, *, gaps: bool) -> list[str]:
+    """Replace the categories in the model's text `columns` by their numeric codes."""
     head = list(itertools.islice((line for line in lines if line.strip(EMPTY)), HEAD_LINES))
     separator = find_declared_separator(lines) or (detect_separator(head) if head else SPACE)
     if separator == SPACE:  # such a table has only numbers
@@ -543,6 +552,8 @@ def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
     if not last:
         return None
     cells = form.split(body[last])
+    # Missing cells show a cut. Otherwise only a line without a line end can be cut, in its last
+    # cell: that is then part of a label, or no number.
     if len(cells) < form.width:
         return last
     if last < len(body) - 1 or len(cells) > form.width:
@@ -607,6 +618,7 @@ def _may_have_numeric_time(form: Dialect) -> bool:
 
 
 def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
+    """Yield the rows with their numbers in the notation that NumPy reads."""
     used = frozenset(form.used)
     for line in _lines(body, form):
         if form.separator != "," and "." not in line and not form.needs_cell_rewrite:

@@ -34,9 +34,11 @@ from tinymlaas.samples.readers.tables.table_text import HEAD_LINES
 
 _MAX_LINES_PER_ROW = 24
 _MAX_LINE_CHARS = 2000
+# A first cell is taken for a label only if it is the same in at least this many rows.
 _MIN_LABELLED_ROWS = 10
 _MIN_CYCLE_SHARE = 0.6  # of the lines that are looked at
 _MAX_PLAIN_SHARE = 0.2  # lines of plain numbers, for each printed one
+# A time of day, with or without a date, or a date alone.
 _STAMP = (
     r"(?:\d{4}-\d\d-\d\d[T ]|\d\d?[/.]\d\d?[/.]\d{4} )?\d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\d"
 )
@@ -118,6 +120,7 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
         )
     if (style := _find_style(sample)) is None:
         return lines, ()
+    # Split all lines in that style, and group them into rows of one reading each.
     parts = [style.values.split(line) for line in printed]
     shapes = [*map(_get_shape, parts)]
     filled_indices = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
@@ -132,6 +135,7 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
         texts[-1] += "\n" + parts[index][0]
         texts += parts[index][2::2]
     names = _name_values(texts)
+    # Unless each value has its own name, a line of headings above may name them.
     are_pairs = len(cycle) == 1 and all(map(_NAME.search, texts[:-1]))
     if (
         len(cycle) == 1
@@ -165,6 +169,7 @@ def _list_probes(lines: Sequence[str]) -> list[str]:
 
 
 def _may_be_printed(line: str) -> bool:
+    """Return whether a line gives any reason to search the whole file for printed readings."""
     if not line.strip(EMPTY + "0123456789.-+"):
         return False
     if ":" in line and not _list_stamps(line):
@@ -264,6 +269,7 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
         lines = defaultdict[_Shape, list[str]](list)
         for shape, line in zip(shapes, sample, strict=True):
             lines[shape].append(line)
+        # `printed` are the shapes whose numbers stand among text, and `numeric` all that have numbers.
         printed = {
             shape
             for shape, shape_lines in lines.items()
@@ -302,6 +308,8 @@ def _find_cycle(shapes: Sequence[_Shape], usual_shape: _Shape) -> tuple[tuple[_S
     starts = [index for index, shape in enumerate(shapes) if shape == usual_shape]
     if len(starts) >= _MIN_CYCLE_SHARE * len(shapes):
         return (usual_shape,), len(starts)
+    # For each length, take the commonest sequence from a start. It must cover most lines, and
+    # the usual shape must mostly come again right after it.
     for length in range(2, min(_MAX_LINES_PER_ROW, len(shapes) // 3) + 1):
         cycle = Counter(tuple(shapes[x : x + length]) for x in starts).most_common(1)[0][0]
         if len(cycle) == length and 2 * cycle.count(usual_shape) <= length:

@@ -58,6 +58,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     is_announced = is_sensor_heading(heading) and not may_be_readings
     if not (are_named or (is_mixed and (keeps_order or is_announced))):
         return None
+    # Shared columns, such as the time, are kept once. The others are repeated for each sensor.
     shared = [column for column, name in enumerate(table.columns) if _is_shared(name)]
     own_columns = [x for x in range(table.values.shape[1]) if x not in shared]
     if heading in table.columns:
@@ -71,6 +72,8 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     ]
     # Of the sensors with about the most rows, the one that comes first sets the joined rows.
     lead_rows = min(frequent, key=lambda sensor_rows: sensor_rows[0])
+    # Interleaved sensors give their next row after each lead row. Sensors in separate blocks are
+    # paired by position, and so need equal counts.
     if is_mixed:
         rows = [
             sensor_rows[sensor_rows.searchsorted(lead_rows).clip(max=len(sensor_rows) - 1)]
