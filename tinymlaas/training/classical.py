@@ -1,7 +1,8 @@
 """Fits scikit-learn's linear models and forests to a window's features, or to a table's rows.
 
 A `design` is the architecture to fit, and the `pool` holds the training windows. The capacity is
-the number of bytes that an updatable module reserves for a forest's trees.
+the number of bytes that a module reserves for a forest's trees, if these can be replaced on the
+device. `pool.values` are a regression's targets, and None for a classifier.
 """
 
 from __future__ import annotations
@@ -86,6 +87,7 @@ def fit_linear(design: Design, pool: WindowPool, rows: Array, effort: float) -> 
 
 
 def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
+    """Fit a ridge regression from the `rows` of `inputs` to those of the targets `values`."""
     scaler = Scaler.fit(inputs[rows])
     x = scaler.apply(inputs).reshape(len(inputs), -1).astype(np.float64)
     model = RidgeCV(_PENALTIES).fit(x[rows], values[rows])
@@ -152,6 +154,8 @@ def _fit_within_capacity(
 
 
 def _write_forest(model: Any) -> TrainedModelFile:
+    """Return a fitted forest as an ONNX file, with each class's probability or else one value."""
+    # "" is the domain of ONNX's standard operators. `nodes.kept` collects the nodes that are added.
     nodes = Builder(OPSETS[""])
     shape = (1, model.n_features_in_)
     classes = len(getattr(model, "classes_", ()))

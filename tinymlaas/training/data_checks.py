@@ -4,7 +4,8 @@ The split is made before any window is cut, and no window reaches from one recor
 So windows that overlap are always on the same side.
 
 A *group* is the person, machine or file that a recording is from. The recordings of a group are
-alike, so a test is fair only if it holds out whole groups.
+alike, so a test is fair only if it holds out whole groups. A data set `has_values` if it is for a
+regression. A *near copy* was made from another recording by a small change, as in augmentation.
 """
 
 from __future__ import annotations
@@ -129,6 +130,7 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     # The rows of a table, and a regression's files, are often sorted by their values.
     by_time = not (data.is_table or data.has_values or has_groups)
 
+    # Use the user's test split, or else regroup the recordings and hold some groups out.
     pooled = list[Recording]()
     if user_split.test:
         test = user_split.test
@@ -248,6 +250,7 @@ def _describe_untested_classes(
 
 
 def _check_task(request: TrainingRequest) -> None:
+    """Refuse options that conflict, and a table or regression with nothing to tell apart."""
     data = request.data
     if (data.is_table or data.has_values) and request.normal is not None:
         raise UsageError("--normal does not go with --table or --regression: leave it out")
@@ -422,6 +425,7 @@ def _choose_classes(
 
 
 def _check_shapes(request: TrainingRequest, axes: int, outputs: int) -> None:
+    """Refuse too many `axes` or `outputs`, a tiny window, or a fixed design of another shape."""
     max_axes = MAX_COLUMNS if request.data.is_table else MAX_AXES
     if axes > max_axes:
         raise UsageError(f"a reading has {axes:,} values: choose up to {max_axes:,} with --columns")
@@ -520,6 +524,7 @@ def _group_neighbours(
 
 
 def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recording]]:
+    """Cut a recording into up to `_PIECES` equal parts, each in its own list; not a window."""
     if recording.is_window:
         return [[recording]]
     min_readings = _MIN_PIECE_SECONDS * (data.rate or 0) if data.is_audio else _MIN_PIECE_READINGS
@@ -542,6 +547,7 @@ def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
     rank = np.random.default_rng(seed).permutation(groups.max() + 1)[groups]
     order = np.argsort(rank, kind="stable")
     order = order.repeat(repeats[order])
+    # `hold_out_groups` takes a file of samples, so this one has only the classes and the groups.
     file = LabelledFile([], "", classes, groups=groups)
     test_rows = hold_out_groups(file, order, int(_TEST_SHARE * len(order)))
     return np.asarray(order[:0] if test_rows is None else order[test_rows])
@@ -550,6 +556,7 @@ def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
 def _hold_out(
     recordings: list[Recording], seed: int, *, by_time: bool
 ) -> tuple[list[Recording], list[Recording]]:
+    """Return the recordings for training and for the test, which is about a quarter of them."""
     classes = np.array([class_of(recording) for recording in recordings])
     groups = _number_groups(recording.group for recording in recordings)
     if by_time:

@@ -1,7 +1,9 @@
 """Lists the combinations of features, kind of model and size that training tries.
 
 Such a combination is a design. `Keys` are the settings of a front end, which computes features;
-None stands for no front end. The windows `x` are [windows, readings, axes].
+None stands for no front end. The windows `x` are [windows, readings, axes]. The proposed front
+ends, spectra for motion and mel bands for sound, are ordered from coarse to fine. A data set
+`has_values` if it is for a regression.
 """
 
 from __future__ import annotations
@@ -58,6 +60,7 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
         for keys in sequences:
             sizes = _FILTERS[1:2] if probing else _FILTERS
             yield from (make(keys, "filters", size, int8=True) for size in sizes)
+            # Where int8 would lose detail, the large models are tried in float too.
             if keys is None and not probing and _has_fine_detail(x):
                 yield from (make(keys, "filters", size) for size in sizes[2:])
         if not probing and len(x) >= _MIN_NETWORK_WINDOWS and x.shape[1] >= _MIN_NETWORK_STEPS:
@@ -81,6 +84,7 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
     aligned = None in sequences and _are_aligned(x)
     views: list[Keys | None] = [] if aligned else [*spectra[-2:], *mel]
     family = "distance" if aligned or views else "variogram"
+    # A detector's size is its number of prototypes of normal windows.
     sizes = (8,) if probing else (1, 8, 32)
     return [make(keys, family, size) for keys in views or [None] for size in sizes]
 

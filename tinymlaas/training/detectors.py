@@ -86,8 +86,10 @@ class PrototypeDetector:
     prototypes: Array
 
     def _build(self) -> Graph:
+        """Return the graph that whitens a window's vector, and gives its least squared distance."""
         graph = _build_summary(self.design, self.shape)
         (x,) = graph.outputs
+        # Whitening subtracts `excess`, a share of the vector's component along each direction.
         (rank, width) = self.directions.shape
         projections = add_dense(graph, x, self.directions, np.zeros(rank))
         excess = add_dense(graph, projections, self.directions.T * self.shrinking, np.zeros(width))
@@ -132,6 +134,7 @@ def fit_detector(design: Design, pool: WindowPool, rows: Array) -> PrototypeDete
     shrinking = 1 - np.sqrt(variances[:-rank].mean() / variances[-rank:])
     # With few samples the prototypes repeat, so that the design keeps its shapes.
     centres = np.resize(clusters.cluster_centers_, (design.size, x.shape[1]))
+    # The prototypes are whitened as the inputs will be.
     centres -= centres @ directions.T * shrinking @ directions
     return PrototypeDetector(design, inputs.shape[1:], scaler, directions, shrinking, centres)
 
@@ -184,6 +187,7 @@ def distort(x: Array, seed: int) -> Array:
             centred = np.stack(
                 [np.interp(0.75 * time[:, 0], time[:, 0], axis) for axis in centred.T], 1
             )
+        # Blend the original window with the fully faulty one.
         distorted[index] = x[index] + random.uniform(_MIN_FAULT_STRENGTH, 1) * (
             centred + mean[index] - x[index]
         )

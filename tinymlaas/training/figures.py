@@ -1,6 +1,8 @@
 """Measures a trained model's quality on held-out data, with confidence intervals.
 
-The intervals take into account that windows from the same person or recording are alike.
+The intervals take into account that windows from the same person or recording are alike. A
+`Dependence` describes that, by the windows' groups and overlap. The metric functions can compare a
+module with an original model. There is none here, so they get None, and `.module` is the figure.
 """
 
 from __future__ import annotations
@@ -76,6 +78,7 @@ def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
 
 
 def _measure_regression(outputs: Array, values: Array, test: Windows) -> dict[str, Any]:
+    """Return R², the mean absolute error, and that error for always answering the median."""
     folds = Dependence(test.groups, test.overlap).assign_folds(len(values))
     by_name = {
         metric.name: metric.module

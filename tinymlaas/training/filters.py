@@ -88,6 +88,7 @@ def add_average(graph: Graph, x: Tensor, length: int, name: str = "AVERAGE_POOL_
 
 
 def _add_convolution(graph: Graph, bank: _Bank, activation: str) -> Tensor:
+    """Add the layers that apply a `bank` to the graph's input; return its filters' outputs."""
     _, steps, channels = graph.inputs[0].shape
     x = graph.reshape(graph.inputs[0], (1, steps, 1, channels))
     options: dict[str, Any] = {"padding": VALID, "stride_h": 1, "stride_w": 1}
@@ -135,6 +136,7 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
     _, steps, channels = x.shape
     # Filters are shorter if the signal has many channels or few steps.
     taps = 9 if channels <= _MAX_MIXED and steps >= 16 else 5 if channels <= 16 else 3
+    # A spacing is the steps between two taps. The largest makes a filter span the whole window.
     spacings = np.unique(np.geomspace(1, max((steps - 1) / (taps - 1), 1), _SCALES).astype(int))
     positions, difference_options = (
         (_FEW_POSITIONS, [False]) if few else (_MAX_POSITIONS, [False, True])
@@ -158,6 +160,7 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
         thresholds = responses[
             random.integers(len(responses), size=len(weights)), range(len(weights))
         ]
+        # The floor under the distance limits the slope of a filter that hardly varies.
         distances = np.median(np.abs(responses - thresholds), axis=0)
         slopes = _SLOPE / np.maximum(distances, 0.02 * responses.std(axis=0) + 1)
         weights = weights[:, :, None] * slopes[:, None, None, None]
@@ -208,6 +211,7 @@ class _Features:
     """
 
     def __init__(self, design: Design, few: bool, pool: WindowPool) -> None:
+        """Draw the filters, run them on `pool`, and tune the ridge; `few` is for a small model."""
         inputs = pool.inputs(design)
         random = np.random.default_rng(pool.seed)
         self.scaler = Scaler.fit(inputs)

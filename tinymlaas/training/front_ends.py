@@ -23,8 +23,10 @@ ASSUMED_RATE = 100.0  # in hertz, for a data set without a rate
 _STEPS = 1 << 15
 _HEADROOM = 4  # for readings beyond those of the training
 _SIMILAR_RANGES = 16  # axes within this factor share a resolution
+# The limits of spectral features: the readings in a window, and the bins of all its axes.
 _MAX_MOTION_WINDOW = 4096
 _MAX_MOTION_FEATURES = 600
+# Mel features need this rate in hertz. `_MIN_FRAME` counts samples.
 _MIN_MEL_RATE = 2000
 _FRAME_SECONDS = 0.032
 _MIN_FRAME = 128
@@ -77,6 +79,7 @@ def propose_mel(data: DataSet, x: Array) -> list[Keys]:
     frame = min(frame, 1024)
     keys = {"kind": "log-mel", "like": "tf.signal", "sample_rate": rate, "samples": window}
     keys |= {"window": frame, "fft": frame, "low": 20, "high": rate / 2, "log_offset": 1e-3}
+    # Frames overlap by half, unless that makes too many. The coarse front end has a third as many.
     hop = max(frame // 2, window // _MAX_FRAMES)
     return [keys | {"bands": 16, "hop": 3 * hop}, keys | {"bands": min(frame // 8, 40), "hop": hop}]
 

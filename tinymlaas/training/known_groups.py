@@ -45,6 +45,7 @@ def hold_out_latest(
             latest.append(_select(takes[0], slice(-size, None)))
         else:
             earlier_count = max(len(takes) - max(len(takes) // _PARTS, min_held), 1)
+            # So many windows before the held-out ones share readings with them.
             gap = max(overlap, count_dependent_windows(takes), 1) - 1
             if gap < earlier_count < len(takes):
                 earlier += takes[: earlier_count - gap]

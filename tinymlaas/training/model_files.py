@@ -1,4 +1,8 @@
-"""Writes a fitted model as a file, runs that file, and estimates what its module needs."""
+"""Writes a fitted model as a file, runs that file, and estimates what its module needs.
+
+A module is the C code that is compiled from the model, with the front end that computes its
+features. If its trees can be replaced on the device, it reserves a capacity in bytes for them.
+"""
 
 from __future__ import annotations
 
@@ -239,6 +243,8 @@ def estimate_needs(file: TrainedModelFile, design: Design, request: TrainingRequ
     program = pipeline.to_program(
         pipeline.to_graph(file.data, file.format, default_switches), default_switches
     )
+    # Compile as the real build would: add a stream's sliding window, and then the front end.
+    # `feeds` is the input that the front end must fill.
     feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)
     if design.hop is not None:
         stream = Stream(

@@ -36,6 +36,7 @@ class _Examples:
     """A source of augmented training windows with labels. All classes are drawn equally often."""
 
     def __init__(self, x: Array, pool: WindowPool, rows: Array, classes: int) -> None:
+        # The network's inputs have a batch axis of 1 each. `_answers` has each class's target.
         self._x = x[:, None]
         self._random = np.random.default_rng(pool.seed)
         self._answers = (
@@ -46,11 +47,13 @@ class _Examples:
         shares = balance_weights(pool.groups[rows] * classes + labels) ** 0.5
         shares /= np.bincount(labels, shares)[labels]
         self._shares = shares / shares.sum()
+        # Some typical inputs, from which the network's initial weights are scaled.
         self.inputs = self.draw((), 256, self._random)[:1]
 
     def draw(
         self, terms: Sequence[DivergenceTerm], count: int, generator: np.random.Generator
     ) -> list[Array]:
+        """Return `count` windows and their targets; distillation passes the unused arguments."""
         rows = self._random.choice(len(self._x), count, p=self._shares)
         varied = vary_along_time(self._x[rows], self._random, stretch=True)
         return [varied, self._answers[self._labels[rows], None]]
@@ -65,6 +68,7 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
     row = (1, design.outputs)
     weights = np.zeros((row[1], steps * channels), FLOAT)
     bias = np.zeros(row[1], FLOAT)
+    # A stand-in of tensors 0, 1 and 2: input, a dense layer of zeros, and a softmax.
     original = network.Network(
         shapes=(shape, row, row),
         dtypes=(FLOAT,) * 3,

@@ -28,6 +28,7 @@ from tinymlaas.training.verdict import add_verdict
 
 WHO = "train"  # the name under which progress is reported
 _STAGE = b"train: "  # begins each line of progress that the sandbox prints
+# The most test windows that are returned, to verify the compiled module on.
 _VERIFIED_WINDOWS = 32
 _PROGRESS_STEPS = 20
 
@@ -58,6 +59,7 @@ def train(
         for line in (output_line for output_line in lines if output_line.startswith(_STAGE)):
             progress.stage(WHO, one_line(line[len(_STAGE) :][:100].decode(errors="replace")))
 
+    # Training runs under the sandbox's limits for compressing a model.
     step = sandbox.WorkKind.COMPRESS
     return sandbox.call(
         train_in_process,
@@ -77,6 +79,7 @@ def make_request(data: DataSet, goal: TrainingGoal) -> TrainingRequest:
     Raises:
         UsageError: the design that is to be kept is unknown to this version, or options conflict.
     """
+    # `asked` has the user's options for the training; the rest of `goal` is the board and limits.
     training = goal.asked
     if training.stream and (data.is_table or data.has_values):
         raise UsageError("--stream detects events, so it does not go with --table or --regression")
@@ -132,6 +135,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         raise UsageError(*error.reasons) from None
     model = _with_names(result, data)
     test_windows = result.test.x
+    # A stream's samples are successive calls, so none may be skipped.
     step = 1 if goal.asked.stream else -(-len(test_windows) // _VERIFIED_WINDOWS)
     samples = encode_npz(test_windows[::step])
     report_fields: dict[str, object]

@@ -7,7 +7,9 @@ the price of twice the cycles. A design drops out when its rating trails the lea
 
 A design is one choice of window, features and model. A trial holds its results so far. `doubling`
 is the price c. `Needs` are a module's estimated cycles, flash and RAM. A group is a person, machine
-or recording, and a take is one recording of one class.
+or recording, and a take is one recording of one class. A pool is a set of training windows with
+their cached features; its `values` are a regression's targets. `parts` is a split into training and
+test. If it `hides_lengths`, short takes are padded so that the padding does not reveal their class.
 """
 
 from __future__ import annotations
@@ -241,6 +243,7 @@ class _Search:
             if not self._is_final and not self._parts.is_detector:
                 return [_Trial(fixed_design, pool)]
             return self._compare([_Trial(fixed_design, pool)], 0.0, 0.7)
+        # The progress is 0 to 0.15 for choosing the length, and up to 0.7 for comparing designs.
         lengths = [request.window] if request.window else propose_lengths(self._parts)
         length = lengths[0] if len(lengths) == 1 else self._choose_length(lengths)
         while True:
@@ -286,6 +289,7 @@ class _Search:
         if not self._is_final:
             folds = pool.make_folds(FOLDS)
             trials = self._drop_needless(trials, folds)
+        # The race: run one more fold of each design, and drop those that are too far behind.
         dropped = list[_Trial]()
         for number in range(len(folds)):
             for index, trial in enumerate(trials):
@@ -326,6 +330,7 @@ class _Search:
                 ]
             trials = [candidate for candidate in trials if candidate not in behind]
             dropped = behind + dropped
+        # With few windows, the best designs run further folds, which are drawn in other ways.
         finalists = 1
         if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
             finalists = _FINALISTS
@@ -438,6 +443,7 @@ class _Search:
         return _FITS[design.family](design, pool, rows, effort)
 
     def _estimate(self, trial: _Trial, file: TrainedModelFile) -> None:
+        """Estimate and cache the needs of `file`, and record whether the `trial` fits."""
         try:
             needs = estimate_needs(file, trial.design, self._request)
         except TooBigToAddress:
@@ -459,6 +465,7 @@ class _Search:
         if not self._parts.hides_lengths and len(pool.x) <= _MAX_COPIED_WINDOWS:
             pool = self.cut_pool(design.window, copies=_COPIES)
         pool = pool.subsample(_FILTER_WINDOWS) if design.family == "filters" else pool
+        # If the trial had all windows, its pool has their features cached already.
         pool = trial.pool if len(pool.x) == len(trial.pool.x) else pool
         rows = np.arange(len(pool.x))
         if self._parts.is_detector:
@@ -504,6 +511,7 @@ def train_model(
                 "shorter windows, fewer axes or a lower rate"
             )
         design = winner.design
+        # Test the whole search again in each fold, or else the trained model on the held-out part.
         tests = []
         for fold_index, fold in enumerate(folds):
             done = share + (1 - share) * fold_index / len(folds)
@@ -522,6 +530,7 @@ def train_model(
             hidden = [replace(split, hides_lengths=True) for split in folds or [parts]]
             control = _test_design(request, hidden, search, design)
             figures = figures if control["learnt"] else control
+        # A test that was held out here has done its work, so the model may now learn from it too.
         is_retrained = False
         if not folds and not request.has_test:
             progress("training on all recordings", 0.97)
@@ -634,6 +643,7 @@ def _run_test(
 def _list_notes(
     request: TrainingRequest, parts: TrainTestSplit, design: Design, report: TrainingReport
 ) -> list[str]:
+    """Return the user's notes: on the split, an unknown rate, false alarms and short anomalies."""
     notes = list(parts.notes)
     if parts.hides_lengths:
         notes += describe_unequal_takes(parts.training, design.window)

@@ -56,6 +56,7 @@ def check_units(data: DataSet, first: TrainingReport) -> tuple[str, ...]:
     rms = measure_rms(data)
     keys = first.design.get("features")
     names = data.axes or [f"axis {axis}" for axis in range(len(rms))]
+    # A front end takes int16, so its resolution fixes the range. The 1.001 allows for rounding.
     if isinstance(keys, dict) and "resolution" in keys:
         ranges = np.broadcast_to(np.asarray(keys["resolution"], float) * _STEPS, len(rms))
         beyond = sum((np.abs(x.readings) > 1.001 * ranges).sum(axis=0) for x in data.recordings)

@@ -72,6 +72,7 @@ def add_verdict(
 
 
 def _advise_by_figures(report: TrainingReport) -> str:
+    """Return what to record next if there is no doubt, judging by the test's figures."""
     new_group_score = report.stream.found if report.stream else report.accuracy
     if (
         new_group_score
@@ -81,6 +82,7 @@ def _advise_by_figures(report: TrainingReport) -> str:
         return f"{_OTHERS}: the model does better on those that it knows"
     if report.false_alarms is not None:
         return "normal running under other conditions" if report.auc else "some faults, as a test"
+    # `weakest` is the lowest recall, and the name of its class.
     if (weakest := report.weakest_class) and weakest[0] < _GOOD_RECALL:
         return f"more of '{weakest[1]}'"
     return "some takes where the device will be used, to test the module on them"

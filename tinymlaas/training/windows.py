@@ -1,6 +1,8 @@
 """Proposes window lengths, cuts recordings into windows, and caches the windows' features.
 
 A *take* is one recording of one class, such as a single gesture. *Rest* is an idle sensor's signal.
+`parts` is a split into training and test. Its recordings `are_clips` if nearly all are whole takes,
+and not cut from longer ones. For an anomaly detector, class 0 is normal and class 1 is anomalous.
 """
 
 from __future__ import annotations
@@ -64,6 +66,7 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
     max_clip = (
         np.inf if data.recordings[0].is_window else _MAX_CLIP_FACTOR * _list_usual_lengths(data)[-1]
     )
+    # The classes whose takes are short events, such as gestures, and not a steady signal.
     event_classes = [
         number
         for number, length in lengths.items()
@@ -82,6 +85,7 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
 
 
 def _list_usual_lengths(data: DataSet) -> list[int]:
+    """Return three window lengths in readings for this kind of sensor, the shortest first."""
     if data.rate and (data.is_audio or data.rate <= _MAX_SLOW_RATE):
         seconds = _SOUND_SECONDS if data.is_audio else _SECONDS
         shortest = max(data.rate * seconds[0], 2 * _MIN_WINDOW)
@@ -99,6 +103,7 @@ def propose_lengths(parts: TrainTestSplit) -> list[int]:
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
     anomalies = [anomaly for anomaly in anomalies if 2 * len(anomaly.readings) >= usual_take]
+    # The length of a long take of the shortest class.
     take_length = min(
         _measure_lengths([*data.recordings, *anomalies], _LONG_TAKE_QUANTILE).values()
     )
@@ -112,6 +117,7 @@ def propose_lengths(parts: TrainTestSplit) -> list[int]:
             *(length for length in usual_lengths if not data.rate and 2 * length <= take_length),
             take_length,
         ]
+    # For continuous signals, try the usual lengths that every class can fill.
     max_length = min(_measure_lengths(data.recordings, _LONG_STRETCH_QUANTILE).values())
     lengths = [length for length in usual_lengths if length <= max_length] or [
         max(max_length, _MIN_WINDOW)
@@ -248,6 +254,7 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
         min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1
     )
     classes = np.array([class_of(recording) for recording in data.recordings])
+    # With more recordings than windows, draw equally many of each class, with the seed 0.
     drawn = draw_balanced(classes, max_windows, 0)
     drawn_recordings = [data.recordings[index] for index in drawn]
     sizes = np.array([len(x.readings) for x in drawn_recordings])

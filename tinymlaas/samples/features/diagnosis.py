@@ -93,7 +93,6 @@ def diagnose(
         return report.model_copy(update={"explained": True, "notes": (rate_note,)})
     # Values that a wrong scale pushes beyond `clip` would give the search nothing to go by.
     best = search.fit_scale_and_offset(first) if "clip" in keys else first
-
     if best.error > _EXACT:
         best = search.undo_needless_changes(search.find_closest_settings())
     # If the features still differ, try scaling as the cause, and then give hints.

@@ -123,6 +123,7 @@ class ExcerptReader(io.RawIOBase):
         views = []
         missing = []
         for start in starts:
+            # Only the last piece that begins at or before `start` can hold the range.
             offset, piece = pieces[
                 bisect_right(pieces, start, key=lambda candidate: candidate[0]) - 1
             ]

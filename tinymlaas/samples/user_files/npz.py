@@ -89,6 +89,7 @@ def read_npy_header(file: Source, size: int) -> ArrayHeader:
 
 
 def _parse_header(text: str) -> ArrayHeader:
+    """Parse the dictionary in an ``.npy`` header. Python 2 wrote sizes with a final L."""
     keys = [pattern.findall(text) for pattern in (_DESCR, _FORTRAN, _SHAPE)]
     if _HEADER.fullmatch(text) is None or any(len(matches) != 1 for matches in keys):
         raise BadNpy("has a header that numpy.savez does not write")
@@ -195,6 +196,7 @@ class Npz:
         start = info.header_offset + _LOCAL_HEADER + sum(struct.unpack("<HH", archive.read(4)))
         if start + info.file_size > archive.size:
             raise self._unreadable_error(f"array {printable(info.filename)} is truncated")
+        # The elements are the end of the member, after the ``.npy`` header.
         return int(start + info.file_size - head.bytes)
 
     @contextmanager

@@ -2,6 +2,7 @@
 
 The detector slides a window over a continuous signal and reports events. A step is one time step
 of its network: a frame of features, or else a reading. The hop is the new steps in each call.
+An event's active part is where its signal is not quiet.
 """
 
 from __future__ import annotations
@@ -179,6 +180,7 @@ def build_graph(design: Design, channels: int, random: np.random.Generator) -> G
         options |= {"dilation_h_factor": dilation, "dilation_w_factor": 1}
         return graph.add("CONV_2D", x, weights, bias, shape=(1, length, 1, design.size), **options)
 
+    # The first layer has the largest stride that divides the hop and leaves about `_MIN_STEPS`.
     max_stride = max(steps // _MIN_STEPS, 1)
     stride = max(
         divisor for divisor in range(1, max_stride + 1) if (design.hop or 1) % divisor == 0

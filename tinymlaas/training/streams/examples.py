@@ -36,6 +36,7 @@ _REST_SHARE = 0.03  # of the windows, which are replaced by rest
 _LABEL_SMOOTHING = 0.02
 _TYPICAL_WINDOWS = 256
 _NOISE_WINDOWS = 32
+# The natural logarithm of the largest change of speed, which is about 20%.
 _MAX_LOG_SPEED = 0.18
 _MAX_BAND_SHIFT = 1.5
 _SOUND_GAIN_DB = (-15, 8)
@@ -107,6 +108,7 @@ class AugmentedWindows:
         labels = np.concatenate([label_windows(stream, design) for stream in streams])
         # The labels of `label_windows`: the background, whole events, and partial events.
         counts = np.array([1, design.outputs - 1, design.outputs - 1])
+        # For each label, the first steps of its windows. `_shares` is how often it is drawn.
         self._starts = [np.flatnonzero(labels == label) for label in range(counts.sum())]
         self._background = self._starts[BACKGROUND]
         shares = np.repeat(_DRAWN_SHARES / counts, counts)
@@ -125,6 +127,7 @@ class AugmentedWindows:
             self._noise = noise / noise.mean(axis=(0, 1))
         else:
             windows = self._cut_windows(self._draw_starts(_TYPICAL_WINDOWS)[0])
+            # How much each axis typically varies within a window. It scales noise and offsets.
             self._spread = (windows - windows[:, :1]).std(axis=1).mean(axis=0)
             self._noise = noise * self._spread
         self.typical = self._draw_windows(_TYPICAL_WINDOWS)[0]

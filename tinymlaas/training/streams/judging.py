@@ -117,6 +117,8 @@ class DetectorPlayback:
         return self._count(smoothed, detector.threshold, detector.pause)
 
     def _count(self, smoothed: SmoothedScores, threshold: float, pause: int) -> Tally:
+        """Match the hits at these settings to the events; the others are repeats or alarms."""
+        # `found_by` has the index of each event's hit, or -1. `best` is each hop's leading class.
         matches = self._matcher.match_hits(smoothed, smoothed.find_hits(threshold, pause))
         is_found = matches.found_by >= 0
         unmatched_hits = np.delete(matches.hits, matches.found_by[is_found])

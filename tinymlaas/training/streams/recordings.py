@@ -197,6 +197,7 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
     logs = [recording for recording in data.recordings if is_continuous(recording)]
     notes = []
     has_groups = has_named_groups(request.data)
+    # If only one source has a class of events, its logs are divided so that parts can be held out.
     has_split = len({recording.split for recording in data.recordings}) > 1
     if not has_split and (of_one_group := _find_classes_of_one_group(data, logs)):
         undivided = [log for log in logs if of_one_group.isdisjoint(list_classes([log]))]
@@ -238,6 +239,7 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
         ]
         return replace(side, recordings=[*whole_logs.values(), *rest], classes=data.classes)
 
+    # `pooled` has all recordings unless the user gave a test. Few events are tested in folds.
     events = [recording for recording in parts.pooled if present[class_of(recording)] != BACKGROUND]
     is_small = len(events) < _MANY_EVENTS or len({x.group for x in events}) < _MANY_GROUPS
     folds = [parts]

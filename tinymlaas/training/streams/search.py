@@ -106,6 +106,7 @@ class _Search:
         progress: Progress,
         final: _Search | None = None,
     ) -> None:
+        """Choose the designs, divide `data` for training and validation, and splice both."""
         self._request = request
         self._progress = progress
         self._rate = data.rate or 1.0
@@ -115,6 +116,7 @@ class _Search:
             final._designs if final else designs.list_designs(request, data, events)
         )
         first_design = self._designs[0]  # the others differ only in their width
+        # The classes whose events are much longer than a window.
         self.lasting = designs.list_lasting_classes(events, first_design.window)
         self.are_brief: bool = final.are_brief if final else not self.lasting
         self.candidates: list[TrainingCandidate] = []
@@ -128,6 +130,7 @@ class _Search:
             self._splice(side, orders) for side in training_and_validation
         )
         self.streams = [*training_streams, *self._validation]
+        # Validation runs the model at every hop, so a large set is validated on excerpts.
         played_data = _limit_hops(
             training_and_validation[1], first_design, _MAX_PLAYED_HOPS // orders, request.seed
         )
@@ -233,6 +236,7 @@ class _Search:
         return self._fit(model, steps, distillation.NEW_RATE * _RATE_DECAY**number)
 
     def _list_excesses(self, design: Design, needs: Needs) -> list[str]:
+        """Describe the limits that `needs` exceed; a call must also end before the next hop."""
         request = self._request
         if request.design is not None:  # it has been built before
             return []
@@ -250,6 +254,7 @@ class _Search:
         return initialisation.standardise(model, self._examples.inputs, [np.zeros(0)])
 
     def _fit(self, model: network.Network, usual_steps: int, rate: float) -> network.Network:
+        """Train at the learning `rate` with distillation's optimiser, with labels as teacher."""
         # Hard labels need no temperature, so this cancels the one that distillation applies.
         term = DivergenceTerm(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
         return distillation.distil_student(
@@ -263,6 +268,7 @@ class _Search:
         )
 
     def _validate(self, design: Design, model: network.Network) -> _Trial:
+        """Play the validation streams to the quantised `model`, and choose its detector."""
         examples = self._examples
         graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
         scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
@@ -369,6 +375,7 @@ def train_detector(
         design = winner.design
         detector = winner.detector
         file = search.quantise(winner.model)
+        # Test with the winner's detector settings. With several folds, each trains its own model.
         hops_per_fold = _MAX_PLAYED_HOPS // len(folds)
         for number, (training, held_out) in enumerate(folds, 1):
             test = _limit_hops(held_out, design, hops_per_fold, request.seed)
@@ -385,6 +392,7 @@ def train_detector(
             spliced, scores = play(tested_file, test)
             streams += spliced
             scored += scores
+            # Also measure the recall on the latest takes of the groups that were trained on.
             if number == 1 and latest is not None:
                 scores = play(
                     tested_file, _limit_hops(latest, design, hops_per_fold, request.seed)

@@ -82,6 +82,7 @@ class LabelledSignal:
 
 def find_events(recording: Recording) -> list[SplicedEvent]:
     """Return the events that a recording's labels mark. A clip with one label has at most one."""
+    # A run is the start, the end and the class of a stretch of one class.
     runs = [run for run in find_runs(recording) if run[2] != BACKGROUND]
     if is_continuous(recording):
         return [SplicedEvent(label, start, end, start, end) for start, end, label in runs]
@@ -106,12 +107,14 @@ def make_streams(
         elif _is_event(recording):
             takes.append(recording)
         else:
+            # Long background is cut into short pieces, which are shuffled among the events.
             count = -(-len(recording.readings) // (_MAX_BACKGROUND_WINDOWS * window))
             edges = np.linspace(0, len(recording.readings), count + 1).astype(int).tolist()
             takes += [cut_recording(recording, start, end) for start, end in pairwise(edges)]
     takes = [takes[index] for index in random.permutation(len(takes))]
     for first in range(0, len(takes), _TAKES_PER_STREAM):
         batch = takes[first : first + _TAKES_PER_STREAM]
+        # The probability of rest between each two neighbours. A gap lasts ¼ to 1¼ windows.
         gap_chances = [
             0.4 if for_training else 0.7 * (_is_event(before) and _is_event(after))
             for before, after in pairwise(batch)

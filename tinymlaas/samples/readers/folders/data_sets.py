@@ -39,7 +39,7 @@ _NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
 _DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out|it has other columns")
 _MAX_NOTES = 20
 _MAX_NAMED_FILES = 8
-# One file in this many may be unreadable. A data set needs the second number to spare any.
+# One file in this many may be unreadable. A data set of very few files can spare none.
 _FILES_PER_BAD_FILE = 10
 _MIN_FILES_TO_SPARE_ONE = 4
 

@@ -200,7 +200,7 @@ def _read_text_column(
 
 
 def _has_row_windows(form: Dialect) -> bool:
-    """Return whether each row is a whole window of readings, as with the headings aX0, aY0, …"""
+    """Return whether each row is a whole window of readings, as under aX0, aY0, aX1, aY1."""
     if not form.columns:
         return len(form.used) >= MIN_ROW_WINDOW
     names = [heading for heading in form.columns if any(map(str.isdigit, heading))]

@@ -269,7 +269,7 @@ def _find_style(sample: Sequence[str]) -> _Style | None:
         lines = defaultdict[_Shape, list[str]](list)
         for shape, line in zip(shapes, sample, strict=True):
             lines[shape].append(line)
-        # `printed` are the shapes whose numbers stand among text, and `numeric` all that have numbers.
+        # `printed` has the shapes with numbers among text, and `numeric` all with numbers.
         printed = {
             shape
             for shape, shape_lines in lines.items()

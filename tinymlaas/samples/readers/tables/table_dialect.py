@@ -1,4 +1,9 @@
-"""Finds how a table is written: its separator, header, kinds of columns and decimal mark."""
+"""Finds how a table is written: its separator, header, kinds of columns and decimal mark.
+
+A log is a sensor's readings, often captured from a serial port. It may begin with boot text, which
+the board prints at its start. A line is "filled" if it has content. A group is the person or
+machine that a row is from.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +61,7 @@ CONTINUED = "#+"
 """Stands for a line whose values were moved to an earlier one. It is skipped as a comment."""
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
 _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
+# A cell of boot text that reports a register or setting, such as rst:0x1 or len:1044.
 _REGISTER = re.compile(r"\b0x[0-9a-f]|[a-z]:\d", re.IGNORECASE)
 # What no heading has: the end of a sentence, a log's level, a register's value, a time of day.
 _MESSAGE_SIGN = re.compile(
@@ -64,6 +70,7 @@ _MESSAGE_SIGN = re.compile(
 )
 _INTEGER = re.compile("-?[0-9]+")
 _DIGITS_AS_ZEROS = str.maketrans("123456789", "0" * 9)
+# The rows after the first line that are enough to look at, if all others have their form.
 _ALIKE_ROWS = 3
 _MAX_BOOT_LINES = 1000  # of the text that a board prints at its start, before any readings
 _USUAL_HEADER_LINES = 5
@@ -178,6 +185,7 @@ def detect_dialect(
     Raises:
         NotATable: there is no row or column of numbers.
     """
+    # Split the first filled lines, and take the commonest count of cells for the table's width.
     declared = find_declared_separator(lines)
     start = int(bool(declared))
     filled = ((i, line) for i, line in enumerate(lines) if i >= start and _is_filled(line))
@@ -283,6 +291,7 @@ def _count_boot_lines(lines: Sequence[str]) -> int:
         if not has_number and 2 * sum(map(is_number, cells)) < len(cells):
             first = index + 1
         elif index == first + 2:
+            # `first` is the line after the last one of text, and this is the third from there.
             return first if first > _USUAL_HEADER_LINES else 0
     return 0
 
@@ -385,6 +394,7 @@ def detect_separator(lines: Sequence[str]) -> str:
         width, count = widths.most_common(1)[0]
         if width > 1 and 2 * count > min(len(lines), 40):
             return separator
+    # No separator fits the last 40 lines. Try spaces; otherwise the table has one column.
     parts = [_SPACED_CELL.findall(line.lstrip("# ")) for line in lines[-40:]]
     if len(parts[-1]) > 1 and all(map(NUMBER.fullmatch, parts[-1])):
         return SPACE

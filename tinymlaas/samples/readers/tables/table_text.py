@@ -87,7 +87,10 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
 
 
 def _replace_noise(text: str) -> str:
-    """Replace control characters, unless so many lines have them that the file is binary."""
+    """Replace control characters, unless so many lines have them that the file is binary.
+
+    A terminal's colour codes are removed first. Text has at least four clean lines per noisy one.
+    """
     text = _COLOUR.sub("", text)
     lines = text[:_BLOCK].split("\n")
     clean = sum(bool(line) and not _CONTROL.search(line) for line in lines)
@@ -107,6 +110,7 @@ def split_lines(text: str) -> list[str]:
         if line.startswith("```"):
             lines[index] = ""
         elif line.count('"') % 2 and _OPEN_QUOTE.search(line):
+            # The cell ends in the next line with an odd count of quotes, just before `end`.
             following = enumerate(lines[index + 1 : index + _MAX_CELL_LINES], index + 2)
             end = next(
                 (after for after, later_line in following if later_line.count('"') % 2), index + 1

@@ -3,6 +3,9 @@
 TensorFlow's magic wand prints ``-,-,-`` before each take, and Arduino's IMU_Capture prints an empty
 line after each. People leave empty lines by accident too, so those count only if they are regular.
 Other loggers number their takes in a column, or only their clock or their signal shows them.
+
+`starts` are the rows at which a new take begins. A spare column is neither an input, the time nor
+the labels. A slot is the index that a row would have if no damaged line had been left out.
 """
 
 from __future__ import annotations
@@ -75,6 +78,7 @@ def number_takes(
         starts = _drop_lone_messages(texts)
         starts = _keep_regular_starts(starts, len(row_lines) + sum(damage.lost.values()))
         takes = np.searchsorted(starts, slots, "right")
+    # A repeated line of headings begins a new take too.
     takes = takes + np.searchsorted(damage.restarts, row_lines)
     return takes if len(takes) and takes[0] != takes[-1] else None
 
@@ -99,6 +103,7 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
         heading = table.name_column(spare_column)
         starts = find_numbered_starts(table.values[:, spare_column], heading)
         table = divide_takes(table, starts, f"where '{heading[:40]}' changes")
+    # Choose a clock: time stamps, or else a column that counts the rows.
     counters = [column for column in spare if _counts_rows(table.values[:, column])]
     if table.clock is not None and not roles.times:
         heading = table.clock.heading
@@ -121,6 +126,7 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
             starts = starts[:0]
     divided = divide_takes(table, starts, f"where '{heading[:40]}' pauses or starts anew")
     if divided.takes is not None and runs_backwards(stamps):
+        # The newest take is first in the file, so the takes are numbered from its end.
         return replace(divided, takes=divided.takes.max() - divided.takes)
     return divided
 
@@ -169,12 +175,14 @@ def find_numbered_starts(cells: Array, heading: str) -> Array:
 
 
 def _are_long_enough(starts: Array, rows: int) -> bool:
+    """Return whether most of the `rows` would lie in takes of at least `_MIN_READINGS`."""
     lengths = np.diff(starts, prepend=0, append=rows)
     return bool(lengths[lengths >= _MIN_READINGS].sum() >= _SIMILAR_SHARE * rows)
 
 
 def divide_takes(table: Table, starts: Array, location: str) -> Table:
     """Return `table` with a new take at each of the rows `starts`, and a remark on `location`."""
+    # Drop the starts at which a take or a group begins already.
     for divisions in (table.takes, table.groups):
         starts = starts if divisions is None else starts[divisions[starts] == divisions[starts - 1]]
     if not len(starts):
@@ -204,6 +212,7 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
         and 2 * equal_count * usual_length > rows
     ):
         return _drop_strays(starts, is_stray)
+    # The takes are not equally long. They still count if most are near the median.
     median = float(np.median(lengths))
     similar = (lengths <= median * _SIMILAR_FACTOR) & (lengths * _SIMILAR_FACTOR >= median)
     are_regular = similar.sum() >= max(_MIN_SIMILAR_TAKES, _SIMILAR_SHARE * len(lengths))

@@ -135,6 +135,11 @@ class _Coder:
             self._codes |= {form: str(code) for code in codes for form in (f"{code}", f"{code}.0")}
 
     def encode(self, cell: str, line: int) -> str:
+        """Return the code for a `cell` of `line`; raise `UnknownCategory` if it has none.
+
+        A column without categories is unused, and gives 0. One that `takes_unknown` has a code for
+        all other text.
+        """
         column = self._column
         if not column.categories:
             return "0"

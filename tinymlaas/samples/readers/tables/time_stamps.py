@@ -61,6 +61,7 @@ def check_timing(
     in the file.
     """
     column = f"'{heading[:40]}'"
+    # Fill in missing stamps, if at least half of the rows have one.
     stamped_rows = np.flatnonzero(np.isfinite(stamps))
     remarks = []
     if len(stamped_rows) < len(stamps):
@@ -105,6 +106,7 @@ def check_timing(
                 f"{column} shows a higher rate than the count of readings does; if they came in "
                 "packets and none was lost, give their --rate"
             )
+    # Measure the rate, and report it if it differs from the model's.
     changes_once = repeats and len(ticks) < 2
     if model_rate is None or changes_once:
         reason = f"{column} changes only once" if model_rate else "the model does not state one"
@@ -121,6 +123,7 @@ def check_timing(
     # A packet of readings with one time stamp may be late by a step; a whole second by a row.
     late_rows = 1 if usual_step * SECONDS_IN[unit] >= 1 else usual_step / period
     coarse_clock_tolerance = late_rows / measured_rows if repeats else 0.0
+    # A log also agrees with the model if its rate does so with the gaps counted as steps.
     spanned = steps[ticks[0] + 1 : ticks[-1] + 1] if repeats else steps
     rate_with_gaps = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
     seconds = None if jumps.size else (stamps - stamps[0]) * SECONDS_IN[unit]
@@ -174,6 +177,7 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
         return rows[:0]
     usual_step = _find_usual_step(steps, 0.8)
     period = _mean_period(steps, usual_step)[0]
+    # A pause is long in three ways: in usual steps, in readings, and in seconds if those are known.
     units_per_second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
     pause = max(3 * usual_step, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
     if rate and period * rate < units_per_second / _MAX_GUESS_RATIO:  # the stamps come in bursts
@@ -222,6 +226,7 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
     is_pause = steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, 0.8)
     if is_pause.sum() < _MIN_PAUSES:
         return None
+    # Here `period` is the usual time from packet to packet, and `size` the readings in one.
     firsts = np.flatnonzero(is_pause) + 1
     periods = np.diff(stamps[firsts])
     period = float(np.median(periods))
@@ -241,6 +246,8 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
     )
     if (measured := measure_rate(even_stamps, unit)) is None:
         return None
+    # `pause_share` is the share of a period that passes between packets. A fast link has short
+    # periods. A slow link has steady, small packets, which may as well be bursts.
     seconds = period * SECONDS_IN[measured[1]]
     pause_share = float(np.median(steps[is_pause])) / period
     is_fast_link = seconds <= _MIN_PAUSE_SECONDS and pause_share >= 2 / 3
@@ -271,6 +278,7 @@ def is_unix_time(values: Array) -> bool:
     first, last = _SINCE_1970
     low = float(values.min())
     high = float(values.max())
+    # 2% of a Unix time is about a year.
     return high < 1.02 * low and any(first < low * x < last for x in (1, 1e-3, 1e-6, 1e-9))
 
 

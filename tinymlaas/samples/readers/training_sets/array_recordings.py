@@ -33,6 +33,7 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 # The names of the arrays that hold the sample rate, and that mark the takes for testing.
 _RATES = ("rate", "sample_rate", "fs", "sr")
 _TEST = "test"
+# Stands in for a model's only input, so that the usual rules find the array of readings.
 _ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
 
 
@@ -78,6 +79,7 @@ def read_array_recordings(
     if labels is not None and len(labels) != len(x):
         raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
     groups = read_groups(arrays, roles.groups, len(x), len(x)) if roles.groups else None
+    # Treat the array as a log, so that the index cuts it as it cuts any table.
     log = Log(
         name_array_file(split, file),
         x,
@@ -94,6 +96,7 @@ def read_array_recordings(
         if array_name not in (naming.CLASS_NAMES, naming.FILES)
     ]
     unused_arrays += [naming.GROUPS] if roles.groups and groups is None else []
+    # The array "test" gives the splits, unless the path or the index has done so.
     test_flags = arrays.get(_TEST) if _TEST in arrays.names else None
     has_splits = bool(split) or any(row.split is not None for row in rows)
     if test_flags is not None and not has_splits:

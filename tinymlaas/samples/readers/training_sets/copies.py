@@ -32,7 +32,9 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
 
 _NO_OWNER = -1
 _MIN_SHARED_READINGS = 16  # a sensor's buffer may repeat a few at the start of the next take
+# A copied file with no more than this many readings of its own is dropped whole.
 _MAX_REMNANT_READINGS = 8
+# A shuffled copy has more than this share of its rows in other files too.
 _MIN_SHUFFLED_SHARE = 0.9
 _MAJORITY_SHARE = 0.6
 _MIN_SAME_TAKE_SHARE = 0.2  # of the readings; less may be a chime with which every take begins
@@ -107,6 +109,7 @@ def _get_original(recording: Recording) -> Array:
 def _list_classes(recording: Recording) -> set[int]:
     if (labels := recording.labels) is None:
         return set()
+    # A stride of 0 means that one label was broadcast to all readings.
     return set(np.unique(labels if labels.strides[0] else labels[:1]).tolist()) - {UNLABELLED}
 
 
@@ -123,7 +126,11 @@ def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
 def _cut_out_repeats(
     data: DataSet, runs: Sequence[Runs] | None, *, across_splits: bool
 ) -> _UniqueReadings:
-    """Give each run to the first recording that has it, and cut it out of the later ones."""
+    """Give each run to the first recording that has it, and cut it out of the later ones.
+
+    `runs` has those of each recording, or is None if none repeats. With `across_splits`, training
+    also loses what the test split has.
+    """
     recordings = list(data.recordings)
     if runs is None:
         return _UniqueReadings(recordings)
@@ -137,6 +144,8 @@ def _cut_out_repeats(
     owners = np.full((2, run_count), _NO_OWNER)
     parts = [[original] for original in recordings]
     unique = _UniqueReadings()
+    # A recording that shares too little with earlier ones is kept whole. Any other is a copy, and
+    # keeps only its large stretches that nobody else has. Windows of one series may overlap.
     for index in _rank_owners(recordings, runs, run_count):
         recording = recordings[index]
         own_runs = runs[index]
@@ -245,6 +254,8 @@ def _rank_owners(
         classes[recording.file] |= _list_classes(recording)
     files = sorted(sizes, key=lambda file: (sizes[file], file))
     files_of_class = Counter(classes.values())
+    # A file combines others if smaller files of several classes hold its runs, or most files of
+    # its own class do.
     smallest_holder = np.full(run_count, _NO_OWNER)
     combined = set()
     for number, file in enumerate(files):
@@ -291,6 +302,7 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
         return
 
     def is_repeated(file: str) -> bool:
+        """Return whether a file's rows are mostly distinct, and nearly all in other files too."""
         is_elsewhere = counts[distinct_hashes.searchsorted(hashes[file])] > 1
         is_varied = len(is_elsewhere) > _MAJORITY_SHARE * sum(
             len(_get_original(x)) for x in files[file]

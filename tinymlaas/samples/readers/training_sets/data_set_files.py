@@ -235,10 +235,12 @@ def _only_repeat_paths(
     for name, file_rows in rows.items():
         file = files_by_name.get(name)
         for row in file_rows:
+            # A row adds something if it cuts its file, or has a group, another split or no use.
             is_cut = (row.has_rows or row.has_times) and not labels.tracks
             has_more = row.group or row.split not in (None, file and file.split) or not row.is_used
             if file is None or file.label is None or is_cut or has_more:
                 return False
+            # The class by the file's folder, and the class by the list.
             pairs.add((str(file.label), row.label))
     if labels.tracks:  # marks for `detect`, in the folders of their classes
         return all(folder.casefold() == (label or "").casefold() for folder, label in pairs)

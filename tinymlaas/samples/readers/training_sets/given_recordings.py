@@ -100,6 +100,7 @@ def read_for_training(
         options, table=training.table, regression=training.regression, are_roles_shown=True
     )
     data_set = read_recordings(source, groups, options)
+    # `design` is set when a model is trained again. The data must then give that model's axes.
     axes = (training.design or {}).get("axes")
     lacks_headings = data_set.columns and not data_set.axes and not options.columns
     if lacks_headings and isinstance(axes, int) and data_set.recordings[0].readings.shape[1] < axes:
@@ -170,6 +171,7 @@ def _find_resolution(data: DataSet) -> DataSet:
 
 
 def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:
+    """Read data in memory: a list of recordings directly, and all else by packing it as a file."""
     x, y = objects.split_pair(source)
     if not (count := objects.count_samples(x)):
         raise UsageError("give the path of recordings, or (x, y) with windows or recordings in x")

@@ -64,6 +64,7 @@ class LogIndexer:
         self._is_window = is_window
         self._has_values = has_values
         self._is_exact = is_exact
+        # The time at which the log begins, as the rows count it. The first row with times sets it.
         self._origin: float | None = None  # of the rows' times
         self.remarks = list[str]()
 
@@ -137,6 +138,7 @@ class LogIndexer:
         return [Piece(run.start, run.stop, row) for run in runs]
 
     def _find_lines(self, row: IndexRow) -> Array:
+        """Return the readings in the file's lines from the first to the last of a `row`."""
         source = self._log.source
         final_line = self._count if source is None else source.final_line
         first_line = row.first_row or 1
@@ -215,6 +217,8 @@ class LogIndexer:
         groups = _choose_values(log.groups, row.group, is_column=log.has_row_groups)
         if self._has_values and log.has_row_labels:
             labels = None
+        # A take begins at each window, or where the log's own takes or groups change. A new label
+        # begins a part, but no take.
         if self._is_window:
             take_starts = set(range(first + 1, end))
         else:

@@ -115,6 +115,10 @@ def _judge_logs(
     *,
     has_samples: bool,
 ) -> Survey:
+    """Choose the inputs, the labels and the rate of `logs` with one layout; see `survey_logs`.
+
+    `kept_columns` are its `input_columns`. A table's `words` are its labels.
+    """
     if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
     first = logs[0].table
@@ -125,9 +129,11 @@ def _judge_logs(
     if not (has_samples or signal.columns) and _has_row_windows(first, roles):
         survey = _survey_row_windows(first, roles, signal)
         return replace(survey, has_subjects=first.has_subjects, group_column=first.group_column)
+    # If another column has the labels, a column y is an input.
     has_words = has_samples and first.words is not None
     if has_words and roles.label is not None and first.columns[roles.label].casefold() == "y":
         roles = replace(roles, data=sorted([*roles.data, roles.label]), label=None)
+    # Give each column its role by the rules, choose the inputs, and explain the choice.
     classes = [tables] if signal.label_is_value else _sort_by_class(logs, roles)
     rules = judge_columns(classes, roles, has_samples=has_samples)
     notes = list[str]()
@@ -155,6 +161,7 @@ def _judge_logs(
         if not first.columns and signal.label is None and first.are_labels_settled:
             signal = replace(signal, label=first.label_column)
         return replace(survey, signal=replace(signal, width=None, rate=None, columns=axes))
+    # A log also has a rate, and a number of axes.
     rate = _measure_rate(tables, replace(roles, data=inputs), signal, notes)
     survey = replace(
         survey, notes=tuple(notes), has_subjects=first.has_subjects, group_column=first.group_column
@@ -172,6 +179,8 @@ def _judge_logs(
 
 @dataclass(frozen=True)
 class _PeekedLog:
+    """A log's parsed `table`, which may be only its beginning, and its likely class `label`."""
+
     reopen: Callable[[], LogFile]
     name: str
     label: str
@@ -313,7 +322,10 @@ def _list_uses(
     chosen_by: str,
     signal: ColumnSelection,
 ) -> tuple[ColumnUse, ...]:
-    """Return the role of each column: the inputs in their order, and then the others."""
+    """Return the role of each column: the inputs in their order, and then the others.
+
+    `data` are the inputs, and `chosen_by` says what chose them, or is "" if the `rules` did.
+    """
     uses: dict[str, tuple[ColumnRole, str]] = {}
     has_numeric_labels = not table.are_labels_settled and any(x.role == "label" for x in rules)
     for column in data:
@@ -412,6 +424,7 @@ def _describe_features(table: Table, inputs: Sequence[int]) -> list[str]:
 
 
 def _has_row_windows(table: Table, roles: ColumnRoles) -> bool:
+    """Return whether each row is a whole window of readings, and not a single one."""
     if not table.columns:
         return len(roles.data) >= MIN_ROW_WINDOW
     axes = headings.find_window_axes([table.columns[column] for column in roles.data])
@@ -419,6 +432,7 @@ def _has_row_windows(table: Table, roles: ColumnRoles) -> bool:
 
 
 def _survey_row_windows(table: Table, roles: ColumnRoles, signal: ColumnSelection) -> Survey:
+    """Find the axes of rows that are windows: from the user, the headings or else the values."""
     names = [table.columns[column] for column in roles.data] if table.columns else []
     count = signal.width or len(headings.find_window_axes(names))
     if is_guessed := count < 2 and not signal.width:

@@ -114,6 +114,7 @@ def find_copy_families(signals: Sequence[Array]) -> list[int]:
 
 
 def _find_landmarks(signals: Sequence[Array]) -> _Landmarks:
+    """Cut windows around the largest readings of each signal, and project them to unit vectors."""
     takes = [take for take, signal in enumerate(signals) if len(signal) >= _MIN_READINGS]
     usual_length = int(np.median([len(signals[take]) for take in takes]))
     points = min(_WINDOW_POINTS, usual_length // 2)
@@ -212,6 +213,7 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     end = min(len(first), len(second) - shift)
     if end - start < max(_MIN_OVERLAP * min(len(first), len(second)), _MIN_READINGS):
         return False
+    # `rows` are the readings that are compared. Each needs `context_radius` more on both sides.
     context_radius = min(max((end - start) // _READINGS_PER_REACH, 2), _MAX_REACH)
     rows = np.arange(
         start + context_radius, end - context_radius, (end - start) // _MAX_COMPARED_READINGS + 1
@@ -219,6 +221,7 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     pair = np.array([first[rows].T, second[rows + shift].T], np.float64)  # [2, axes, rows]
     if np.array_equal(pair[0], pair[1]):
         return False
+    # Remove gain and offset. Signals that then correlate too little are no copies.
     means = pair.mean(axis=2, keepdims=True)
     spreads = np.maximum(pair.std(axis=2, keepdims=True), 1e-30)
     pair = (pair - means) / spreads
@@ -228,6 +231,7 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     if 1 - correlation >= _MAX_DISTANCE * length_share:
         return False
 
+    # Each reading's neighbours predict it, which measures the noise: [2, axes, rows, neighbours].
     context_rows = rows[:, None] + np.r_[-1 : -context_radius - 1 : -1, 1 : context_radius + 1]
     contexts = np.array([first[context_rows], second[context_rows + shift]], np.float64).transpose(
         0, 3, 1, 2

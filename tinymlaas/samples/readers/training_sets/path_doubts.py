@@ -35,7 +35,8 @@ _MAX_HEADER_CHARS = 4096
 def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = False) -> list[str]:
     """Return the message for logs of different sensors, if the data set seems to have such.
 
-    Without a --file-pattern (`has_pattern`), the names of any two sensors are enough.
+    Without a --file-pattern (`has_pattern`), the names of any two sensors are enough. With
+    `as_in_0_5`, twins are not looked for, as in version 0.5.
     """
     logs = [] if files.is_audio else files.list_training_files()
     names = [] if as_in_0_5 else _find_paired_files(logs)

@@ -37,6 +37,7 @@ MAX_MAGNITUDE = 1e15
 MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
 _MAX_ORIGINAL_SAMPLES = 1 << 26  # of resampled audio, which is kept only to find copies
+# The real value of one count of 16-bit audio.
 PCM_STEP = 2.0**-15
 
 
@@ -129,7 +130,9 @@ class RecordingReader:
         self._list = files
         self._file_notes = FileNotes()
         self._options = options
+        # How many more audio samples may be kept as they were before resampling.
         self._original_room = _MAX_ORIGINAL_SAMPLES
+        # The logs that the survey has parsed already, by name.
         self._parsed = dict[str, Table]()
         self._notes = list(files.notes)
         # Notes on labels in file names are hidden until a log turns out to have no labels in its
@@ -144,6 +147,7 @@ class RecordingReader:
         self.is_audio = files.is_audio
         training_files = files.list_training_files()
         has_path_groups = any(x.group is not None and _leaves_group_open(x) for x in training_files)
+        # Whether the data or the user names people or machines, so that groups are not just files.
         self.has_stated_groups = has_path_groups or options.group_column is not None
         self._signal = ColumnSelection(
             options.axes,
@@ -232,6 +236,7 @@ class RecordingReader:
         return cut_recordings(log, pieces, axes, self._options)
 
     def _survey(self, files: Sequence[DataFile], options: ReadOptions) -> None:
+        """Look at the logs `files`, and settle the columns and the rate that all are read with."""
         signal = replace(self._signal, label=options.truth_column, group=options.group_column)
         signal = replace(signal, guesses_labels=all(file.label is None for file in files))
         signal = replace(signal, label_is_value=options.regression is not None)
@@ -257,6 +262,7 @@ class RecordingReader:
         self.has_stated_groups |= survey.has_subjects
 
     def _read_log(self, data_file: DataFile) -> Log | None:
+        """Parse one log or table of samples; None if it has no readings."""
         file = _open_log(data_file, self._parsed.pop(data_file.name, None))
         if self._options.table:
             return self._read_samples(file)
@@ -280,6 +286,7 @@ class RecordingReader:
         return strict is None and lenient is not None
 
     def _read_samples(self, file: LogFile) -> Log | None:
+        """Parse a table of independent samples, without the rows that have missing values."""
         size = len(self._signal.columns or ()) or None
         log = read_log_file(file, self._signal, size, self._file_notes, gaps=True)
         if log is None:
@@ -292,6 +299,7 @@ class RecordingReader:
         return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
+        """Read up to `max_samples` of a WAV file as a log of one axis, at the data set's rate."""
         with open_wav(file.path) as wav:
             blocks = list(wav.mono_blocks(self.rate, max_samples))
             samples = np.concatenate(blocks) if blocks[1:] else blocks[0]
@@ -407,6 +415,7 @@ def cut_recordings(
         end = take[-1].end
         row = take[0].row
         readings = log.rows[first:end].reshape(-1, axes)
+        # A short window may be padded with NaN.
         readings = readings[~np.isnan(readings[:, 0])] if is_window else readings
         original = None
         if log.original is not None:

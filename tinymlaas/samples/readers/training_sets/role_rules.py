@@ -96,6 +96,8 @@ class RoleRule:
     may_be_sensor: bool = False
 
 
+# The tests of `RULES`. In `patterns`, a column "ticks" if it mostly rises by equal steps at equal
+# distances, and is "stepwise" if it has whole numbers that seldom change.
 def _is_clock(column: Column) -> bool:
     if headings.mentions_stamp(column.heading) or column.holds(is_unix_time):
         return True
@@ -199,6 +201,7 @@ def judge_columns(
     first_table = classes[0][0]
     lengths = [len(table.values) for tables in classes for table in tables]
     min_rows = _MIN_ROWS
+    # Short logs are judged too, down to 4 rows, if they are usual and have enough rows together.
     if sum(lengths) >= 2 * _MIN_ROWS:
         min_rows = int(np.clip(np.median(lengths), 4, _MIN_ROWS))
     judged_classes = [

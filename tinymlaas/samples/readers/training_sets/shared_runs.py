@@ -23,9 +23,11 @@ _MAX_REPEATS = 3  # of a run within a recording
 # Beyond this many runs, a subset is kept. It is chosen by hash, so every copy keeps the same runs.
 _MAX_RUNS = 1 << 21
 _MIN_GRID_STEPS = 4  # equal differences between a signal's values, which show its resolution
+# A signal is coarse if its smallest step is over this many times the data set's usual one.
 _MIN_COARSE_FACTOR = 3
 _CHUNK_READINGS = 1 << 16
 _PEEKED_READINGS = 1024
+# 0, 1, 2 and so on, made once for all chunks.
 _POSITIONS = np.arange(_CHUNK_READINGS + _MAX_RUN_READINGS + _MIN_RUN_READINGS)
 _BASE = 0x9E3779B97F4A7C15  # odd, so it has an inverse modulo 2**64
 
@@ -80,8 +82,10 @@ class _RunHasher:
     """Computes polynomial hashes from prefix sums, as in Karp and Rabin's search."""
 
     def __init__(self, signals: Sequence[Array]) -> None:
+        # About one run in `_stride` is kept, to stay within `_MAX_RUNS`.
         self._stride = sum(map(len, signals)) // _MAX_RUNS + 1
         size = min(max(map(len, signals)), _CHUNK_READINGS + _MAX_RUN_READINGS)
+        # The powers of `_BASE` and of its inverse, modulo 2**64.
         self._powers = np.full(size, _BASE, np.uint64).cumprod()
         self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
 
@@ -175,6 +179,7 @@ def _find_smallest_steps(signal: Array) -> Array:
     if len(signal) > 2 * _PEEKED_READINGS:
         # A converter's values are multiples of a power of two. If a few show it, none need a sort.
         steps = _find_smallest_steps(signal[:_PEEKED_READINGS])
+        # `frexp` gives the fraction 0.5 exactly for a power of two.
         if (np.frexp(steps)[0] == 0.5).all():
             counts = signal[:_CHUNK_READINGS].astype(np.float32, copy=False) / steps
             if (counts == np.rint(counts)).all():

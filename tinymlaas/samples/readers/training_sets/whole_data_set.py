@@ -2,6 +2,7 @@
 
 A "group" is the person, machine or session that a recording comes from. A "take" is one
 uninterrupted recording, such as a gesture. A "split" is the part for training or for testing.
+The "index" is a table of all takes, which the user may correct and give back.
 """
 
 from __future__ import annotations
@@ -69,7 +70,9 @@ MAX_VALUES = 1 << 28
 """The limit of a data set in memory, and of its windows: 1 GiB as float32."""
 UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
+# A letter that stands alone in a name, as in "gesture_A".
 _SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
+# Recordings up to this long are taken for single takes.
 _MAX_TAKE_SECONDS = 10
 _USUAL_RATE = 50  # in hertz; assumed if the data states none
 # A shorter log or sound is probably one take.
@@ -174,6 +177,7 @@ class DataSet:
                 f"{total:,} windows of {length:,} readings are more than {MAX_VALUES:,} values: "
                 "take a longer step"
             )
+        # `owners` has each window's recording, and `edges` the first window of each recording.
         starts = [
             self._list_starts(x, n, length, step)
             for x, n in zip(self.recordings, counts, strict=True)
@@ -204,6 +208,7 @@ class DataSet:
         )
 
     def _list_starts(self, recording: Recording, count: int, length: int, step: int) -> Array:
+        """Return the starts of `count` windows, without those that end in an unlabelled step."""
         starts = np.arange(count) * step
         ends = np.minimum(starts + length, len(recording.readings))
         if recording.values is not None:
@@ -270,6 +275,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         if not unpacked.is_dir() and unpacked.suffix.lower() in file_types.ARRAY_SUFFIXES:
             file = UserFile.at(unpacked, "data set", MAX_SAMPLES_BYTES)
             return read_arrays([("", file)], options, notes)
+        # Find the files with their splits and labels, and read them.
         root = unpacked if unpacked.is_dir() else unpacked.parent
         everything = list(walk(root)) if unpacked.is_dir() else [unpacked]
         paths = {name_inside(root, file): file for file in everything}
@@ -294,6 +300,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             *reader.notes[-1:],
         )
     data_set = number_classes_and_groups(recordings)
+    # Decide whether the groups are real people or machines, or only number the takes.
     are_takes = _are_takes(data_set, reader.group_column, reader.rate)
     if reader.has_stated_groups and not (reader.group_column or options.file_pattern):
         # A script may number its files user_1, user_2 and so on.
@@ -319,6 +326,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
 
 
 def _find_label_lists(root: Path, files: Sequence[Path], options: ReadOptions) -> LabelLists:
+    """Read the lists of labels. If an index is given or drafted, their errors are only notes."""
     try:
         return read_label_lists(root, files)
     except UsageError as error:
@@ -502,6 +510,7 @@ def read_arrays(
 
 
 def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
+    """Return the `recordings` as float32; raise UsageError beyond `MAX_VALUES` values."""
     collected = []
     value_count = 0
     for recording in recordings:
