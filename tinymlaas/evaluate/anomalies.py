@@ -25,7 +25,7 @@ from tinymlaas.evaluate.meanings import Array, Context, batches
 
 FALSE_ALARMS = 0.01
 """The share of normal samples whose score lies above the threshold."""
-ANOMALY = "anomaly"
+ANOMALY = "anomaly"  # the name of the class whose recall is reported
 
 
 def anomaly_scores(reconstruction: Array, signal: Array) -> Array:
@@ -80,6 +80,7 @@ def alarm_metrics(
     def alarms(
         name: MetricName, rows: Array, of_original: float | None, of_module: float
     ) -> Metric:
+        """Return the share of `rows` whose score exceeds each model's threshold, as a metric."""
         before = None if original is None or of_original is None else original[rows] > of_original
         row_dependence = dependence.select(np.flatnonzero(rows), len(rows))
         return paired_metric(name, output, before, module[rows] > of_module, row_dependence)
@@ -128,17 +129,19 @@ def auc_metric(
 
     # DeLong's method: each sample gets the share of the other class that it is ranked correctly
     # against. Subtracting these sample by sample gives a paired interval for the loss.
-    after = intervals.delong_placements(module[~positive], module[positive])
+    module_ranks = intervals.delong_placements(module[~positive], module[positive])
     original_auc = loss = None
     if original is not None:
-        before = intervals.delong_placements(original[~positive], original[positive])
-        original_auc = area(*before)
-        loss = area(before[0] - after[0], before[1] - after[1], least=-1.0)
+        original_ranks = intervals.delong_placements(original[~positive], original[positive])
+        original_auc = area(*original_ranks)
+        loss = area(
+            original_ranks[0] - module_ranks[0], original_ranks[1] - module_ranks[1], least=-1.0
+        )
     return Metric(
         name=MetricName.AUC,
         output=output,
         samples=len(module),
         original=original_auc,
-        module=area(*after),
+        module=area(*module_ranks),
         loss=loss,
     )

@@ -26,6 +26,7 @@ from tinymlaas.evaluate.objects import Objects
 from tinymlaas.evaluate.truth import Array
 
 # From the box by which `objects` compares peaks to the peak's own cell.
+# That box reaches two cells to each side of the cell's top left corner.
 _TO_CELL = np.array([2, 2, -1, -1], np.float32)
 
 
@@ -74,6 +75,7 @@ class BoxDecoder:
         scales = [np.float32(s.quantization.scale if s.quantization else 1) for s in self.specs]
         min_score = np.float32(limits.min_score)
         box_scale = scales[layout.main_output]
+        # A detector either lists candidate boxes, or gives a grid whose peaks are objects.
         if layout.grid is None:
             real = [values * scale for values, scale in zip(steps, scales, strict=True)]
             candidates = objects.read_candidates(
@@ -87,6 +89,7 @@ class BoxDecoder:
             candidates = Objects(peaks.boxes, peaks.scores * box_scale, classes)
             winners = _select(candidates, min_score, objects.NEIGHBOURS, limits.max_boxes)
             corners = winners.boxes[0] + _TO_CELL
+        # `scale` and `offset` are (x, y) tuples, so twice each covers both corners.
         corners = corners * np.array(layout.scale * 2, np.float32)
         corners += np.array(layout.offset * 2, np.float32)
         rows = zip(

@@ -3,6 +3,12 @@
 Each function returns its best guess, with a doubt unless the evidence decides. Metrics use the
 guess, since they read both models alike. A module gets a decoder only if there is no doubt.
 The values need show no object: those of generated inputs are enough for trained detectors.
+
+A *candidate* is one of the boxes that a detector proposes, and its *channels* are its numbers: four
+coordinates and the scores. An *objectness* is a score for there being any object at all. A *cell*
+is one place of the grid into which a detector divides its input. *Anchors* are the default boxes of
+which a raw output gives only offsets. Coordinates in *shares* are fractions of the input's size.
+The thresholds in this file are heuristics.
 """
 
 from __future__ import annotations
@@ -30,12 +36,13 @@ from tinymlaas.evaluate.objects import MAX_SHARE, read_channels, to_corners
 
 _MAX_ELEMENTS = 1 << 21  # of each output, in the samples that are looked at
 _SCORE_MARGIN = 0.05  # by which a quantised score may leave the range from 0 to 1
-_LOW_SCORE = 0.1
+_LOW_SCORE = 0.1  # below this, a score is that of a candidate without an object
 # With these strides, the heads of YOLO and its relatives divide the input into cells.
 _PYRAMIDS = ((8, 16, 32), (16, 32), (8, 16), (8, 16, 32, 64), (4, 8, 16, 32))
 _ANCHORS_PER_CELL = 3  # of YOLOv3 to YOLOv7, which all have an objectness
 _MAX_CELL_DISTANCE = 16  # YOLOv8's head predicts distances of up to so many cells
 _MIN_CANDIDATES = 12  # fewer show no order
+# Reasons for doubts, as the user reads them.
 _LOGITS = "its scores do not lie between 0 and 1: export the model with its sigmoid or softmax"
 _RAW_HEAD = f"{_LOGITS}, and with the decoding of its boxes if they still need anchors"
 _NEEDS_ANCHORS = (
@@ -108,6 +115,7 @@ class LayoutClues:
 
 
 def _open(question: str, *words: str) -> Doubt:
+    """Return a doubt that the user can settle with one of these `words` of ``--box-layout``."""
     return Doubt(question, words)
 
 
@@ -130,17 +138,21 @@ def guess_box_layout(outputs: Sequence[Array], position: int, clues: LayoutClues
         )
 
     def evidence(place: ChannelPlace) -> tuple[bool, ...]:
+        """Return the signs that the axis at `place` has the channels, the strongest first."""
         channel_count = shape[0 if place is ChannelPlace.FIRST else -1]
         row_lengths = (clues.class_count + COORDINATES, clues.class_count + COORDINATES + 1)
         return (
+            # It has only coordinates, or also a score per class and perhaps one more.
             channel_count == COORDINATES
             or (clues.class_count > 0 and channel_count in row_lengths),
             _count_anchors(prod(shape) // channel_count, clues.image) > 0,
+            # It is much shorter than the axis at the other end.
             2 * channel_count <= max(shape[0], shape[-1]),
             readable[place].is_possible,
             readable[place].follows_cells,
         )
 
+    # The index is -1 for the last axis and 0 for the first. The shorter axis wins a tie.
     shortest_first = sorted(readable, key=lambda place: shape[-(place is ChannelPlace.LAST)])
     best, *runners_up = sorted(shortest_first, key=evidence, reverse=True)
     guess = readable[best]
@@ -164,9 +176,11 @@ def guess_grid_layout(outputs: Sequence[Array], position: int, clues: LayoutClue
         grids = {ChannelPlace.LAST: shape}
 
     def is_softmax(place: ChannelPlace) -> bool:
+        # The channels are axis 2 of what `read_channels` returns.
         return class_axis(read_channels(values, places[place], prod(grids[place]))) == 2
 
     def evidence(place: ChannelPlace) -> tuple[bool, ...]:
+        """Return the signs that the axis at `place` has the classes, the strongest first."""
         rows, columns = grids[place]
         width, height = clues.image or (1, 1)
         return (
@@ -184,6 +198,7 @@ def guess_grid_layout(outputs: Sequence[Array], position: int, clues: LayoutClue
         if clues.stated.scores
         else is_softmax(best) or clues.class_count == channels.count - 1
     )
+    # `part` takes the first channel and a count. The background is channel 0, and is skipped.
     scores = channels.part(has_background, channels.count - has_background)
     if clues.class_count not in (0, channels.count, scores.count):
         doubts.append(_wrong_names(clues, scores.count))
@@ -233,6 +248,7 @@ def _count_anchors(candidates: int, image: tuple[int, int] | None) -> int:
 
 
 def _are_scores(values: Array, step: float = 0.0) -> Array:
+    """Return which `values` lie roughly from 0 to 1; `step` is their quantisation scale."""
     margin = max(_SCORE_MARGIN, step / 2)
     return np.asarray((values >= -margin) & (values <= 1 + margin))
 
@@ -254,12 +270,13 @@ class _RowReader:
         candidates: int,
         clues: LayoutClues,
     ) -> None:
+        """`channels` are all channels of the one of `outputs` that has the coordinates."""
         self._outputs = outputs
         self._channels = channels
         self._candidates = candidates
         self._clues = clues
         self._coordinates = channels.part(0, COORDINATES)
-        self._boxes = self._read(self._coordinates)
+        self._boxes = self._read(self._coordinates)  # (samples, candidates, 4)
         # A model that selects its boxes fills the unused rows with zeros.
         self._used_boxes = self._boxes[self._boxes.any(axis=-1)]
         self._anchors_per_cell = _count_anchors(candidates, clues.image)
@@ -268,6 +285,7 @@ class _RowReader:
 
     def guess(self) -> LayoutGuess:
         """Return the layout, or none if no scores belong to the boxes."""
+        # A bare output has only coordinates, so its scores must be in another output.
         is_bare = self._channels.count == COORDINATES
         layout = self._find_other_outputs() if is_bare else self._split_row()
         if layout is None:
@@ -310,11 +328,16 @@ class _RowReader:
     def _split_row(self) -> BoxLayout:
         """Return the layout of rows that have their scores after the coordinates."""
         rest = self._channels.part(COORDINATES, self._channels.count - COORDINATES)
+        # A row may be four coordinates, one score (part 0) and the number of its class (part 1).
         if rest.count >= 2 and self._ends_in_class_number(rest.part(1, 1)):
             return self._layout(rest.part(0, 1), class_numbers=rest.part(1, 1))
         return self._split_scores(rest, may_have_objectness=True)
 
     def _ends_in_class_number(self, channel: OutputChannels) -> bool:
+        """Return whether `channel`, the second after the coordinates, is a class number.
+
+        Otherwise it is a score. A doubt is added if the values allow both readings.
+        """
         clues = self._clues
         if clues.stated.scores is not None:
             return clues.stated.scores is ScoreKind.NUMBERED
@@ -341,6 +364,7 @@ class _RowReader:
         return True
 
     def _are_class_numbers(self, channel: OutputChannels) -> bool:
+        """Return whether `channel` has only whole numbers, from -1 to the highest class number."""
         values = self._read(channel)
         tolerance = 0.01 + self._clues.steps.get(channel.output, 0) / 2
         is_whole = np.abs(values - np.rint(values)).max() < tolerance
@@ -349,20 +373,22 @@ class _RowReader:
     def _split_scores(self, channels: OutputChannels, *, may_have_objectness: bool) -> BoxLayout:
         """Return the layout of `channels` that begin with scores. Key points may follow them."""
         values = self._read(channels)
-        names = self._clues.class_count
+        name_count = self._clues.class_count
         # The scores are the channels before the first one that leaves the range from 0 to 1.
         count = max(int(np.cumprod(self._find_scores(channels)).sum()), 1)
-        if names and channels.count - names in TRAILING_CHANNELS:
-            count = names
+        # If a known number of other channels is left beside the named classes, the names decide.
+        if name_count and channels.count - name_count in TRAILING_CHANNELS:
+            count = name_count
         kind = self._clues.stated.scores
         if kind is None:
             kind = self._find_score_kind(values[..., :count], may_have_objectness)
         elif kind is ScoreKind.NUMBERED:
             self._doubts.append(Doubt("no class numbers belong to its boxes"))
+        # 1 if the first score is no class's own, else 0.
         skipped = int(count > 1 and kind in (ScoreKind.OBJECTNESS, ScoreKind.BACKGROUND))
         has_background = bool(skipped) and kind is ScoreKind.BACKGROUND
-        names_background = has_background and names == count
-        if names not in (0, count - skipped) and not names_background:
+        names_background = has_background and name_count == count
+        if name_count not in (0, count - skipped) and not names_background:
             self._doubts.append(_wrong_names(self._clues, count - skipped))
         return self._layout(
             channels.part(skipped, count - skipped),
@@ -374,7 +400,7 @@ class _RowReader:
     def _find_score_kind(self, scores: Array, may_have_objectness: bool) -> ScoreKind:
         """Tell whether the first of `scores` is a class's, an objectness or the background's."""
         count = scores.shape[-1]
-        names = self._clues.class_count
+        name_count = self._clues.class_count
         if count == 1:
             return ScoreKind.CLASSES
         # Nearly all candidates are empty, so the medians describe an empty one.
@@ -384,25 +410,26 @@ class _RowReader:
         is_softmax = class_axis(scores) == 2
         # An objectness near 0 and the only class's score near 1 add up to 1 as well.
         has_anchors = self._anchors_per_cell == _ANCHORS_PER_CELL
-        if may_have_objectness and first < _LOW_SCORE and (has_anchors or names == count - 1):
+        if may_have_objectness and first < _LOW_SCORE and (has_anchors or name_count == count - 1):
             is_softmax = False
-        if is_softmax and (first > 0.5 or names == count - 1):
+        if is_softmax and (first > 0.5 or name_count == count - 1):
             return ScoreKind.BACKGROUND
         # Behind an objectness, an empty candidate has a class too, since nothing trains it.
         has_class = first < _LOW_SCORE and rest_max > 2 * _LOW_SCORE and rest_sum < 3
-        if names == count and not is_softmax:
+        if name_count == count and not is_softmax:
             if may_have_objectness and has_anchors and has_class:
                 question = "whether its first score is that of a class, or one name is too many"
                 self._doubts.append(_open(question, ScoreKind.CLASSES, ScoreKind.OBJECTNESS))
             return ScoreKind.CLASSES
         if may_have_objectness and not is_softmax and (has_class or has_anchors):
             return ScoreKind.OBJECTNESS
+        # The first score looks like a class's if all are low, and it is not far below their mean.
         is_like_rest = rest_sum < _LOW_SCORE or 3 * first > rest_sum / (count - 1)
         looks_like_class = not is_softmax and max(first, rest_max) < _LOW_SCORE and is_like_rest
         other_kind = ScoreKind.OBJECTNESS
         if is_softmax or not may_have_objectness:
             other_kind = ScoreKind.BACKGROUND
-        if names == count - 1:
+        if name_count == count - 1:
             if looks_like_class:
                 question = f"whether a class name is missing or its first score is the {other_kind}"
                 self._doubts.append(_open(question, other_kind))
@@ -441,6 +468,7 @@ class _RowReader:
             return OutputChannels(output=position)
         if len(shape) != 2 or self._candidates not in shape:
             return None
+        # In a square output, the channels are assumed to lie as those of the coordinates do.
         is_last = self._channels.channel_step == 1 if shape[0] == shape[1] else None
         if is_last is None:
             is_last = shape[0] == self._candidates
@@ -468,6 +496,7 @@ class _RowReader:
                 self._doubts.append(_SCORES_OPEN)
         elif not self._are_class_numbers(classes):
             self._doubts.append(Doubt("no class numbers belong to its boxes"))
+        # TFLite's detection operator also gives the number of valid boxes, one for each sample.
         counts = [
             position
             for position, values in enumerate(self._outputs)
@@ -483,22 +512,30 @@ class _RowReader:
         return float((boxes[:, 2:] >= boxes[:, :2]).all(axis=1).mean()) if len(boxes) else 1.0
 
     def _find_order(self, layout: BoxLayout) -> BoxOrder:
+        """Return what the four coordinates mean: corners, or a centre and a size.
+
+        Corners ascend in nearly all boxes. A centre and a size do so only by chance.
+        """
         if self._clues.stated.order is not None:
             return self._clues.stated.order
         if self._clues.has_detection_operator:
             return BoxOrder.CORNERS_Y_FIRST
-        ordered = self._share_of_corners()
-        if 0.9 < ordered <= 0.99 or not len(self._used_boxes):
+        ascending_share = self._share_of_corners()
+        if 0.9 < ascending_share <= 0.99 or not len(self._used_boxes):
             self._doubts.append(_open("how its boxes are written", *BoxOrder))
             return BoxOrder.CENTRE_AND_SIZE if len(self._used_boxes) else BoxOrder.CORNERS
-        if ordered <= 0.9:
+        if ascending_share <= 0.9:
             return BoxOrder.CENTRE_AND_SIZE
         if self._follows_cells(BoxOrder.CORNERS):
             # Cells are listed row by row, so x changes more often than y.
             centres = self._centres(BoxOrder.CORNERS).mean(axis=0)
-            first, second = np.abs(np.diff(centres, axis=0)).sum(axis=0) / np.ptp(centres, axis=0)
-            if max(first, second) > 1.5 * min(first, second):
-                return BoxOrder.CORNERS if first > second else BoxOrder.CORNERS_Y_FIRST
+            first_travel, second_travel = np.abs(np.diff(centres, axis=0)).sum(axis=0) / np.ptp(
+                centres, axis=0
+            )
+            if max(first_travel, second_travel) > 1.5 * min(first_travel, second_travel):
+                return (
+                    BoxOrder.CORNERS if first_travel > second_travel else BoxOrder.CORNERS_Y_FIRST
+                )
         # Exporters that join corners and scores in a row put x first. Others differ.
         if layout.scores.output != self._channels.output:
             question = "whether its corners begin with x or y"
@@ -507,6 +544,7 @@ class _RowReader:
         return BoxOrder.CORNERS
 
     def _find_unit(self) -> CoordinateUnit:
+        """Return whether the coordinates are shares or pixels, judged by their size."""
         if self._clues.stated.unit is not None:
             return self._clues.stated.unit
         if self._clues.has_detection_operator:
@@ -531,6 +569,7 @@ class _RowReader:
             return False
         centres = self._centres(order)
         places = centres.mean(axis=0)
+        # `spread` is how far the candidates lie apart, and `moves` the step from one to the next.
         spread = places.std(axis=0)
         moves = np.median(np.abs(np.diff(places, axis=0)), axis=0)
         is_steady = spread.min() > max(centres.std(axis=0).mean(), 0.1 * self._extent())

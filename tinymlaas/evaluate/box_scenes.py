@@ -18,8 +18,9 @@ from tinymlaas.evaluate.truth import Array
 # Few different scores make ties likely. The highest saturates a quantised output.
 _SCORES = (0.125, 0.375, 0.5, 0.625, 0.75, 0.875, 1.0)
 _PICTURE_PIXELS = 64
+# The classes to draw from, if the detector gives class numbers and not a score per class.
 _NUMBERED_CLASSES = 3
-_DAMAGED_SHARE = 0.1
+_DAMAGED_SHARE = 0.1  # of the non-zero floats, which `with_nan` replaces
 
 
 def make_scene(
@@ -39,8 +40,11 @@ def make_scene(
     outputs = [np.zeros((1, spec.size)) for spec in specs]
 
     def view(channels: OutputChannels) -> Array:
+        """Return a writable view of `channels`, in the shape (candidates, channels)."""
         return np.asarray(read_channels(outputs[channels.output], channels, layout.candidates)[0])
 
+    # A candidate is one of the boxes that a detector proposes. Each box of the scene belongs to an
+    # object (`owners`) and is written into a random candidate (`places`).
     count = min(objects * copies, layout.candidates)
     owners = np.arange(count) // copies
     places = random.permutation(layout.candidates)[:count]
@@ -54,11 +58,14 @@ def make_scene(
     else:
         view(layout.scores)[places, 0] = scores
         view(layout.class_numbers)[places, 0] = classes
+    # An objectness is the score for there being any object; here it is at least 0.5.
     if layout.objectness is not None:
         view(layout.objectness)[places, 0] = random.choice(_SCORES[2:], count)
     if layout.count_output is not None:
+        # This output counts the valid candidates. With an odd seed, the last one is not valid.
         outputs[layout.count_output][:] = layout.candidates - seed % 2
     if layout.coordinates is not None:
+        # In fractions of the picture. The copies of an object lie slightly apart, and so overlap.
         centres = random.uniform(0.2, 0.8, (objects, 2))[owners]
         centres += random.uniform(-0.03, 0.03, (count, 2))
         sizes = random.uniform(0.1, 0.3, (objects, 2))[owners]
@@ -74,6 +81,7 @@ def make_scene(
 
 
 def _to_stored(real: Array, spec: TensorSpec) -> Array:
+    """Return `real` numbers in the type and shape of `spec`, quantised if it says so."""
     if spec.quantization is not None:
         limits = np.iinfo(spec.dtype.value)
         steps = np.rint(real / spec.quantization.scale) + spec.quantization.zero_point

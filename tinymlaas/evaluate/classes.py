@@ -2,6 +2,9 @@
 
 The *original* is the user's model, and the *module* is what was compiled from it. Disagreement is
 the share of answers in which the two differ; it is reported if the samples have no labels.
+
+A `Dependence` describes how the samples are correlated. Confidence intervals use its count of
+*independent* samples, which is smaller than the real count and may be a fraction.
 """
 
 from __future__ import annotations
@@ -63,6 +66,7 @@ def class_metrics(
     output: str, answers: TrueAndPredictedClasses, names: Sequence[str], dependence: Dependence
 ) -> Iterator[Metric]:
     """Yield a classifier's accuracy or disagreement, then per-class recall and precision."""
+    # Without labels, the original's answers show whether the samples are sorted or come in runs.
     if not answers.labelled and answers.truth.shape[1] == 1:
         dependence = Dependence.of(dependence.groups, dependence.overlap, answers.truth[:, 0])
     yield _overall_accuracy(output, answers, dependence)
@@ -79,41 +83,42 @@ def class_metrics(
     recalls = tally.recalls(right)
     precisions = tally.precisions(answers.module)
     no_intervals: list[Interval | None] = [None] * len(class_numbers)
-    old_recalls = list(no_intervals)
-    old_precisions = list(no_intervals)
+    original_recalls = list(no_intervals)
+    original_precisions = list(no_intervals)
     recall_losses = list(no_intervals)
     if original_classes is not None:
         was_right = original_classes == answers.truth
         recall_losses = [*tally.recall_drops(was_right, right)]
         if answers.labelled:
-            old_recalls = [*tally.recalls(was_right)]
-            old_precisions = [*tally.precisions(original_classes)]
+            original_recalls = [*tally.recalls(was_right)]
+            original_precisions = [*tally.precisions(original_classes)]
     predicted_counts = tally.count_samples_per_class(answers.module)
-    for index, (part, class_number) in enumerate(
+    for index, (class_name, class_number) in enumerate(
         zip(class_names, class_numbers.tolist(), strict=True)
     ):
-        number = None if part == str(class_number) else class_number
+        # A metric carries its class's number only if the class has a name besides.
+        number = None if class_name == str(class_number) else class_number
         yield Metric(
             name=MetricName.RECALL,
             output=output,
-            part=part,
+            part=class_name,
             number=number,
             samples=int(tally.samples[index]),
-            original=old_recalls[index],
+            original=original_recalls[index],
             module=recalls[index],
             loss=recall_losses[index],
         )
         if not predicted_counts[index]:  # a class that is never given has no precision
             continue
         # Without labels the original is the truth, so its precision is 1.
-        original_precision = old_precisions[index] or Interval(value=1.0, low=1.0, high=1.0)
+        original_precision = original_precisions[index] or Interval(value=1.0, low=1.0, high=1.0)
         yield Metric(
             name=MetricName.PRECISION,
             output=output,
-            part=part,
+            part=class_name,
             number=number,
             samples=int(predicted_counts[index]),
-            original=old_precisions[index],
+            original=original_precisions[index],
             module=precisions[index],
             loss=None
             if original_classes is None
@@ -169,6 +174,7 @@ def _mean_per_sample(results: Array) -> Array:
 def _overall_accuracy(
     output: str, answers: TrueAndPredictedClasses, dependence: Dependence
 ) -> Metric:
+    """Return the accuracy, or without labels the disagreement, which is then the loss too."""
     right = answers.module == answers.truth
     if answers.labelled:
         before = None if answers.original is None else answers.original == answers.truth
@@ -188,6 +194,7 @@ class _PerClassCounts:
         self._class_numbers = kinds
         self._dependence = dependence
         self.samples = self.count_samples_per_class(truth)
+        # The positions that truly have each class; at least 1, since it is a divisor.
         self._sizes = np.maximum(self._count(truth), 1)
 
     def count_samples_per_class(self, classes: Array) -> Array:
@@ -221,6 +228,7 @@ class _PerClassCounts:
         samples = self.count_samples_per_class(classes)
         if classes.shape[1] > 1:  # a segmentation has all classes in most samples
             return samples / self._dependence.design_effect(_mean_per_sample(results))
+        # Sorting by class puts the samples of each class side by side, in their original order.
         order = np.argsort(classes[:, 0], kind="stable")
         counts = samples.astype(np.float64)
         class_starts = np.searchsorted(classes[order, 0], self._class_numbers)

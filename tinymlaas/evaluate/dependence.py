@@ -26,7 +26,7 @@ from tinymlaas.evaluate.truth import Array
 
 Z = 1.959964
 """The normal distribution's quantile for a 95% interval."""
-_FOLDS = 16
+_FOLDS = 16  # the most parts into which a jackknife splits the samples
 # Serial correlation is tested with the samples cut into 8, 16, 32 and more blocks. Up to 32, the
 # blocks count as long.
 _MIN_BLOCKS = 8
@@ -103,11 +103,13 @@ class Dependence:
         if (count := len(values)) < 2:
             return 1.0
         residuals = values.astype(np.float64) - values.mean(dtype=np.float64)
+        # The assumed effect follows from the known causes alone.
         groups, group_size = self._number_groups()
         assumed = min(max(self.overlap, sqrt(max(group_size, self.episode))), count)
         if not 0 < (largest := float(np.abs(residuals).max())) < np.inf:
             return assumed
         residuals /= largest
+        # The measured effect is the larger of that of the samples' order and that of their groups.
         measured = max(_effect_of_order(self._centre_in_strata(residuals)), 1.0)
         if groups is not None:
             ratio = _variance_ratio(np.bincount(groups, residuals), residuals, count / group_size)
@@ -144,6 +146,7 @@ class Dependence:
         return None, 1.0
 
     def _centre_in_strata(self, residuals: Array) -> Array:
+        """Subtract each class's own mean from its `residuals`, if the file is sorted by class."""
         if self.strata is None:
             return residuals
         means = np.bincount(self.strata, residuals) / np.bincount(self.strata)

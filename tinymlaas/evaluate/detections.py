@@ -1,4 +1,12 @@
-"""Matches found objects with the true ones: COCO's mAP for boxes, and F1 for peaks."""
+"""Matches found objects with the true ones: COCO's mAP for boxes, and F1 for peaks.
+
+AP is average precision, and IoU intersection over union. A peak is a local maximum in a grid of
+scores. `original` has the outputs of the user's model, and `module` those of the compiled one.
+Without `truth`, the original's objects stand in for it; without both, a result is None.
+
+`folds` assigns each sample to a fold. Each figure is computed once for every *replicate*: on all
+samples, and then without each fold in turn. `jackknife` makes a confidence interval of them.
+"""
 
 from __future__ import annotations
 
@@ -47,9 +55,16 @@ def box_figures(
         detections = objects.decode_boxes(outputs, layout, left_out)
         return average_precisions(detections, expected, true_counts, folds)
 
-    before = None if truth is None or original is None else precisions(original)
-    counts = (true_counts > 0).sum(axis=0)
-    return Replicates(MetricName.MAP, before, precisions(module), counts, original is not None)
+    original_precisions = None if truth is None or original is None else precisions(original)
+    samples_per_class = (true_counts > 0).sum(axis=0)
+    # The last argument says whether there is an original, against which the module has a loss.
+    return Replicates(
+        MetricName.MAP,
+        original_precisions,
+        precisions(module),
+        samples_per_class,
+        original is not None,
+    )
 
 
 def with_order_of_truth(layout: BoxLayout, outputs: Sequence[Array], truth: Truth) -> BoxLayout:
@@ -66,27 +81,36 @@ def with_order_of_truth(layout: BoxLayout, outputs: Sequence[Array], truth: Trut
 def peak_figures(
     truth: Truth | None, original: Array | None, module: Array, least: float, folds: Array
 ) -> Replicates | None:
-    """Return the F1 of each class, from maps of (samples, classes, height, width)."""
+    """Return the F1 of each class, from maps of (samples, classes, height, width).
+
+    `least` is the lowest score that counts as a peak.
+    """
     if truth is not None:
         expected = objects.true_peaks(truth, *module.shape[2:])
     elif original is not None:
         expected = objects.find_peaks(original, least)
     else:
         return None
-    width = module.shape[1]
-    true_counts = count_per_class(expected.classes, expected.scores > 0, width)
+    class_count = module.shape[1]
+    true_counts = count_per_class(expected.classes, expected.scores > 0, class_count)
 
     def share(maps: Array) -> Array:
+        """Return the F1 of the peaks in `maps`, by replicate and class."""
         peaks = objects.find_peaks(maps, least)
+        # Each peak has a small box around it. `NEIGHBOURS` is the IoU that two such boxes exceed if
+        # the peaks are at most one cell apart.
         matched = _match(peaks, expected, np.array([objects.NEIGHBOURS]))[..., 0]
         hits, predicted_counts = (
-            count_per_class(peaks.classes, x, width) for x in (matched, peaks.scores > 0)
+            count_per_class(peaks.classes, x, class_count) for x in (matched, peaks.scores > 0)
         )
         return overlap_share(MetricName.F1, hits, predicted_counts, true_counts, folds)
 
-    before = None if truth is None or original is None else share(original)
-    counts = (true_counts > 0).sum(axis=0)
-    return Replicates(MetricName.F1, before, share(module), counts, original is not None)
+    original_f1 = None if truth is None or original is None else share(original)
+    samples_per_class = (true_counts > 0).sum(axis=0)
+    # The last argument says whether there is an original, against which the module has a loss.
+    return Replicates(
+        MetricName.F1, original_f1, share(module), samples_per_class, original is not None
+    )
 
 
 def average_precisions(
@@ -98,19 +122,25 @@ def average_precisions(
     """
     matched = _match(detections, expected, _IOUS)
     masks = replicate_masks(folds)
-    result = np.full((len(masks), true_counts.shape[1]), np.nan)
+    precision_table = np.full((len(masks), true_counts.shape[1]), np.nan)
     for class_number in np.flatnonzero(true_counts.any(axis=0)).tolist():
         samples, places = np.nonzero((detections.scores > 0) & (detections.classes == class_number))
         order = np.argsort(-detections.scores[samples, places], kind="stable")
         samples, hits = samples[order], matched[samples[order], places[order]]
         for replicate, mask in enumerate(masks):
             if total := int(true_counts[mask, class_number].sum()):
-                result[replicate, class_number] = _mean_precision(hits[mask[samples]].T, total)
-    return result
+                precision_table[replicate, class_number] = _mean_precision(
+                    hits[mask[samples]].T, total
+                )
+    return precision_table
 
 
 def _mean_precision(hits: Array, total: int) -> float:
-    """Return the interpolated precision of ranked `hits`, which have a row for each IoU."""
+    """Return the interpolated precision of ranked `hits`, which have a row for each IoU.
+
+    `total` is the number of true objects. The precision at a level of recall is the highest at
+    that or any higher recall. A padded 0 serves the levels that are never reached.
+    """
     true_positives = hits.cumsum(axis=1)
     precision = np.pad(true_positives / np.arange(1, hits.shape[1] + 1), ((0, 0), (0, 1)))
     best = np.maximum.accumulate(precision[:, ::-1], axis=1)[:, ::-1]

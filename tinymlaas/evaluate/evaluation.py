@@ -2,6 +2,8 @@
 
 The "original" is the model that the module is compared with. A "part" is a class or a channel that
 has a metric of its own. "Marks" are independent yes-or-no answers, as in a multi-label task.
+"Labels" give one class for each sample, and "truth" any richer answer, such as boxes or masks. A
+meaning is "stated" if the user gave it, and inferred otherwise.
 
 - A single logit without labels is judged by the error of its probability, since its size far from
   0 changes no decision.
@@ -49,10 +51,10 @@ from tinymlaas.evaluate.values import error_metrics
 
 _MAX_PARTS = 32
 """An evaluation travels in messages, so of more parts than this only the worst are kept."""
-_WORST_PARTS = 8
+_WORST_PARTS = 8  # that are kept by each measure of badness
 _THRESHOLD = 0.5  # between the two classes of one score
 _MIN_PEAK = 0.3  # of a heat map, whose peaks are lower than a grid's probabilities
-_MAX_MASK_CLASSES = 256
+_MAX_MASK_CLASSES = 256  # in a mask of class numbers, 255 and above are no class
 
 
 def evaluate(
@@ -174,6 +176,7 @@ class _Case:
 
 
 def _measure_classes(case: _Case) -> Iterator[Metric]:
+    """Measure a classifier: its class metrics, a binary one's AUC, and perhaps numeric errors."""
     output = case.output
     labels = case.context.labels
     yield from _class_metrics(case)
@@ -197,6 +200,7 @@ def _sigmoid(logits: Array) -> Array:
 
 
 def _class_metrics(case: _Case) -> Iterator[Metric]:
+    """Yield accuracy or disagreement first, and then each class's recall and precision."""
     output = case.output
     reference = case.known
     labels = case.context.labels
@@ -207,6 +211,8 @@ def _class_metrics(case: _Case) -> Iterator[Metric]:
     # A single score separates two classes. An output of class numbers does not tell their count.
     width = 2 if reference.ndim == 1 else reference.shape[axis]
     count = 0 if output.meaning is Meaning.CLASS else width
+    # The arguments are the true classes, the original's, the module's, whether the true ones are
+    # labels, and the number of classes.
     if labels is not None and labels.size == module_classes.size:
         answers = TrueAndPredictedClasses(
             labels.reshape(module_classes.shape), original_classes, module_classes, True, count
@@ -225,6 +231,7 @@ def _measure_marks(case: _Case) -> Iterator[Metric]:
     is_mask = output.task is TaskName.SEGMENTATION
 
     def by_label(values: Array) -> Array:
+        """Return `values` in the shape (samples, labels, positions)."""
         if is_mask:
             return values.reshape(len(values), 1, -1)
         moved = np.moveaxis(values, output.axis or 1, 1)
@@ -251,6 +258,7 @@ def _measure_masks(case: _Case) -> Iterator[Metric]:
     """Measure a segmentation by the IoU of each class; without true masks, by its classes too."""
     output = case.output
     truth = case.truth(TruthKind.MASKS)
+    # Without an axis of classes, each position has one score, which says yes or no.
     if output.axis is None and output.meaning is not Meaning.CLASS:
         yield from _measure_marks(case)
         return
@@ -306,11 +314,13 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
 
 
 def _find_recorded_layout(case: _Case) -> BoxLayout | None:
+    """Return the layout of boxes that the module has recorded, if it is for this output."""
     layout = case.context.box_layout
     return layout if layout is not None and layout.main_output == case.position else None
 
 
 def _measure_peaks(case: _Case) -> Iterator[Metric]:
+    """Measure a map whose local maxima are objects by its F1, or else by its numeric error."""
     output = case.output
     truth = case.context.truth
     names = case.context.classes
@@ -322,6 +332,7 @@ def _measure_peaks(case: _Case) -> Iterator[Metric]:
         has_background = layout.has_background
 
     def as_maps(values: Array) -> Array:
+        """Return scores in the shape (samples, classes, rows, columns), without the background."""
         if layout is not None:
             return read_maps(values, layout)
         maps = values[:, None] if output.axis is None else np.moveaxis(values, output.axis, 1)
@@ -332,11 +343,13 @@ def _measure_peaks(case: _Case) -> Iterator[Metric]:
     figures = detections.peak_figures(
         truth, original_maps, module_maps, _THRESHOLD if has_background else _MIN_PEAK, case.folds
     )
+    # The last names are taken, since the first may be the background's.
     metrics = [*case.metrics(figures, names[-module_maps.shape[1] :])]
     yield from metrics or case.errors()
 
 
 def _measure_values(case: _Case) -> Iterator[Metric]:
+    """Measure a regression: R² and MAE if there are true values, and the numeric error."""
     truth = case.truth(TruthKind.VALUES, TruthKind.MARKS)
     if truth is None and case.got.ndim == 1:  # whole numbers were read as classes
         truth = case.context.labels

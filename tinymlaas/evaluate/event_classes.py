@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import MAX_IGNORED
 from tinymlaas.evaluate.text import name_list
 
+# Usual names, after `_normalise`, for "no event" and for "the event".
 _BACKGROUND = re.compile(
     "(background|ambient|backgroundnoise|noise|silence|unknown|other|negative|neg|none|idle|normal"
     "|no[nt]?(wake|wakeword|keyword|speech|event))s?"
@@ -110,6 +111,7 @@ class DetectorClasses:
             UsageError: it is not clear which labels are events, or `positive` fits none.
         """
         labels = sorted({*marked, *folders, *filter(None, rows)})
+        # A label's class is what the user has stated, or else the class that it names or numbers.
         class_of_row_label = self._map_numeric_labels(rows)
         stated_classes = self._map_positives(labels, positive)
         class_of_label = dict[str, int | None]()
@@ -121,12 +123,12 @@ class DetectorClasses:
         # If some number is no class, then labels such as 1, 2, 3 only count the events.
         numbers_count_events = any(self._lookup(digits) is None for digits in other_numeric_labels)
         for label in labels:
-            by_label = (
+            named_class = (
                 None
                 if numbers_count_events and label in other_numeric_labels
                 else class_of_row_label.get(label, self._lookup(label))
             )
-            number = stated_classes.get(label, by_label)
+            number = stated_classes.get(label, named_class)
             if (
                 number is None
                 and not positive
@@ -138,6 +140,8 @@ class DetectorClasses:
             )
             if number is None and not is_background_name(label):
                 unknown.append(label)
+        # Unknown labels count as background if the user has stated the events, if another label is
+        # an event, or if there is just one folder. A single one may otherwise be the event itself.
         if not unknown or positive:
             return class_of_label, []
         lone_folder = len(labels) == 1 and not marked and not rows
@@ -162,6 +166,7 @@ class DetectorClasses:
         """Return the class of each label that ``--positive`` matches, or raise UsageError."""
         class_of_label: dict[str, int] = {}
         for text in positive:
+            # A text that is itself a label is not split, even if it has an equals sign.
             pattern, equals, name = text.rpartition("=") if text not in labels else ("", "", "")
             pattern = pattern if equals else text
             number = self._lookup(name) if equals else self._only_reportable_class
@@ -182,10 +187,10 @@ class DetectorClasses:
                     f"--positive {text[:80]}: write LABEL=CLASS with a class that is not ignored; "
                     f"the module has {has}"
                 )
-            if not (fitting := _labels_matching(labels, pattern)):
+            if not (matching_labels := _labels_matching(labels, pattern)):
                 has = f"they are {name_list(labels)}" if labels else "the recordings have none"
                 raise UsageError(f"--positive {text[:80]}: no label or folder has that name; {has}")
-            class_of_label |= dict.fromkeys(fitting, number)
+            class_of_label |= dict.fromkeys(matching_labels, number)
         return class_of_label
 
 

@@ -108,13 +108,16 @@ class HitMatcher:
         output: str = "",
         classes: Sequence[str] = (),
     ) -> None:
-        """Index the events. `output` names the model's score output, and `classes` its classes."""
+        """Index the events. `output` names the model's score output, and `classes` its classes.
+
+        `tolerance` is the time in seconds after an event's end in which a hit still finds it.
+        """
         self.files = files
         self.scores = scores
         self.hop_seconds = hop_seconds
         self._output = output
         self._names = classes
-        self.background = sum(file.background_seconds for file in files)
+        self.background = sum(file.background_seconds for file in files)  # seconds
         # The hop at which each file's own signal begins, after the silence that leads into it.
         self._origins = scores.starts + scores.leads
         # Each row is an event: the index of its file, its start, its end and its class.
@@ -126,10 +129,12 @@ class HitMatcher:
         self._ends = table[:, 2]
         # A hit has the time at which its hop ends.
         origins = self._origins[self._files]
+        # For each event, the first hop after its file.
         beyond = np.append(scores.starts[1:], len(scores.values))[self._files]
         # The first and the last hop at which a hit finds each event, within the event's file.
         self._first = np.minimum(origins + self._seconds_to_hops(self._starts), beyond)
         self._last = np.minimum(origins + self._seconds_to_hops(self._ends + tolerance), beyond) - 1
+        # The indices of the events, by their class.
         self._of_class = {
             number: np.flatnonzero(self._classes == number)
             for number in np.unique(self._classes).tolist()
@@ -142,6 +147,7 @@ class HitMatcher:
         return np.floor(seconds / self.hop_seconds + _ROUNDING).astype(np.int64)
 
     def _to_seconds(self, hops: Hops) -> Floats:
+        """Return the time at which each of `hops` ends, counted from the start of its file."""
         return (hops + 1 - self._origins[self.scores.file_of(hops)]) * self.hop_seconds
 
     @property
@@ -155,6 +161,7 @@ class HitMatcher:
         classes = smoothed.best[hits]
         for number, events in self._of_class.items():
             hits_of_class = np.flatnonzero(classes == number)
+            # The hits in each event's span are `hits_of_class[first:beyond]`.
             first = np.searchsorted(hits[hits_of_class], self._first[events])
             beyond = np.searchsorted(hits[hits_of_class], self._last[events], "right")
             # Where events are close, an earlier one may have taken the first hits already.
@@ -197,6 +204,7 @@ class HitMatcher:
         return Evaluation(samples=len(self), labelled=True, outputs=(meaning,), metrics=metrics)
 
     def _metrics(self, tally: HitMatches) -> Iterator[Metric]:
+        """Yield the share of misses, overall and by class, then false accepts and the delay."""
         output = self._output
         missed = tally.found_by < 0
         if len(self):
@@ -235,10 +243,10 @@ class HitMatcher:
         )
         for hop, file, seconds, score in zip(*(column.tolist() for column in columns), strict=True):
             number = int(smoothed.best[hop])
-            during = self._classes[(self._first <= hop) & (hop <= self._last)]
-            kind = Mistake.WRONG_CLASS if len(during) else Mistake.SPURIOUS
+            open_event_classes = self._classes[(self._first <= hop) & (hop <= self._last)]
+            kind = Mistake.WRONG_CLASS if len(open_event_classes) else Mistake.SPURIOUS
             yield Finding(
-                kind=Mistake.REPEATED if number in during else kind,
+                kind=Mistake.REPEATED if number in open_event_classes else kind,
                 file=self.files[file].name,
                 seconds=self.files[file].to_log_timestamp(round(seconds, 6)),
                 class_number=number,

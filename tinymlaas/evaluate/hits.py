@@ -16,7 +16,7 @@ import numpy.typing as npt
 from tinymlaas.evaluate.meanings import Array
 
 Hops = npt.NDArray[np.int64]
-_SCORES_PER_BATCH = 1 << 18
+_SCORES_PER_BATCH = 1 << 18  # bounds the memory of the moving sums
 
 
 @dataclass(frozen=True)
@@ -61,6 +61,8 @@ class SmoothedScores:
         self._calls = np.concatenate([[0], np.cumsum(is_answer)])
         first_hops = scores.starts + np.maximum(scores.leads - waiting, 0)
         self._begun = self._calls[np.minimum(first_hops, count)]
+        # For each hop: its file, whether the detector can report there, the best class, and the
+        # moving sum of that class's scores.
         self._files = scores.file_of(np.arange(count))
         self._ready = is_answer & (self._calls[:-1] >= self._begun[self._files] + waiting)
         self.best = np.zeros(count, np.int64)
@@ -82,6 +84,7 @@ class SmoothedScores:
         calls = latest - self._begun[self._files[hops]]
         with np.errstate(all="ignore"):
             for slot in range(smooth):
+                # This slot of the ring was last written (calls - slot) % smooth calls ago.
                 sums += values[latest - (calls - slot) % smooth]
         return np.where(np.isnan(sums), -np.inf, sums.astype(np.float64))
 
@@ -99,7 +102,10 @@ class SmoothedScores:
         return highest if np.isfinite(highest) else None
 
     def find_hits(self, threshold: float, pause: int) -> Hops:
-        """Return the hops after which the detector reports a hit; `best` has its class."""
+        """Return the hops after which the detector reports a hit; `best` has its class.
+
+        `threshold` is a real mean score. For `pause` calls after a hit, no other is reported.
+        """
         scale = np.float32(self.scores.scale)
         zero = np.float32(self.scores.zero_point)
         with np.errstate(all="ignore"):

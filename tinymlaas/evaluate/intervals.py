@@ -16,9 +16,9 @@ from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.evaluate.dependence import Dependence, Z, student_t
 
 Floats = npt.NDArray[np.float64]
-_Z_ONE_SIDED = 1.644854
+_Z_ONE_SIDED = 1.644854  # the normal quantile for a one-sided 95% bound; `Z` is the two-sided one
 _BISECTIONS = 40
-_EXACT_COUNTS = 100
+_EXACT_COUNTS = 100  # up to so many events, the bound of a rate is computed exactly
 
 
 def clamped_interval(
@@ -132,7 +132,7 @@ def auc(
 
     `counts` are the independent samples among each. The variance is that of DeLong et al.
     (Biometrics 44, 1988). It is zero for a perfect detector, so the interval has a minimum width
-    that depends on the size of the smaller class.
+    that depends on the size of the smaller class. `least` is the lowest possible result.
     """
     value = float(positives.mean())
     sides = zip((negatives, positives), counts, strict=True)

@@ -89,6 +89,8 @@ class Replicates:
             )
 
     def _metric(self, output: str, parts: list[int], count: int, overlap: float) -> Metric:
+        """Return the mean over `parts`, measured on `count` samples, with intervals and loss."""
+
         def mean(figures: Array) -> Array:
             part_figures = np.clip(figures[:, parts], -_MAX_FIGURE, _MAX_FIGURE)
             return ratio(np.nansum(part_figures, axis=1), (~np.isnan(part_figures)).sum(axis=1))

@@ -3,7 +3,9 @@
 A *loss* is how much worse the compiled module is than the original model in a metric. *Damage* is
 a loss above the default threshold that `tasks` gives. A *part* is one class or one predicted value.
 *Truth* means the samples' right answers; without it, the original's answers stand in, and the
-thresholds can be more generous.
+thresholds can be more generous. A numeric error also has a *noise*: the RMS error as a fraction of
+the output's standard deviation. Each figure has a `value`, and a confidence interval from `low` to
+`high`.
 
 A loss above its threshold gets a repair or a warning even if chance could explain it. For that, at
 least two samples must be lost: three for one class's recall, and eight for a precision or among
@@ -50,6 +52,7 @@ _PART_FACTOR = 5
 """Each class or value may lose this multiple of `--max-loss`."""
 # A class is rare if the others have, on average, over this many times its samples.
 _RARE_CLASS_FACTOR = 5
+# The data that each metric of an event detector needs, for the message if it was not measured.
 _EVENTS_NEED = {
     MetricName.MISSES: "recordings with events",
     MetricName.FALSE_ACCEPTS: "recordings with background between or beside the events",
@@ -161,6 +164,7 @@ def relative_damage(metric: Metric) -> float:
 
 
 def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
+    """Return whether a loss looks like damage, proven or not; see the module's docstring."""
     if metric.noise is not None:
         return relative_damage(metric) > 1
     loss = _loss_or_zero(metric)
@@ -225,6 +229,7 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
         for metric in matching:
             subject = describe_metric(metric, evaluation)
             figure = metric.module
+            # `sign` makes a violation positive, and `worst` is the interval's unfavourable end.
             sign, worst = (-1, figure.low) if is_minimum else (1, figure.high)
             value = format_value(limit.name, figure.value)
             if sign * (figure.value - limit.bound) > _ROUNDING:
@@ -244,6 +249,7 @@ def is_measured(limit: MetricLimit, evaluation: Evaluation) -> bool:
 
 
 def _find_limited_metrics(limit: MetricLimit, evaluation: Evaluation) -> list[Metric]:
+    """Return the measured metrics to which `limit` applies."""
     same_name_metrics = [metric for metric in evaluation.all_metrics if metric.name is limit.name]
     matching = [
         metric for metric in _metrics_for_part(limit.part, same_name_metrics) if metric.samples
@@ -297,6 +303,7 @@ def _metrics_for_part(part: str | None, metrics: Sequence[Metric]) -> Sequence[M
 
 
 def _not_measured_message(limit: MetricLimit, same: Sequence[Metric]) -> str:
+    """Say why `limit` could not be checked; `same` are the metrics that have its name."""
     subject = limit.name if limit.part is None else f"{limit.name} of {limit.part!r}"
     if parts := [metric.part for metric in same if metric.part is not None and metric.samples]:
         return f"the {subject} was not measured; the samples have {name_list(parts)}"
@@ -381,9 +388,10 @@ def _warn_unsure(
         for metric in classes
         if _loss_or_zero(metric).high > allowed(metric) + _MAX_HIDDEN_LOSS and matters(metric)
     )
-    lost = {(metric.output, metric.part) for metric in broken}
+    # Name each class once, and not at all if it has broken a limit already.
+    broken_classes = {(metric.output, metric.part) for metric in broken}
     by_class = {(metric.output, metric.part): metric for metric in doubted}
-    unsure = [metric for key, metric in by_class.items() if key not in lost]
+    unsure = [metric for key, metric in by_class.items() if key not in broken_classes]
     if not unsure:
         return
     unsure.sort(key=lambda metric: _loss_or_zero(metric).value, reverse=True)

@@ -7,7 +7,8 @@ Where the task is unclear, the output's error is checked. Which value is the lar
 if the values compete as logits do, and do not rise and fall together as a forecast's do.
 
 The "truth" is the samples' right answers where these are more than a class, such as boxes or masks.
-A "map" is an output with values for each position of an image or a sequence.
+A "map" is an output with values for each position of an image or a sequence. A `subset` is an
+output's values for evenly spaced samples. Thresholds on the values are heuristics.
 """
 
 from __future__ import annotations
@@ -39,12 +40,12 @@ _MIN_LEAD = 0.1
 _MIN_LEAD_IN_MAP = 1.0
 # Neighbouring logits correlate less than this; the steps of a forecast correlate more.
 _MAX_NEIGHBOUR_CORRELATION = 0.8
-_MAX_MAP_CLASSES = 256
+_MAX_MAP_CLASSES = 256  # a map with more channels is not taken for logits
 _MAX_LABELS = 32  # a longer row of values may be steps of time, and not classes
 _MIN_SIDE = 8  # of an output that is taken for an image with one channel
 _MIN_EMBEDDING = 4  # values in an output that is taken for an embedding
 _SAMPLES_LOOKED_AT = 2000
-_BLOCK = 1 << 14  # elements
+_BLOCK = 1 << 14  # the elements in one slice of `batches`
 _TASK_OF_MEANING = {
     Meaning.VALUES: TaskName.REGRESSION,
     Meaning.BOXES: TaskName.DETECTION,
@@ -145,6 +146,7 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
             "unclear": unclear,
             "axis": axis,
         }
+        # `of_numbers` reduces a meaning that names a task to what its numbers are.
         meanings.append(OutputMeaning(output=name, meaning=meaning.of_numbers, **facts))
     return tuple(meanings)
 
@@ -231,6 +233,7 @@ def in_unit_range(values: Array) -> bool:
 
 
 def _why_impossible(meaning: Meaning, values: Array, context: Context) -> str | None:
+    """Return why an output with these `values` cannot have a stated `meaning`, or None."""
     need_several_values = (
         Meaning.PROBABILITIES,
         Meaning.MULTI_LABEL,
@@ -291,6 +294,7 @@ def _is_own_target(context: Context) -> bool:
 
 
 def _meaning_by_truth(output: _Output, subset: Array) -> Meaning | None:
+    """Return the meaning that the kind of the samples' truth implies, if it implies one."""
     if output.truth is TruthKind.MARKS:
         return Meaning.MULTI_LABEL
     if output.truth is TruthKind.BOXES:
@@ -324,6 +328,7 @@ def _meaning_by_form(output: _Output, subset: Array) -> Meaning | None:
 
 
 def _is_reconstruction(subset: Array, labels: Array | None, context: Context) -> bool:
+    """Return whether an output is an autoencoder's copy of the input, which is `signal`."""
     if context.signal is None or context.signal[0].size != subset[0].size:
         return False
     signal = _subsample(context.signal).reshape(subset.shape)
@@ -336,6 +341,7 @@ def _is_reconstruction(subset: Array, labels: Array | None, context: Context) ->
 
 
 def _has_unit_length(values: Array) -> bool:
+    """Return whether each sample is a signed vector of length 1, as a normalised embedding is."""
     if values.ndim != 2 or values.shape[1] < _MIN_EMBEDDING or values.min() >= 0:
         return False
     return bool(np.abs(np.linalg.norm(values, axis=1) - 1).max() < _SUM_TOLERANCE / 2)
@@ -400,7 +406,10 @@ def _median_lead(values: Array, axis: int) -> float:
 
 
 def _channel_axis(output: _Output, *, competing: bool) -> int | None:
-    """Return the axis of a map's classes, which is its first or last; None if it has only one."""
+    """Return the axis of a map's classes, which is its first or last; None if it has only one.
+
+    `competing` says that one class wins at each position, as with logits or probabilities.
+    """
     values = output.values
     class_count = len(output.context.classes)
     shape = values.shape

@@ -1,4 +1,8 @@
-"""Notices results that point to a mistake in the user's samples or labels, and not in the model."""
+"""Notices results that point to a mistake in the user's samples or labels, and not in the model.
+
+A metric has a figure for the `original` model and one for the compiled `module`, each with a
+confidence interval from `low` to `high`. It has a `part` if it is for one class only.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ def warn_of_chance(evaluation: Evaluation | None) -> Iterator[str]:
     if evaluation is None or not evaluation.labelled:
         return
     for metric in evaluation.all_metrics:
+        # A loss without an original's figure means that the original served as the truth.
         figure = metric.original or (None if metric.loss else metric.module)
         chance = _chance_level(metric, evaluation)
         if figure is None or chance is None or metric.samples < _MIN_SAMPLES:
@@ -57,6 +62,7 @@ def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:
     )
     if metric.name is MetricName.IOU:  # guessing gives at most this; one class alone, less
         return 1 / (2 * class_count - 1) if class_count > 2 else None
+    # `omitted` counts the per-class metrics that were dropped to keep the evaluation short.
     return 1 / (class_count + evaluation.omitted)
 
 

@@ -1,4 +1,9 @@
-"""Decides whether a module gets a decoder of boxes, and with which layout."""
+"""Decides whether a module gets a decoder of boxes, and with which layout.
+
+The decoder is a C function that turns an object detector's outputs into boxes. A *layout* says
+where in the outputs the coordinates and scores are. `box_layouts` guesses it, with a *doubt* for
+whatever is uncertain. A doubt is *open* if the user can settle it with an option.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ from tinymlaas.evaluate.box_layouts import (
 )
 from tinymlaas.evaluate.meanings import Array, Context, infer_meanings
 
-_MAX_OUTPUTS = 32
+_MAX_OUTPUTS = 32  # later outputs are not searched for boxes
 _MAX_SCORE_STEP = 0.5  # a larger one leaves at most two values from 0 to 1
 
 
@@ -84,6 +89,8 @@ class DetectorFacts:
             for position, meaning in self._list_object_outputs().items()
         }
         if not self.is_stated:
+            # Nobody has said that this is a detector, so its outputs must show it. A raw head has a
+            # detector's shapes, but its boxes may still be offsets from anchors.
             evident_guesses = {
                 position: guess
                 for position, guess in guesses.items()
@@ -150,6 +157,8 @@ class DetectorFacts:
         """Return the likeliest of the outputs that may hold the boxes, with its guess."""
 
         def evidence(position: int) -> tuple[bool, ...]:
+            """Return the signs that this output has the boxes, the strongest first."""
+            # A bare output has only the four coordinates; its partner has the scores.
             guess = guesses[position]
             is_bare = COORDINATES in self.summary.outputs[position].shape
             has_partner = guess.layout is not None and len(guess.layout.outputs) > 1
@@ -181,6 +190,7 @@ class DetectorFacts:
             reasons.append("it is a batch of several pictures: fix that size at 1 with --shape")
         for number in layout.outputs:
             spec = outputs[number]
+            # Any further output has class numbers or a count of boxes, and so may be of integers.
             is_counted = number not in (layout.main_output, layout.scores.output)
             if not _is_real(spec) and not (is_counted and "int" in spec.dtype):
                 reasons.append(f"the decoder reads float32 and quantised numbers, not {spec.dtype}")
@@ -208,6 +218,8 @@ class DetectorFacts:
         unit = BoxUnit.INPUT_PIXELS
         if isinstance(self.summary.front_end, ImageFrontEnd):  # as NAME_FRAME_X and NAME_FRAME_Y
             unit = BoxUnit.FRAME_PIXELS
+            # Along each axis, `read` pixels of the camera's frame, from `first` on, are resized to
+            # `filled` pixels of the input, which follow a `border`. Reversing puts x first.
             for axis, span in enumerate(reversed(self.summary.front_end.features.spans)):
                 zoom = span.read / span.filled
                 scale[axis] *= zoom
@@ -217,6 +229,7 @@ class DetectorFacts:
 
 
 def _is_real(spec: TensorSpec) -> bool:
+    """Return whether a tensor has real numbers: float32, or quantised to at most 16 bits."""
     if spec.quantization is None:
         return spec.dtype is DType.FLOAT32
     return spec.dtype.itemsize <= 2 and spec.quantization.scale > 0

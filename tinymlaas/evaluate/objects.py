@@ -1,6 +1,9 @@
 """Finds the objects in a detector's output: boxes after non-maximum suppression, or peaks.
 
 A peak is a local maximum in a grid of scores. IoU is the intersection over union of two boxes.
+A candidate is one of the boxes that a detector proposes, and its channels are its numbers. An
+objectness is a score for there being any object. A `BoxLayout` says which channels hold what. A row
+of `Truth.values` is a class, centre x, centre y, width and height, in fractions of the frame.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ CONFIDENT = 0.25
 """The score from which firmware usually acts on a box."""
 NEIGHBOURS = 0.36
 """The IoU that two peaks exceed if they are at most one cell apart; see `_around_cells`."""
-_MIN_SCORE = 0.05
+_MIN_SCORE = 0.05  # metrics ignore boxes with a lower score
 # Two boxes of one class that overlap more than this show the same object.
 _SAME_OBJECT_IOU = 0.5
 # The most boxes of one sample, before and after non-maximum suppression.
@@ -76,6 +79,7 @@ def _intersection_and_union(single_boxes: Array, other_boxes: Array) -> tuple[Ar
 
 def read_channels(values: Array, channels: OutputChannels, candidates: int) -> Array:
     """Return `channels` of an output's `values`, in the shape (samples, candidates, channels)."""
+    # If successive candidates are adjacent in memory, the output is stored channel by channel.
     if channels.candidate_step == 1:
         rows = values.reshape(len(values), -1, candidates).swapaxes(1, 2)
     else:
@@ -124,6 +128,7 @@ def read_candidates(
         rounded = np.floor(read_channels(outputs[channel.output], channel, count)[..., 0] + 0.5)
         is_valid &= (rounded >= 0) & (rounded <= MAX_CLASS_NUMBER)
         classes = np.where(is_valid, rounded, 0).astype(np.int64)
+    # This output says how many of the first candidates are valid.
     if layout.count_output is not None:
         is_valid &= np.arange(count) < np.floor(outputs[layout.count_output].reshape(-1, 1) + 0.5)
     return Objects(boxes, np.where(is_valid, scores, 0), classes)

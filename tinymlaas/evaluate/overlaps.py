@@ -82,7 +82,8 @@ def _figures(
     original: Array | None,
     module: Array,
 ) -> Replicates:
-    before = None if truth is None or original is None else share(original)
+    """Score both models' answers with `share`; the original is scored only against a truth."""
+    original_figures = None if truth is None or original is None else share(original)
     return Replicates(
-        name, before, share(module), (true_counts > 0).sum(axis=0), original is not None
+        name, original_figures, share(module), (true_counts > 0).sum(axis=0), original is not None
     )

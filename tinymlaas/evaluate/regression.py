@@ -1,7 +1,8 @@
 """Measures real-valued outputs: MAE and R² of predictions, and cosine similarity of embeddings.
 
 Each figure is computed once for every *replicate*: on all samples, and then without each of the
-`folds` in turn. `jackknife` makes a confidence interval of them.
+`folds` in turn. `jackknife` makes a confidence interval of them. `original` has the outputs of the
+user's model, and `module` those of the compiled one.
 """
 
 from __future__ import annotations
@@ -36,18 +37,19 @@ def regression_figures(
     varies = (variation > _MIN_VARIATION * squares[0]) & (np.ptp(expected, axis=(0, 1)) > 0)
 
     def figures(values: Array) -> tuple[Array, Array]:
+        """Return R² and the mean absolute error of `values`, by replicate and column."""
         absolute_errors = np.abs(_finite(values).reshape(expected.shape) - expected)
         unexplained = ratio(
             replicate_sums((absolute_errors**2).sum(axis=1), folds), np.where(varies, variation, 0)
         )
         return 1 - unexplained, ratio(replicate_sums(absolute_errors.sum(axis=1), folds), sizes)
 
-    before = (None, None) if original is None else figures(original)
+    of_original = (None, None) if original is None else figures(original)
     counts = np.full(columns, len(expected))
-    for name, old, new in zip(
-        (MetricName.R2, MetricName.MAE), before, figures(module), strict=True
+    for name, original_figures, module_figures in zip(
+        (MetricName.R2, MetricName.MAE), of_original, figures(module), strict=True
     ):
-        yield Replicates(name, old, new, counts, original is not None)
+        yield Replicates(name, original_figures, module_figures, counts, original is not None)
 
 
 def cosine_figures(original: Array, module: Array, folds: Array) -> Replicates:

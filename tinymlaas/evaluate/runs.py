@@ -144,10 +144,12 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
     # The usual distance should be one between different recordings. If a class has only two
     # recordings, half of its pairs lie within one, so the upper quartile is used, not the median.
     usual_distances = np.full(classes.max() + 1, np.quantile(pair_distances, 0.75))
-    kinds, starts = np.unique(classes[partners], return_index=True)
-    for kind, distances in zip(kinds, np.split(pair_distances, starts[1:]), strict=True):
+    class_numbers, starts = np.unique(classes[partners], return_index=True)
+    for class_number, distances in zip(
+        class_numbers, np.split(pair_distances, starts[1:]), strict=True
+    ):
         if len(distances) >= _MIN_PAIRS:
-            usual_distances[kind] = np.quantile(distances, 0.75)
+            usual_distances[class_number] = np.quantile(distances, 0.75)
     # A sample of unknown class takes that of the latest known one.
     latest_labelled = np.maximum.accumulate(
         np.where(classes != UNKNOWN, np.arange(len(rows)), labelled_samples.min())
@@ -167,6 +169,7 @@ def _similarity_thresholds(rows: Array, classes: Array) -> Array:
 
 def _detect_overlapping_windows(x: Array) -> tuple[list[bool], int]:
     """Return whether each sample's successor is the next window, and how many windows overlap."""
+    # Find the most common shift in a few pairs of neighbours, and then test all pairs for it.
     probes = np.linspace(0, len(x) - 2, _PROBED_PAIRS).astype(int)
     shifts = Counter(
         shift for index in probes if (shift := _find_window_shift(x[index], x[index + 1]))
@@ -185,6 +188,7 @@ def _find_window_shift(window: Array, following: Array) -> tuple[int, int] | Non
         old, new = (
             np.moveaxis(sample, axis, 0).reshape(length, -1) for sample in (window, following)
         )
+        # A hop is worth trying if the next window's first step occurs that far into this one.
         for hop in (
             np.flatnonzero((old[1:] == new[0]).all(axis=1))[:_MAX_TRIED_SHIFTS] + 1
         ).tolist():

@@ -9,7 +9,7 @@ import numpy.typing as npt
 
 Floats = npt.NDArray[np.float64]
 _SHUFFLES = 2000
-_TERMS = 100_000
+_TERMS = 100_000  # the most terms of the continued fraction in `_incomplete_beta`
 _TINY = 1e-300
 
 
@@ -58,6 +58,7 @@ def poisson_test(count: float, exposure: float, other_count: float, other_exposu
 
 
 def _student_t_p_value(difference: float, error: float, freedom: int) -> float:
+    """Return P(T > difference / error) for Student's T with `freedom` degrees of freedom."""
     if error <= 1e-12:
         return 0.0 if difference > 1e-9 else 1.0
     tail = _incomplete_beta(freedom / 2, 0.5, freedom / (freedom + (difference / error) ** 2)) / 2

@@ -1,7 +1,8 @@
 """Has one record for each kind of task: its metric, and what loss in it is damage.
 
 It needs no NumPy, so that the scheduler can read it. `meanings` recognises a task, and `evaluation`
-measures it.
+measures it. A loss is how much worse the compiled module is than the original model, as a fraction:
+0.02 is two percentage points. A part is one class or one predicted value.
 """
 
 from __future__ import annotations
@@ -94,6 +95,7 @@ def damage_threshold(metric: Metric, *, with_truth: bool = False) -> float:
     if (task := _BY_METRIC.get(metric.name)) is None:
         return _OTHER_DAMAGE.get(metric.name, float("inf"))
     damage = task.with_truth
+    # The original has a figure of its own only if the samples have a truth.
     if not (with_truth or metric.original):
         damage = task.without_truth or damage
     return damage.mean if metric.part is None else damage.part

@@ -1,4 +1,9 @@
-"""Formats a model's quality metrics as sentences and table rows, for terminal and reports."""
+"""Formats a model's quality metrics as sentences and table rows, for terminal and reports.
+
+A metric has a figure for the compiled `module`, and one for the `original` model if the samples
+have right answers. Its `loss` is how much worse the module is. Its `part` names one class or value,
+and is None for the whole output.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ from tinymlaas.contract.models.evaluation import (
 )
 from tinymlaas.evaluate.tasks import TASKS
 
-_LISTED = 5
+_LISTED = 5  # the most names in one list
 _MAX_NAME_CHARS = 40
 _MEANINGS = {
     Meaning.PROBABILITIES: "the probabilities of classes",
@@ -148,6 +153,7 @@ def describe_error_change(evaluation: Evaluation | None) -> str:
 
 
 def _growth(metric: Metric) -> float:
+    """Return by what fraction the module's figure exceeds the original's."""
     old = metric.original.value if metric.original else 0.0
     return (metric.module.value - old) / max(old, 1e-30)
 
@@ -244,6 +250,7 @@ def format_share(share: Interval | None) -> str:
 
 
 def _metric_title(metric: Metric, evaluation: Evaluation) -> str:
+    """Return a metric's name with its class or value, and with its output if there are several."""
     title = metric.name.title_text
     if metric.part is not None and metric.name in (MetricName.ERROR, MetricName.R2, MetricName.MAE):
         title += f" of value {metric.part}" if metric.part.isdecimal() else f" of the {metric.part}"

@@ -25,7 +25,7 @@ _SMOOTHINGS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32)  # hops
 _MAX_SMOOTHING_SECONDS = 1.0  # seconds
 # Seconds. A longer pause would avoid false accepts only by making the device deaf.
 _PAUSES = (0.25, 0.5, 1.0, 2.0)
-_STEPS = 100
+_STEPS = 100  # into which the thresholds divide the range of the scores
 
 
 class DetectorTuning(NamedTuple):
@@ -56,6 +56,7 @@ def candidate_thresholds(scores: StreamScores) -> list[float]:
     low, high = ((float(end) - scores.zero_point) * scores.scale for end in ends)
     if low >= 0 and high <= 1 + 1e-6:
         return [*(step / _STEPS for step in range(1, _STEPS)), 0.995, 0.998, 0.999]
+    # Round the step up to 1, 2 or 5 times a power of ten.
     min_step = (high - low or abs(high)) / _STEPS
     unit = 10.0 ** np.floor(np.log10(min_step))
     step = next(unit * factor for factor in (1, 2, 5, 10) if unit * factor >= min_step)
@@ -117,6 +118,7 @@ def _sweep_thresholds(
 ) -> Iterator[tuple[_SettingsCost, float]]:
     """Yield the cost of each threshold from the highest down, until false accepts are too many."""
     per_hour = min(limit.bound for limit in limits if limit.name is MetricName.FALSE_ACCEPTS)
+    # The false accepts that the limit allows in these recordings; at most one for each hop.
     allowed = int(min(per_hour * (timeline.background_hours or 0.0), len(smoothed.best)) + 1e-9)
     other_limits = [limit for limit in limits if limit.name is not MetricName.FALSE_ACCEPTS]
     for threshold in reversed(thresholds):
@@ -126,5 +128,6 @@ def _sweep_thresholds(
         if other_limits and not excess:
             broken = len(check_user_limits(timeline.evaluation(tally), other_limits).broken)
         yield _SettingsCost(excess, broken, tally.misses, tally.false_accepts), threshold
+        # The length of `timeline` is its number of labelled events.
         if len(tally.hits) > len(timeline) + allowed:  # a lower threshold never has fewer hits
             return

@@ -20,7 +20,7 @@ from tinymlaas.evaluate.meanings import Array, batches, score_channels
 
 # An output with at most this many values has each of them judged alone.
 _FEW_VALUES = 32
-_MAX_CHANNELS = 256
+_MAX_CHANNELS = 256  # a longer axis is not searched for different units
 _OTHER_UNIT_RATIO = 8.0  # the gap between the ranges of channels that suggests different units
 # A score is high from this value on; `_score_error` takes it as a share of the highest score.
 _ACTIVE = 0.1
@@ -36,6 +36,7 @@ def error_metrics(
     output: OutputMeaning, original: Array, module: Array, dependence: Dependence
 ) -> Iterator[Metric]:
     """Yield the RMS error of a whole model output, then of its channels, boxes or scores."""
+    # Scores that stay near 0 have a tiny range, so their error is measured against 1 instead.
     quiet = output.meaning is Meaning.SCORE and _never_fires(original)
     yield _rms_error(output.output, None, original, module, dependence, unit=1.0 if quiet else None)
     if output.meaning is Meaning.SCORE and original.ndim > 1:
@@ -117,6 +118,7 @@ def _range_and_std(values: Array) -> tuple[float, float]:
     sizes, lows, highs, means, variances = np.array(parts or [(1, 0, 0, 0, 0)], np.float64).T
     ends = np.array([lows.min(), highs.max()])
     spread = float(np.ptp(ends) or np.abs(ends).max() or 1.0)
+    # The law of total variance: the variance within the batches plus that between their means.
     between = (means - np.average(means, weights=sizes)) ** 2
     deviation = float(np.sqrt(np.average(variances + between, weights=sizes)))
     return spread, deviation if _has_variation(ends) else spread
@@ -173,10 +175,10 @@ def _rms_error(
         peaks[:, rows] = [np.where(mask, side, -np.inf).max(axis=1) for side in (block, -block)]
         elements = elements + int(mask.sum())
         largest = max(largest, float(errors.max()))
-    per_sample = max(elements / len(expected), 1e-9)
-    squares /= per_sample
+    elements_per_sample = max(elements / len(expected), 1e-9)
+    squares /= elements_per_sample
     # The squared error to expect of a sample beyond the observed range, on either side of it.
-    unseen = sum(map(_expected_clipping_error, peaks)) / per_sample if largest else 0.0
+    unseen = sum(map(_expected_clipping_error, peaks)) / elements_per_sample if largest else 0.0
     error = intervals.rms_interval(squares, dependence, value_range, unseen)
     return Metric(
         name=MetricName.ERROR,

@@ -24,11 +24,14 @@ from tinymlaas.toolchain.c_boxes import BATCH, STACK_BYTES
 from tinymlaas.toolchain.static_library import Library, build_library
 from tinymlaas.verify.run import RunFailed, RunResult, run_module
 
+# The C struct ``NAME_box``.
 _BOX = np.dtype(
     [(field, "<f4") for field in ("left", "top", "right", "bottom", "score")]
     + [("class_id", "<i4")]
 )
 _ALIGNMENT = 16
+# The wrapper, called the probe. Its three limits are the lowest score, the highest IoU and the most
+# boxes.
 _SOURCE = """\
 #include "{name}.h"
 
@@ -149,6 +152,7 @@ class BoxProbe:
 
 
 def _find_end(tensors: Sequence[ArenaTensor]) -> int:
+    """Return the first aligned offset after all `tensors`."""
     end = max(tensor.offset + tensor.spec.nbytes for tensor in tensors)
     return -(-end // _ALIGNMENT) * _ALIGNMENT
 
@@ -157,6 +161,7 @@ def list_test_cases(decoder: BoxDecoder, golden_outputs: Sequence[Array]) -> lis
     """Return the cases on which a build checks its decoder, of which one is the model's own."""
     layout = decoder.layout
     specs = decoder.specs
+    # The decoder sorts `BATCH` candidates in one pass, so the crowd asks for more than that.
     crowd = make_scene(layout, specs, seed=1, objects=BATCH, copies=3, with_nan=True)
     return [
         BoxCase(make_scene(layout, specs, seed=0, objects=6), BoxLimits(max_boxes=4)),

@@ -1,4 +1,8 @@
-"""Encodes and decodes the data of the test harness (`harness/harness_streams.c` has the format)."""
+"""Encodes and decodes the data of the test harness (`harness/harness_streams.c` has the format).
+
+The harness is the C program that runs a compiled model on samples. The arena is that model's
+working memory.
+"""
 
 from __future__ import annotations
 
@@ -147,6 +151,8 @@ def decode(
     if len(stream) != header_bytes + samples * guarded_bytes + sum(arena_sizes):
         raise BrokenStream(f"{len(stream)} bytes")
     *starts, _ = list_boundaries(outputs, tensors, arena_sizes or [0] * samples)
+    # The stream begins with two measurements and a script's offsets. Each sample then has its
+    # measurement and its outputs, and with a script the guard's offset and perhaps the arena.
     empty, init, *measured = (
         MeasuredCall(*_MEASUREMENT.unpack_from(stream, start))
         for start in (0, _MEASUREMENT.size, *starts)
@@ -172,9 +178,9 @@ def decode(
 
 def _measure_records(outputs: Sequence[TensorSpec], tensors: int | None) -> tuple[int, int, int]:
     """Return the bytes before the first sample, and of a sample without and with its guard."""
-    size = _MEASUREMENT.size + sum(spec.nbytes for spec in outputs)
-    step = size if tensors is None else size + _OFFSET.size
-    return 2 * _MEASUREMENT.size + _OFFSET.size * (tensors or 0), size, step
+    sample_bytes = _MEASUREMENT.size + sum(spec.nbytes for spec in outputs)
+    guarded_bytes = sample_bytes if tensors is None else sample_bytes + _OFFSET.size
+    return 2 * _MEASUREMENT.size + _OFFSET.size * (tensors or 0), sample_bytes, guarded_bytes
 
 
 def list_boundaries(

@@ -1,4 +1,8 @@
-"""Compares the tensors inside a module with the reference's, one by one."""
+"""Compares the tensors inside a module with the reference's, one by one.
+
+A *tap* is an intermediate tensor that a compiled module exposes. If it has `axes`, the module has
+transposed it so. If it has `channels`, the module holds only those, along the last axis.
+"""
 
 from __future__ import annotations
 
@@ -91,6 +95,7 @@ def describe_layers(layers: Layers) -> str:
     coverage = (
         f"{layers.compared} of the model's {layers.tensors} tensors can be compared in the module"
     )
+    # `beyond` is the first layer that exceeds its tolerance, and `first` the first that differs.
     blamed = layers.beyond or layers.first
     if blamed is None:
         return f"no layer differs among those compared: {coverage}"

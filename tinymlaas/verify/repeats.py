@@ -1,7 +1,8 @@
 """Checks that a module is deterministic, and reads no uninitialised memory.
 
 After all samples, a few of them run again: after other inferences, after a reset, and in an arena
-full of other garbage. Each must give the same bits as before.
+full of other garbage. Each must give the same bits as before. The arena is the module's working
+memory. An *order* is the command that the test harness gets before a sample; 0 means none.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
     """Plan which samples to re-run, after resets and arena fills, to check determinism.
 
     A `brief` plan, for a slow simulator, has one kind of garbage and sequences of two samples.
+    In a `sequence`, the state is kept from one sample to the next.
     """
     repeated_count = min(samples, 2 if brief else FIRST)
     if repeated_count == 0:
@@ -77,6 +79,7 @@ def plan_fills(samples: int) -> list[int]:
 
 
 def _make_repeat_sequence(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:
+    """Return repeats of the samples `numbers`, of which only the first gets the `order`."""
     return [
         Repeat(number, 0 if position else order, fault) for position, number in enumerate(numbers)
     ]
@@ -98,6 +101,7 @@ def check_memory(
                 f"on {machine} the module has {tensor.spec.name} at offset {offset:,} of its "
                 f"arena, its manifest says {tensor.offset:,}; {_BUG}"
             )
+    # For each sample, `trespasses` has the offset of a write beside the arena, or 0.
     if offset := next(filter(None, answer.trespasses), 0):
         raise RunFailed(
             f"on {machine} the module writes outside its arena of {arena_bytes:,} bytes, at "

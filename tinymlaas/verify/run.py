@@ -137,7 +137,9 @@ def run_module(
     inputs = tuple(tensor.spec for tensor in boundary.inputs)
     outputs = tuple(tensor.spec for tensor in boundary.outputs)
     for sample in samples:
+        # This raises if the sample has a wrong shape or type.
         harness_streams.to_bytes(sample, inputs)
+    # Build the harness for each machine that may run the module, and decide what to trace.
     places = tuple(_run_targets(target_of_library(target, module.library), cache))
     library = module.library
     header = module.header
@@ -146,6 +148,7 @@ def run_module(
     tracing = _make_trace_request(places[0], layers or (), cache) if is_traced else None
     if tracing is not None:
         tracing = replace(tracing, slow_arena=slow_arena, calls=len(samples) if trace_all else 1)
+    # Plan the checks of a thorough run: repeated samples, or garbage that fills the arena.
     stateful = boundary.stateful
     planned_repeats: tuple[repeats.Repeat, ...] = ()
     fills = [0] * len(samples)
@@ -158,6 +161,7 @@ def run_module(
         planned_repeats = repeats.plan(
             len(samples), stateful=stateful, sequence=sequence, brief=is_slow_simulator
         )
+    # Write the script: the orders for the samples, and then those for their repeats.
     script = None
     if thorough or stateful or arena_samples or arena is not None:
         reset_indices = () if not stateful else resets if sequence else range(len(samples))
@@ -192,6 +196,7 @@ def run_module(
         what="running the module",
         hears=make_input_counter(_list_output_ends(job, boundary.arena.size)),
     )
+    # Decode and check the harness's output.
     saved_arena = b""
     if arena is not None:
         job_result, saved_arena = _split_off_arena(job_result, boundary.arena.size)
@@ -267,6 +272,7 @@ def link_and_run(job: RunJob) -> JobResult:
 def _make_trace_request(
     place: RunTarget, layers: tuple[CompiledLayer, ...], cache: Path | None
 ) -> TraceRequest | None:
+    """Return what is needed to trace `layers` on `place`; None if it cannot be traced."""
     if not isinstance(place.where, Machine):
         return None
     if place.where.emulator == UNICORN:
@@ -310,6 +316,7 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
 
 
 def _add_runtime(place: RunTarget, library: bytes, cache: Path | None) -> RunTarget:
+    """Return `place` with the objects of zig's runtime that the module and the harness need."""
     runtime = zig_runtime.objects_for([library, *place.parts.values()], place.target, cache)
     return replace(place, parts=place.parts | runtime)
 
@@ -340,6 +347,7 @@ def _checked_harness_outputs(
 
 
 def _list_shown_bytes(job: RunJob, arena_bytes: int) -> list[int]:
+    """Return for each sample the bytes of the arena that the harness writes out after it."""
     orders = job.script.orders if job.script else [0] * len(job.samples)
     return [arena_bytes if order & SHOW else 0 for order in orders]
 
@@ -355,18 +363,20 @@ def _result(
     job_result: JobResult, job: RunJob, answers: Sequence[HarnessOutput], measured: int
 ) -> RunResult:
     """Build a run's result: all outputs, and instructions and stack of the first samples."""
-    runner = job.places[job_result.place].where
+    used_machine = job.places[job_result.place].where
     has_counts = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
     counts = job_result.instructions if has_counts else ()
-    if isinstance(runner, Machine):
+    if isinstance(used_machine, Machine):
         counts = tuple(
-            n for answer in answers for n in bare_metal.instruction_counts(answer, runner.clock)
+            n
+            for answer in answers
+            for n in bare_metal.instruction_counts(answer, used_machine.clock)
         )
     if min(counts, default=0) < 0:
         raise RunFailed("the harness has counted fewer instructions than an empty call takes")
     costs = counts or job_result.cycles
     counts = counts[:measured]
-    machine, simulator = _machine_names(runner, job.target)
+    machine, simulator = _machine_names(used_machine, job.target)
     level = Level.MEASURED if machine in NATIVE_MACHINES else Level.SIMULATED
     if job.target.accelerator == GPU:
         machine = GPU_STAND_IN
@@ -405,6 +415,7 @@ def _machine_names(machine: Machine | Chip | None, target: CapabilityClass) -> t
 def _decode_harness_output(
     part: HarnessRun, job: RunJob, arena_sizes: Iterator[int]
 ) -> HarnessOutput:
+    """Decode one execution of the harness, and consume its samples' entries of `arena_sizes`."""
     if part.samples < 0:
         raise RunFailed("the module was run on the wrong samples")
     tensors = len(job.inputs) + len(job.outputs) if job.script else None

@@ -135,7 +135,7 @@ class RunTarget:
 
     where: Machine | Chip | None
     target: CapabilityClass
-    parts: Files
+    parts: Files  # the harness's object files
     counter: bytes | None = None  # the library with which qemu-user or Unicorn counts instructions
 
 
@@ -202,7 +202,7 @@ class RunFolder:
     job: RunJob
     module: LinkInputs
     folder: Path
-    around: tuple[str, ...]
+    around: tuple[str, ...]  # the files that are linked beside the module
 
     @classmethod
     def of(cls, job: RunJob, number: int) -> RunFolder:

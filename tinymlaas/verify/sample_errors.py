@@ -51,7 +51,8 @@ def sample_errors(
 ) -> Errors:
     """Compare outputs, each of shape (samples, …); `other_outputs` are those of other samples.
 
-    `expected` and `other_outputs` come from the reference.
+    `expected` and `other_outputs` come from the reference, and `actual` from the compiled module.
+    `stepped` says that the model rounds to quantisation steps.
 
     An integer output, and any of a model that rounds to steps, has one range for all samples. A
     float has that of the sample itself, or that of the typical samples if it is wider. Saturated

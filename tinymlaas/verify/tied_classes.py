@@ -13,10 +13,12 @@ TIE = 5e-5
 
 
 def accept_tied_classes(expected: Sequence[Array], actual: Sequence[Array]) -> tuple[Array, ...]:
-    """Return the `expected` labels and scores, with the `actual` label wherever that is as right.
+    """Return the `expected` labels and scores, with the labels changed where a tie allows it.
 
-    It is if the module's own scores choose a class that ties with the reference's, and no other
-    sample shows that this class has another label. Other kinds of outputs are returned unchanged.
+    `expected` are the reference's outputs, and `actual` the compiled module's. If the module's
+    scores choose a class that ties with the reference's best, that class's label is expected. It is
+    taken from another sample in which that class wins, or else from the module. Outputs other than
+    integer labels followed by float scores are returned unchanged.
     """
     kinds = [output.dtype.kind for output in expected]
     if kinds != ["i", "f"] or expected[1].shape[:-1] != expected[0].shape:

@@ -19,6 +19,7 @@ from tinymlaas.toolchain.firmware import ARENA_SYMBOL
 from tinymlaas.verify.board.harness_export import Transport, harness_sources
 from tinymlaas.verify.board.platformio_boards import PLATFORMIO_BOARDS
 
+# These folders and files of the exported module are left out of the project.
 _EXAMPLES = ("examples/", "samples/")
 _OF_AN_ARDUINO_LIBRARY = ("library.properties", "keywords.txt")
 _FRAMING_BYTES = 1024  # beside an input, for its request and for repeated ones
@@ -136,6 +137,7 @@ def project_files(
         harness = _place_arena_in_psram(harness, archive, system, esp32)
     files |= {f"{sources}/{name}": content for name, content in harness.items()}
     largest_input = max((tensor.spec.nbytes for tensor in manifest.inputs), default=0)
+    # The variables of the templates.
     facts = {
         **names,
         "manifest": manifest,
@@ -183,5 +185,6 @@ def _place_arena_in_psram(
 
 
 def _idf_target(board: DeviceProfile | None) -> str:
+    """Return ESP-IDF's name for the board's chip, such as ``esp32s3``; empty if it is no ESP32."""
     match = _ESP32.match(board.mcu) if board else None
     return f"esp32{(match[1] or '').lower()}" if match else ""

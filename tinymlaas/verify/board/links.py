@@ -167,6 +167,7 @@ def _wrap_os_errors(name: str) -> Iterator[None]:
 
 
 def _open_tcp(place: str) -> _DescriptorLink:
+    """Connect to `place`, which is an address such as ``tcp://host:port``."""
     host, _, port = place.partition("://")[2].rpartition(":")
     if host.startswith("[") and host.endswith("]"):  # an IPv6 address as in a URL
         host = host[1:-1]
@@ -186,6 +187,7 @@ def _open_tcp(place: str) -> _DescriptorLink:
 
 
 def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
+    """Open `place`, which is a serial device with an optional ``:baud`` after it."""
     path, _, speed = place.rpartition(":")
     if not path or not speed.isdecimal():
         path = place

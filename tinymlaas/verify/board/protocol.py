@@ -25,15 +25,15 @@ _CHECKSUM = struct.Struct("<I")
 _HELLO = struct.Struct("<IIII64s")
 # The answer to init and invoke: a status, the low and the high half of a count, and the stack use.
 _MEASUREMENT = struct.Struct("<iIII")
-_BATCH_TIMING = struct.Struct("<III")
-_INDEX_MODULUS = 1 << 16
+_BATCH_TIMING = struct.Struct("<III")  # the fields of `BatchTiming`
+_INDEX_MODULUS = 1 << 16  # the index in a request's head has 16 bits
 # Statuses of an answer: the request had a wrong checksum, or all inputs must be written again.
 _DAMAGED = 1
 _INPUTS_DAMAGED = 3
 _PROTOCOL_VERSION = 2
 _FIRST_RETRY_SECONDS = 1.0
-_TRIES = 8
-_MIN_BYTES_PER_SECOND = 100
+_TRIES = 8  # for a request that arrives damaged
+_MIN_BYTES_PER_SECOND = 100  # the slowest answer that is waited for
 
 
 class BoardFailed(Failure):
@@ -90,8 +90,8 @@ class HarnessClient:
         """Talk to the board over `link`, and give up after `patience` seconds of silence."""
         self._link = link
         self._patience = patience
-        self._sequence = 0
-        self._received = b""
+        self._sequence = 0  # the number of the latest request, which its answer repeats
+        self._received = b""  # bytes from the board that are not parsed yet
 
     def read_harness_info(self) -> HarnessInfo:
         """Ask the harness for its description.
@@ -177,20 +177,22 @@ class HarnessClient:
     def _ask(self, kind: str, size: int, index: int = 0, payload: bytes = b"") -> bytes:
         """Send a request to the board, retrying if it is lost; return the reply's `size` bytes."""
         request = self._encode_request(kind, index, payload)
-        damaged = 0
-        silence = 0.0
+        damaged_count = 0
+        silent_seconds = 0.0
         wait = _FIRST_RETRY_SECONDS
-        while damaged < _TRIES:
-            sent = self._send(request)
-            answer = self._await_answer(ord(kind), size, sent, min(wait, self._patience - silence))
+        while damaged_count < _TRIES:
+            sent_time = self._send(request)
+            answer = self._await_answer(
+                ord(kind), size, sent_time, min(wait, self._patience - silent_seconds)
+            )
             wait *= 2
             if answer is None:
-                silence += time.monotonic() - sent
-                if silence >= self._patience:
+                silent_seconds += time.monotonic() - sent_time
+                if silent_seconds >= self._patience:
                     raise self._no_answer_error(kind)
             elif answer.status == _DAMAGED:
-                damaged = damaged + 1
-                silence = 0.0
+                damaged_count = damaged_count + 1
+                silent_seconds = 0.0
             elif answer.status == _INPUTS_DAMAGED:
                 raise _InputsDamaged
             elif len(answer.payload) == size:

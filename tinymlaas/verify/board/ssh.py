@@ -96,6 +96,8 @@ def _pack_tar(files: Mapping[str, bytes]) -> bytes:
 def _parse_run_result(
     done: subprocess.CompletedProcess[bytes], job: RunJob, place: str
 ) -> RunResult:
+    """Return the outputs and timing in what `_SCRIPT` has printed, or raise why it failed."""
+    # After the marker comes one line with the board's processor, and then the harness's outputs.
     uname, _, stream = done.stdout.partition(f"{_BEGIN}\n".encode())[2].partition(b"\n")
     reason = _last_line(done.stderr) or f"status {done.returncode}"
     if done.returncode == _SSH_FAILED:

@@ -16,7 +16,7 @@ _LONG_ENOUGH = 0.1  # seconds; a USB adapter's delay of 1 ms is then an error of
 _ENOUGH_TICKS = 4000  # an AVR's micros() advances in steps of 4, which is then an error of 0.1%
 _MIN_TICKS = 100  # for an inference that cannot be repeated
 _TIMER_RANGE = 1 << 32
-_REPEATS = (1, 8, 64, 512, 4096, 32768)
+_REPEATS = (1, 8, 64, 512, 4096, 32768)  # the sizes of the batches, in inferences
 _TRIES = 3  # the fastest try is used, since this computer and interrupts can only add delays
 
 
@@ -59,6 +59,7 @@ def time_inference(
     """
 
     def shortest(times: int) -> _BatchDuration | None:
+        """Time a batch of `times` inferences repeatedly; return the fastest, or None if refused."""
         seconds = []
         answers = []
         for _ in range(_TRIES):

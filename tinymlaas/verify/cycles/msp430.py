@@ -15,10 +15,13 @@ from __future__ import annotations
 _PC = 0
 _SR = 2
 _CONSTANTS = 3  # the register that only generates constants
+# The addressing modes.
 _REGISTER, _INDEXED, _INDIRECT, _INCREMENT = range(4)
+# Words below the jumps have one operand.
 _FIRST_JUMP = 0x2000
 _FIRST_WITH_TWO_OPERANDS = 0x4000
 _ONE_ACCESS = (0x4, 0x9, 0xB)  # mov, cmp and bit do not both read and write their destination
+# Opcodes with one operand.
 _PUSH = 4
 _CALL = 5
 # The cycles of an instruction, indexed by the addressing mode of its source.
@@ -43,6 +46,7 @@ def count_cycles(word: int) -> int:
 
 
 def _two_operand_cycles(word: int) -> int:
+    """Return the cycles by the destination: memory, the program counter or another register."""
     source = word >> 8 & 15
     to_memory = word & 0x80
     mode = _addressing_mode(word, source)

@@ -61,6 +61,7 @@ def _name_zig_target() -> str:
     versions it may not understand.
     """
     # Not the machine's processor: Windows on Arm also runs a Python for x86-64.
+    # The slice removes "win-".
     machine = sysconfig.get_platform()[4:] if sys.platform == "win32" else platform.machine()
     systems = {"win32": "windows-gnu", "darwin": "macos-none"}
     return f"{_ZIG_PROCESSORS.get(machine, machine)}-{systems.get(sys.platform, 'linux-gnu')}"
@@ -69,6 +70,10 @@ def _name_zig_target() -> str:
 def _load_or_compile(
     source: Path, variant: str, compiler: list[str] | None, flags: list[str], cache: Path | None
 ) -> bytes | None:
+    """Return the library of `source`, from the cache or compiled; None if that needs a `compiler`.
+
+    `variant` is a text that keeps the builds for different emulators or systems apart in the cache.
+    """
     contents = {path.name: path.read_bytes() for path in (source, _TRACER)}
     key = object_cache.make_key((variant, platform.machine()), contents)
     library = object_cache.load(cache, key)

@@ -35,7 +35,7 @@ def measure_sample_work(
     *,
     is_user_data: bool,
 ) -> SampleWork | None:
-    """Return the work of `samples`, or None if each takes about as long as the work `first`.
+    """Return the work of `samples`, or None if each takes about as long as the traced call `first`.
 
     `costs` are the instructions of each sample, or its cycles if the simulator counts those.
     Usually they only scale `first`. A `tracer` is for trees, whose samples also differ in what they

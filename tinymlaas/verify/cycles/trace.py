@@ -1,6 +1,8 @@
 """Sets up the trace of an inference and converts it to cycles, in the sandbox.
 
-``tracer.h`` describes the two files.
+A plugin in the simulator reads what to trace from ``trace.in``, and writes how often each
+instruction ran to ``trace.out``. ``tracer.h`` describes the two files. A *step* is one part of an
+inference that a module runs piece by piece. A symbol's `place` is its range of addresses.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ TRACE_FILE = "trace.out"
 _CALLER = "measure"  # in harness/measure.c
 # In harness/traps_*.S and *pie_model.c. A real core has the instructions that they emulate.
 _EMULATORS = ("tinymlaas_traps", "tinymlaas_run_pie")
-_END = "end\n"
+_END = "end\n"  # the last line of a complete trace
 _LONG_STEPS = 3  # how many steps `_slowest_steps` keeps for each kind of cost
 
 
@@ -60,6 +62,7 @@ class Trace:
         *,
         with_capstone: bool = False,
     ) -> None:
+        """Find the addresses of `function`, of its layers and of its step function, if any."""
         self._tracing = tracing
         self._folder = program.parent
         self._core = core
@@ -69,6 +72,7 @@ class Trace:
         # A module that runs other weights is called through a static function in its header.
         static = next((s.place for s in symbols if s.name == function and s.local), None)
         self._entry = (static or self.listing.function_addresses(function)).start
+        # The name of each layer's function, by its address.
         self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
         # The plugin begins a new part at this function as at a layer's, which separates the steps.
         step_function = f"{function.removesuffix('_invoke')}_run_step"
@@ -109,6 +113,7 @@ class Trace:
         """Convert the trace to cycle counts per layer; None if the trace is incomplete."""
         if not (traced := self._read_parts()):
             return None
+        # Collect the counts of each call by its layer's function, and also by its step.
         parts: dict[str, list[list[int]]] = {}
         steps: list[list[list[int]]] = []
         for (address, unaligned, *reads), *lines in traced:

@@ -191,6 +191,10 @@ def decode(payload: bytes, accelerator: str) -> tuple[Operation, ...]:
 
 
 def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
+    """Yield each operation in the command `words`, with the registers as they are set by then.
+
+    A word has its command's code in the low 16 bits, and a parameter in the high 16.
+    """
     names = _U85_REGISTERS if npu.is_u85 else _REGISTERS
     registers: dict[str, int] = {}
     numbered = enumerate(words)

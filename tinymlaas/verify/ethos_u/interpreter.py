@@ -128,6 +128,7 @@ def _inputs_per_kernel_tap(op: Operation, image: Array, padding: int = 0) -> Ite
 
 
 def _convolution(op: Operation, memory: Memory) -> Array:
+    """Return a convolution's sums of products as (height, width, channels), without the bias."""
     if op.mode:
         raise UnsupportedCommand(
             "weights that are a feature map, and no constants, in an NPU convolution"
@@ -136,6 +137,7 @@ def _convolution(op: Operation, memory: Memory) -> Array:
     depthwise = op.kind == "DEPTHWISE"
     # Doubles hold sums of 48 bits exactly, and NumPy multiplies their matrices much faster.
     image = _read_input(op, memory, weights.shape[0 if depthwise else 3]).astype(np.float64)
+    # The weights are OHWI. They become one matrix of (inputs, outputs) for each kernel position.
     taps = weights.reshape(len(weights), -1, weights.shape[3]).transpose(1, 2, 0)
     sums = np.zeros(op.shape)
     for window, tap in zip(_inputs_per_kernel_tap(op, image), taps, strict=True):
@@ -144,6 +146,7 @@ def _convolution(op: Operation, memory: Memory) -> Array:
 
 
 def _pool(op: Operation, memory: Memory) -> Array:
+    """Return a pool's result before scaling; before the U85, an average is still a sum here."""
     mode = _mode_name(op, _POOLS)
     if mode == "none":
         return np.zeros(op.shape, np.int64)
@@ -178,6 +181,7 @@ def _read_operand(op: Operation, memory: Memory, name: str) -> Array:
 
 
 def _elementwise(op: Operation, memory: Memory) -> Array:
+    """Return the scaled result of an elementwise operation, before its activation."""
     mode = _mode_name(op, _ELEMENTWISE)
     a = _read_operand(op, memory, "IFM")
     if mode == "clz":
@@ -193,6 +197,7 @@ def _elementwise(op: Operation, memory: Memory) -> Array:
 
 
 def _binary_elementwise(op: Operation, mode: str, a: Array, b: Array) -> Array:
+    """Combine the operands `a` and `b` by `mode`, with the scaling before and after it."""
     # This bit reverses the order of the operands.
     if not op.npu.is_u85 and op.bits("IFM2_BROADCAST", 6, 1):
         a, b = b, a

@@ -3,7 +3,7 @@
 A *region* is a buffer that the driver passes, such as the weights or the arena. A feature map
 consists of up to four rectangular *tiles*, each with its own base address. In the format NHCWB16
 its channels are stored in *bricks* of 16. IFM and IFM2 are the input feature maps, and OFM is the
-output one.
+output one. ``op.bits(register, first, count)`` reads a field of a register.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ class Memory:
     def __init__(self, regions: Sequence[bytes | bytearray]) -> None:
         self._regions = [np.frombuffer(region, np.uint8) for region in regions]
         self._tables = np.full(_TABLE_BYTES, -1, np.int16)  # -1: never loaded
-        self._chained: dict[int, Array] = {}
-        self.accumulators: Array | None = None
+        self._chained: dict[int, Array] = {}  # chained feature maps, by their region register
+        self.accumulators: Array | None = None  # a U85's latest sums, which it may go on from
 
     def region_view(self, region: int, start: int, length: int, *, write: bool = False) -> Array:
         """Return a bounds-checked view of `length` bytes in one of the NPU's memory regions.

@@ -2,6 +2,7 @@
 
 A register ``<name>_SCALE`` has its multiplier in bits 0-31 and its shift in bits 32-37. On a U85,
 bits 38-42 move the first of two roundings (`early`), and bits 45-47 are the rounding mode.
+OFM is the output feature map. ``op.bits(register, first, count)`` reads a field of a register.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ def scale_and_shift(
     exact = values * scale
     half = (1 << shifts) >> 1
     negative = (exact < 0).astype(np.int64)
+    # The final shift rounds down, so each mode first adds the offset that gives its own rounding.
     if rounding.startswith("double"):
         sign = 1 if rounding == "double up" else 1 - 2 * negative
         exact += half + (shifts > 31 - early) * sign * (1 << 30 - early)

@@ -6,6 +6,9 @@ is one position in the kernel. Incomplete groups are padded with zeros.
 
 To undo that, the functions `_u55_weight_order` and `_u85_weight_order` list where each weight of a
 stream belongs in the order OHWI: output channel, kernel row, kernel column, input channel.
+
+IFM and OFM are the input and output feature maps. ``op.bits(register, first, count)`` reads a field
+of a register. The sizes of blocks and groups in this file are fixed by the hardware.
 """
 
 from __future__ import annotations
@@ -125,12 +128,14 @@ def decode_biases_and_scales(op: Operation, memory: Memory) -> tuple[Array, Arra
 
 
 def _read_stream(op: Operation, memory: Memory, name: str, number: int) -> Array:
+    """Return the bytes of the WEIGHT or SCALE stream (`name`) with this `number`."""
     length = op.bits(f"{name}{number}_LENGTH")
     start = op.bits(f"{name}{number}_BASE") if length else 0
     return memory.region_view(op.bits(f"{name}_REGION"), start, length)
 
 
 def _streams_to_ohwi(layout: _WeightLayout, streams: tuple[bytes, ...]) -> Array:
+    """Decompress `streams`, and put each weight at its index in an OHWI array."""
     order = _u85_weight_order if layout.npu.is_u85 else _u55_weight_order
     orders = [
         np.concatenate([np.zeros(0, np.int64), *(part.ravel() for part in order(layout, decoder))])

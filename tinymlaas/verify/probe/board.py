@@ -1,4 +1,8 @@
-"""Runs an image on a connected board: loads it, feeds it samples, and times it."""
+"""Runs an image on a connected board: loads it, feeds it samples, and times it.
+
+An *image* is a compiled module as one block of code and data. Its *arena* is its working memory.
+The *stub* is a few routines of ours in the board's RAM, which call and time it.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ from tinymlaas.verify.probe.placement import FreeRam, RamLayout
 from tinymlaas.verify.probe.remote import GdbError
 from tinymlaas.verify.probe.timing import Stopwatch, TimedLayer, measure_clock
 
+# An entry of the image's table of tensors: the offset in the arena, and the size in bytes.
 _TENSOR = struct.Struct("<II12x")
 _WHO = "board"
 _PATIENCE = 10  # an inference may take this many times its modelled time
@@ -89,7 +94,7 @@ class ProbedBoard:
         self._flash = flash
         self._ram = ram
         self.timeout = timeout
-        self._hertz: int | None = None
+        self._hertz: int | None = None  # the core's frequency, once it has been measured
 
     def self_test(self) -> int | None:
         """Run a simple loop, and return the core's frequency in hertz; None without a counter.
@@ -98,6 +103,7 @@ class ProbedBoard:
             BoardError: the board cannot run the loop.
         """
         core = self._core
+        # Only the stub is needed: no arena, no image, and no stack for a module.
         layout = RamLayout.from_sizes(len(self._core.stub), 0, 0, 0)
         places = placement.ram_ranges(core.target, layout.size, self._ram, "use another board")
         try:
@@ -138,29 +144,33 @@ class ProbedBoard:
         progress = progress or Silent()
         progress.stage(_WHO, "loading the module")
         with self._load_image(image, modelled_cycles) as loaded:
-            run = loaded.address + image.run
+            run_address = loaded.address + image.run
             arena = loaded.arena
             watch = loaded.watch
-            placed = [layer.relocate(loaded.address) for layer in layers]
+            relocated_layers = [layer.relocate(loaded.address) for layer in layers]
             sample = samples[0]
             outputs = []
             counts = []
             try:
                 progress.stage(_WHO, "timing the first sample")
-                first_run, cycles = watch.time_calls(run, arena, lambda: loaded.restart(samples[0]))
+                cold_cycles, cycles = watch.time_calls(
+                    run_address, arena, lambda: loaded.restart(samples[0])
+                )
                 for number, sample in enumerate(with_progress(samples, progress)):
                     if number == 0 or number in resets:
                         loaded.setup()
                     loaded.write_inputs(sample)
-                    counts.append(watch.call(run, arena))
+                    counts.append(watch.call(run_address, arena))
                     outputs.append(loaded.read_outputs())
             except CpuFault as fault:
-                raise _locate_fault(fault, loaded, placed, sample) from None
+                raise _locate_fault(fault, loaded, relocated_layers, sample) from None
             watch.check_counts_agree([cycles, counts[0]])
-            watch.check_counts_positive([first_run, cycles, *counts])
+            watch.check_counts_positive([cold_cycles, cycles, *counts])
             by_layer: tuple[MeasuredLayer, ...] = ()
-            if profile and placed and cycles is not None:
-                by_layer = watch.time_layers(run, arena, lambda: loaded.restart(samples[0]), placed)
+            if profile and relocated_layers and cycles is not None:
+                by_layer = watch.time_layers(
+                    run_address, arena, lambda: loaded.restart(samples[0]), relocated_layers
+                )
                 watch.check_layer_sum(by_layer, cycles)
         valid_counts = [count for count in (cycles, *counts) if count is not None]
         measurement = Measurement(
@@ -169,7 +179,7 @@ class ProbedBoard:
             counter=self._core.counter,
             min_cycles=min(valid_counts, default=None),
             max_cycles=max(valid_counts, default=None),
-            first_run_cycles=first_run,
+            first_run_cycles=cold_cycles,
             layers=by_layer,
             unsteady=watch.is_unreliable,
             remarks=(*watch.remarks, *(self._flash.remarks if self._flash else ())),
@@ -178,6 +188,7 @@ class ProbedBoard:
 
     @contextlib.contextmanager
     def _load_image(self, image: Image, modelled_cycles: int | None) -> Iterator[_LoadedImage]:
+        """Put `image` into flash or RAM and take over the core; undo both when the context ends."""
         core = self._core
         data = mark_image_temporary(image_format.encode(image))
         in_ram = 0 if self._flash else len(data)
@@ -209,6 +220,10 @@ class ProbedBoard:
 
     @contextlib.contextmanager
     def _take_over_core(self, places: list[range], code: range | None) -> Iterator[range]:
+        """Borrow the core and the first idle one of the RAM ranges `places`, and yield that range.
+
+        `code` is where the image is in flash, or None if it runs from RAM.
+        """
         core = self._core
         core.exit_interrupt()
         core.detect_caches()

@@ -26,7 +26,7 @@ from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
 
 # The stub's buffer: four arguments, and then the fields of `StubResults`.
 _BOX = struct.Struct("<4IiI2Q2I")
-_ROUTINE_SECONDS = 30.0
+_ROUTINE_SECONDS = 30.0  # the time limit of one of the stub's routines
 # kinds of breakpoint
 _SOFTWARE = 0
 _HARDWARE = 1
@@ -84,7 +84,7 @@ class HaltedCore(ABC):
     """A board's CPU core, halted by a debug probe. Within `take_over` it runs only our code."""
 
     stub: bytes
-    offsets: Mapping[str, int]
+    offsets: Mapping[str, int]  # of the stub's labels
     argument_register: str
     link_register: str
     function_bit = 0
@@ -95,11 +95,12 @@ class HaltedCore(ABC):
         self.remote = remote
         self.target = target
         self.counter: CycleCounter | None = None
-        self.period = 1 << 32
-        self._ram = self._code = range(0)
+        self.period = 1 << 32  # the cycles after which the counter wraps
+        self._ram = self._code = range(0)  # the addresses of the borrowed RAM, and of the image
         # What restores each change to the core. These run in reverse order.
         self._undo: list[Callable[[], object]] = []
-        self._breakpoints: dict[int, int] = {}
+        self._breakpoints: dict[int, int] = {}  # the kind of each breakpoint, by its address
+        # Whether the stub is in RAM, and whether the restored RAM has read back changed.
         self._installed = self._ram_differs = False
 
     @abstractmethod
@@ -202,6 +203,7 @@ class HaltedCore(ABC):
                     raise self._abandon_restore(error) from None
 
     def _save_and_install(self, saved: bytes) -> None:
+        """Save the firmware's state, install the stub, and record how to undo each step."""
         self._save_state()
         self._undo.append(partial(self._restore_ram, saved))
         self._mask_interrupts()
@@ -216,6 +218,7 @@ class HaltedCore(ABC):
             ) from None
 
     def _restore_firmware(self) -> None:
+        """Undo all changes to the core and its RAM, the latest first."""
         if self._installed:
             if not self._is_under_our_control():
                 raise _unexpected_reset_error()
@@ -289,6 +292,7 @@ class HaltedCore(ABC):
         stub = self._relocated_stub()[: self.offsets["box"]]
         done = self.offsets["done"]
         ram_content = self.read_memory(self._ram.start, len(stub))
+        # The stub's code is compared, except for the four bytes at `done`.
         # Some servers show the breakpoint that they have written at `done`.
         return ram_content[:done] == stub[:done] and ram_content[done + 4 :] == stub[done + 4 :]
 

@@ -1,6 +1,8 @@
 """Saves, prepares and restores the state of a Cortex-M, so that our code can run on it.
 
-Registers are named as in Arm's architecture reference manuals.
+Registers are named as in Arm's architecture reference manuals. The *stub* is a few routines of ours
+in the board's RAM, which `call_stub` runs by name. `_undo` lists the steps that restore the
+firmware's state; they run in reverse order.
 """
 
 from __future__ import annotations
@@ -76,8 +78,10 @@ class HaltedCortexM(HaltedCore):
         self._record = record_of(target.core)
         # Cores with all of Thumb-2 have fault status registers, and may have a cycle counter.
         self._mainline = self._record.thumb == 2
-        self._exception = 0
+        self._exception = 0  # the exception in which the firmware was halted; 0 in thread mode
+        # Whether a cache is on, and whether the core uses the stub's vector table.
         self._cached = self._own_vectors = False
+        # The address of the firmware's HardFault handler, if its vector table stays in use.
         self._firmware_handler: int | None = None
 
     def check_core_type(self) -> None:
@@ -116,6 +120,7 @@ class HaltedCortexM(HaltedCore):
                 self.remote.write_word(_DCCIMVAC, line)
 
     def _save_state(self) -> None:
+        """Save the core registers, and switch the MPU off."""
         self._own_vectors = False
         self._firmware_handler = None
         self.counter = None
@@ -134,6 +139,7 @@ class HaltedCortexM(HaltedCore):
             self._undo.append(lambda: self._flush_by_debugger(self._ram))
 
     def _mask_interrupts(self) -> None:
+        """Set PRIMASK, after making the thread privileged if it is not."""
         control = self._read_special("control")
         self._undo.append(partial(self._set_special, "control", control))
         unprivileged = control & _UNPRIVILEGED and not self._exception
@@ -189,6 +195,7 @@ class HaltedCortexM(HaltedCore):
         self._set_registers({"sp": self._ram.stop, self._xpsr: _THUMB | self._exception})
 
     def _set_up(self) -> None:
+        """Catch faults, lift the stack limits, enable the FPU, and start the cycle counter."""
         if self._cached:
             self._flush_by_debugger(range(self._ram.start, self._ram.start + len(self.stub)))
         self._catch_faults()
@@ -221,6 +228,7 @@ class HaltedCortexM(HaltedCore):
             self.call_stub("store", register, new)  # writing 1 clears a bit
 
     def _enable_and_save_fpu(self) -> None:
+        """Switch the FPU on, save its registers and Helium's predicates, and reset FPSCR."""
         self._write_with_undo(_CPACR, self.remote.read_word(_CPACR) | _FPU_ACCESS)
         if self.remote.read_word(_CPACR) & _FPU_ACCESS != _FPU_ACCESS:
             raise WrongBoard(
@@ -313,6 +321,7 @@ class HaltedCortexM(HaltedCore):
         return True
 
     def _counter_arguments(self) -> tuple[int, int]:
+        """Return the address that the stub reads as its counter, and 1 if that is SysTick."""
         if self.counter is CycleCounter.SYSTICK:
             return _SYST_CVR, 1
         return _DWT_CYCCNT if self.counter else self._ram.start, 0

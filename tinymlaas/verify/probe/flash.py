@@ -1,4 +1,7 @@
-"""Puts an image into free sectors of a board's flash for one run, and erases them again."""
+"""Puts an image into free sectors of a board's flash for one run, and erases them again.
+
+An image is a compiled module as one block, whose header begins with a signature.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from tinymlaas.verify.probe.servers import DebugServer, pyocd_erase_mode
 
 # It stands in place of the signature, so that an image that a lost run has left can be recognised.
 _MARK = b"tinymlaas: a temporary image, which may be erased".ljust(image.SIGNATURE_BYTES, b"\0")
-_SIZE_AT = 72  # of the header's field `bytes`
+_SIZE_AT = 72  # the offset of the header's field `bytes`, which is the image's length
 _WRITE_UNIT = 256  # a multiple of what any flash with ECC programs at once
 _MAX_LISTED_CHANGES = 8
 _START_SECONDS = 1.0  # for the firmware to set its clock, wait states and caches
@@ -101,7 +104,7 @@ class Flash:
             remote.monitor("set option chip_erase=sector")
             if pyocd_erase_mode(remote) != "sector":
                 raise BoardUnavailable("pyOCD would erase the whole chip: start it with -e sector")
-        self.remarks: list[str] = []
+        self.remarks: list[str] = []  # notes for the user
 
     @contextlib.contextmanager
     def flash_temporarily(self, data: bytes) -> Iterator[int]:
@@ -147,6 +150,7 @@ class Flash:
         return digests
 
     def _report_changes(self, before: Mapping[range, bytes | None]) -> None:
+        """Warn of the sectors whose digests are no longer those from `before` the run."""
         with self._remote.suspend_cancellation():
             after = self._hash_sectors()
         changed = [
@@ -166,8 +170,8 @@ class Flash:
     def _erase_stale_images(self) -> None:
         """Erase the images that interrupted runs have left behind."""
         for sector in self._sectors:
-            if left := self._stale_image_sectors(sector):
-                self._erase(left)
+            if stale_sectors := self._stale_image_sectors(sector):
+                self._erase(stale_sectors)
                 self.remarks.append(
                     f"erased an image that an earlier run left at {sector.start:#x}"
                 )
@@ -187,6 +191,7 @@ class Flash:
             head = self._remote.read(first.start, _SIZE_AT + 4)
             end = first.start + struct.unpack_from("<I", head, _SIZE_AT)[0]
             if head.startswith(_MARK) and first.start < end <= self._sectors[-1].stop:
+                # This raises unless the image is complete.
                 image.decode(self._remote.read(first.start, end - first.start))
                 sectors = [sector for sector in self._sectors if first.start <= sector.start < end]
                 if self._is_erased(range(end, sectors[-1].stop)):
@@ -196,7 +201,7 @@ class Flash:
     def _erase(self, sectors: Sequence[range]) -> None:
         """Erase these flash `sectors`, and leave the core reset and halted."""
         span = range(sectors[0].start, sectors[-1].stop)
-        left = (
+        advice = (
             f"an image may remain in the unused flash from {span.start:#x} to {span.stop:#x}; "
             "the next run with --flash erases it only if it is complete, so otherwise erase these "
             "sectors with your flashing tool"
@@ -213,11 +218,11 @@ class Flash:
         except Disconnected as error:
             raise BoardNeedsReset(
                 f"the debug server was lost during a run from flash ({error}): reset the board",
-                left,
+                advice,
             ) from None
         if not erased:
             raise BoardError(
-                f"{self._server} has failed to erase the borrowed flash after the run", left
+                f"{self._server} has failed to erase the borrowed flash after the run", advice
             )
 
 

@@ -1,4 +1,9 @@
-"""Chooses the board's RAM for a run through a debug probe, and lays out code and data in it."""
+"""Chooses the board's RAM for a run through a debug probe, and lays out code and data in it.
+
+The run *borrows* that RAM from the paused firmware. It holds the *stub* (our routines that call and
+time a module), the *arena* (the module's working memory), perhaps the *image* (the module's code
+and constants), and the stack.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +38,7 @@ class RamLayout:
         """Lay out stub, arena, image and stack in RAM by their sizes; `image` is 0 if in flash."""
         arena_at = round_up(stub, 256)
         image_at = round_up(arena_at + arena, 32)
+        # The stack gets a quarter more than was measured, and a fixed margin.
         end = image_at + image + stack + stack // 4 + _STACK_MARGIN
         return cls(arena_at, image_at, round_up(end, 32))
 
@@ -81,6 +87,7 @@ def ram_ranges(target: CapabilityClass, size: int, free: FreeRam, hint: str) -> 
                 f"within the board's RAM ({region_list})"
             )
         return [range(start, start + size)]
+    # RAM from which code may not run is tried last.
     regions.sort(key=lambda region: region.start in _COUPLED_TO_DATA_BUS)
     spans = subtract(regions, free.shared)
     if free.firmware is None:

@@ -58,13 +58,13 @@ class GdbClient:
         """
         self._socket = socket.create_connection((host, port), seconds)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._seconds = seconds
+        self._seconds = seconds  # how long to wait for an answer
         self._checkpoint = checkpoint
-        self._buffer = b""
-        self._console = b""
-        self._lost = ""
-        self._acknowledge = True
-        self._reads_one_register = True
+        self._buffer = b""  # received bytes that are not parsed yet
+        self._console = b""  # the text that the server has printed
+        self._lost = ""  # why the connection is dead; empty while it is alive
+        self._acknowledge = True  # whether each packet must be answered with "+"
+        self._reads_one_register = True  # whether the server knows the request "p"
         try:
             self._transmit(b"+")
             features = self._request(b"qSupported:swbreak+;hwbreak+")
@@ -74,6 +74,7 @@ class GdbClient:
             if b"QStartNoAckMode+" in features:
                 self._acknowledge = self._request(b"QStartNoAckMode") != b"OK"
             self.registers = _parse_registers(self.fetch_xml("features", "target.xml"))
+            # This asks why the core has stopped.
             self._send(b"?")
             self._wait_for_reply(self._seconds)
         except BaseException:
@@ -256,6 +257,7 @@ class GdbClient:
         return reply
 
     def _send(self, body: bytes) -> None:
+        """Send `body` as a packet: "$", the body, "#", and the sum of its bytes modulo 256."""
         self._transmit(b"$%s#%02x" % (body, sum(body) & 0xFF))
 
     def _mark_disconnected(self, cause: str) -> Disconnected:

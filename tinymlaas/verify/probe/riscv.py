@@ -1,6 +1,7 @@
 """Saves, prepares and restores the state of an RV32 core, so that our code can run on it.
 
-Registers are named as in RISC-V's privileged specification.
+Registers are named as in RISC-V's privileged specification. The *stub* is a few routines of ours in
+the board's RAM, which `call_stub` runs by name. `_undo` lists the steps that restore the firmware.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from tinymlaas.verify.probe.remote import GdbError
 _INTERRUPTS_ON = 1 << 3  # MIE in mstatus
 _FPU_ON = 3 << 13  # FS in mstatus
 _MACHINE_MODE = 3
+# By the value of mcause.
 _CAUSES = {
     0: "a misaligned jump",
     1: "an instruction access fault",
@@ -71,6 +73,7 @@ class RiscV(HaltedCore):
             return 0
 
     def _save_state(self) -> None:
+        """Save x1 (ra) to x31 and the trap registers, and switch to machine mode."""
         self._save_registers(
             [*self._register_names("ra", 31), "pc", "mstatus", "mtvec", "mepc", "mcause"]
         )
@@ -95,6 +98,7 @@ class RiscV(HaltedCore):
         self.remote.write_register("mstatus", self.remote.get("mstatus") & ~_INTERRUPTS_ON)
 
     def _set_up(self) -> None:
+        """Route traps to the stub, enable and save the FPU, and start the cycle counter."""
         self.counter = None
         self.period = 1 << 64
         self.remote.write_register("mtvec", self.address_of("trap"))
@@ -108,6 +112,7 @@ class RiscV(HaltedCore):
             self._save_registers(["mcountinhibit"])
             self.remote.write_register("mcountinhibit", inhibited & ~1)
         with contextlib.suppress(CpuFault):  # some cores have no mcycle
+            # Time the stub's idle loop to see whether the counter advances; 1 says to read it.
             box = self.call_stub("measure", self.address_of("idle"), 0, 1)
             if box.before != box.after:
                 self.counter = CycleCounter.MCYCLE

@@ -23,6 +23,7 @@ from tinymlaas.verify.probe.remote import GdbClient
 
 _START_SECONDS = 60.0
 _END_SECONDS = 5.0
+# The line in which either server names its port for GDB.
 _LISTENING = re.compile(
     r"(?:Listening|GDB server \w+) on port (\d+) (?:\[gdbserver|\(core|for gdb)"
 )
@@ -222,6 +223,7 @@ def _launch(
     log: Path,
     checkpoint: Callable[[], None],
 ) -> Iterator[int]:
+    """Run the server's `command` within the context, with its output in `log`; yield its port."""
     # In a group of its own, or Ctrl-C would end the server before we have restored the board.
     with log.open("wb") as sink:
         process = subprocess.Popen(
@@ -255,6 +257,7 @@ def _launch(
 def _wait_for_port(
     server: DebugServer, process: subprocess.Popen[bytes], log: Path, checkpoint: Callable[[], None]
 ) -> int:
+    """Poll the server's `log` until it names its port; raise with advice if it fails to start."""
     deadline = time.monotonic() + _START_SECONDS
     while True:
         ended = process.poll() is not None
@@ -279,6 +282,7 @@ def explain_start_failure(server: DebugServer, log: str) -> BoardUnavailable:
     for pattern, advice in _ADVICE:
         if re.search(pattern, log):
             return BoardUnavailable(advice)
+    # Drop the terminal's colour codes, and quote the last line that looks like an error.
     lines = [line for line in re.sub(r"\x1b\[[0-9;]*m", "", log).splitlines() if line.strip()]
     errors = [line for line in lines if re.search(r"Error|^\d+ [CE] ", line)]
     last_message = (errors or lines or ["nothing"])[-1]

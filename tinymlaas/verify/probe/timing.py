@@ -21,8 +21,8 @@ _MAX_CYCLES = 1 << 31  # the longest wait that the stub is asked for
 _REPEATS = 2  # further runs of the first sample, only to see whether its count repeats
 # Caches and branch predictors let equal runs differ a little, even without interrupts.
 _STEADY_SHARE = 0.02
-_LAYERS_SHARE = 0.05
-_SLACK_CYCLES = 100
+_LAYERS_SHARE = 0.05  # by which the layers' sum may differ from the whole inference
+_SLACK_CYCLES = 100  # allowed on top of either share
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,8 @@ class Stopwatch:
         self._limit = limit
         # The keys are the remarks, in order and without repeats.
         self._remarks: dict[str, None] = {}
-        self._unsteadiness: str | None = None
+        self._unsteadiness: str | None = None  # why the counts are unreliable, if they are
+        # The stub's routine "nothing" returns at once, so its cycles are the overhead of a call.
         nothing = core.address_of("nothing") | core.function_bit
         self._overhead = min(self._time_checked_call(nothing, 0).count for _ in range(2))
         if core.counter is None:
@@ -146,6 +147,7 @@ class Stopwatch:
         return max(count - self._overhead, 0)
 
     def _needs_repeats(self, timed: TimedCall) -> bool:
+        """Return whether SysTick, which has only 24 bits, may have wrapped; see `_fix_wraps`."""
         return self._core.counter is CycleCounter.SYSTICK and timed.may_have_wrapped
 
     def _correct_wraps_by_clock(self, timed: TimedCall) -> int:

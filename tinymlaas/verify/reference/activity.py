@@ -18,6 +18,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Place
 from tinymlaas.verify.reference.decisions import SIGMOID, SOFTMAX, guess_scores_output
 
+# The limits on what is observed: tensors, their elements together, and the channels of each.
 _MAX_TENSORS = 48
 _MAX_ELEMENTS = 1 << 20
 _MAX_CHANNELS = 512

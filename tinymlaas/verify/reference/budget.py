@@ -28,7 +28,7 @@ MAX_USER_SAMPLES = 1000
 
 _MIN_INPUTS = 4
 _MAX_RANDOM_INPUTS = 48
-_MAX_TRIES = 240
+_MAX_TRIES = 240  # the most candidates from which the random inputs are chosen
 _BASE_OPS = 24_000_000  # a third of a second in QEMU
 _USER_SAMPLE_OPS = 20 * _BASE_OPS
 _STATEFUL_OPS = 12 * _BASE_OPS
@@ -87,6 +87,7 @@ def extra_count(summary: ModelSummary, target: CapabilityClass | None = None) ->
     if (stream := summary.stream) is None:
         total = _STATEFUL_OPS if has_variables(summary) else _BASE_OPS
         affordable = _inputs_within(summary, target, total, _MAX_GENERATED_BYTES, MAX_EXTRA_INPUTS)
+        # A larger budget applies if that is needed to give each class an input.
         for_classes = min(_count_classes(summary) + _BORDER_INPUTS, _MAX_RANDOM_INPUTS)
         return max(
             affordable,
@@ -97,6 +98,7 @@ def extra_count(summary: ModelSummary, target: CapabilityClass | None = None) ->
     affordable = _inputs_within(
         summary, target, streaming_factor * _BASE_OPS, _MAX_GENERATED_BYTES, _MAX_STREAM_HOPS
     )
+    # A larger budget applies if that is needed to fill the window a few times.
     windows = _STREAM_WINDOWS * stream.window.hops if stream.window else 0
     return max(
         affordable,
@@ -194,6 +196,7 @@ def _inputs_within(
 
 
 def _simulator_slowdown(summary: ModelSummary, target: CapabilityClass) -> int:
+    """Return the factor by which `target`'s simulator is slower than the fastest, on this model."""
     uses_floats = summary.dtype in (DType.FLOAT32, DType.FLOAT16)
     emulates_floats = uses_floats and not target.core.hosted and target.fpu is Fpu.NONE
     return record_of(target.core).slowness * (_SOFT_FLOAT_SLOWDOWN if emulates_floats else 1)

@@ -18,7 +18,7 @@ from tinymlaas.models.numerics import is_discrete
 
 SOFTMAX = ("SOFTMAX", "Softmax", "LOG_SOFTMAX", "LogSoftmax")
 SIGMOID = ("LOGISTIC", "Sigmoid")
-_MIN_CLEAR_MARGIN = 0.125
+_MIN_CLEAR_MARGIN = 0.125  # how far from 0.5 a single score must be to decide clearly
 _SUM_ERROR = 0.02  # by which the sum of probabilities may differ from 1, apart from quantisation
 
 

@@ -1,4 +1,7 @@
-"""Adds feature extraction to a reference runtime, and generates test signals and pictures."""
+"""Adds feature extraction to a reference runtime, and generates test signals and pictures.
+
+A *front end* turns raw sensor data into the features that the network reads.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from tinymlaas.models.reference import Reference
 _QUIETEST = 1.0
 _LOUDEST = 16.0
 _PARTIALS = 4  # tones in one test sound
-_MAX_SHAPES = 24
+_MAX_SHAPES = 24  # bounds the number of ellipses in one test picture
 
 
 class FrontEndReference:
@@ -61,6 +64,7 @@ def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: i
         return np.stack([_generate_test_frame(front_end, random) for _ in range(count)])
     definition = front_end.features.definition
     signal = np.zeros((count * front_end.samples, definition.axes))
+    # Fill the signal with parts of 1 to 11 feature windows, each with its own sound and level.
     start = 0
     while start < len(signal):
         part = signal[
@@ -98,6 +102,7 @@ def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState
 def _generate_test_sound(random: np.random.RandomState, length: int) -> Array:
     """Generate a test sound: a few gliding tones in noise, with an amplitude of about 1."""
     time = np.arange(length)[:, None]
+    # The pitch is in radians per sample, and the glide is its relative drift over the sound.
     pitch = 2.0 ** random.uniform(-6, 1.5, _PARTIALS)
     glide = random.uniform(-0.2, 0.2, _PARTIALS)
     tones = np.sin(pitch * time * (1 + glide * time / length)) * random.rand(_PARTIALS) / 2

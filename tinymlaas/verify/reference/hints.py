@@ -28,7 +28,7 @@ PartialInput = tuple[Array, Array]
 _MAX_TRACED = 1 << 23  # elements of all traced tensors together
 _MAX_PARTLY_TRACED = 1 << 14  # elements of one tensor: a table's row, not a feature map
 _MAX_SOLVED = 1 << 15  # weights of a dense layer for which `Hints.middle` is computed
-_MAX_VALUE = 1e12
+_MAX_VALUE = 1e12  # a hint of a larger magnitude is ignored
 
 
 @dataclass
@@ -105,6 +105,7 @@ class Tracer:
         size = sum(spec.size for spec in specs)
         all_nan = np.full(size, np.nan)
         all_false = np.zeros(size, bool)
+        # Each element starts with the centre 0, the spread 1 and no range.
         self.hints = Hints(
             np.zeros(size), np.ones(size), all_nan, all_nan.copy(), all_false, all_false.copy()
         )
@@ -130,6 +131,7 @@ class Tracer:
         """Trace a split of the tensor `source` along one axis into `results` of these `shapes`."""
         if (tensor := self.traced.get(source)) is None:
             return
+        # The split's axis is the one in which the first result's shape differs.
         axis = int(np.argmax(np.not_equal(tensor.places.shape, shapes[0]))) if tensor.shaped else 0
         ends = np.cumsum([shape[axis] for shape in shapes]).tolist()
         for result, start, end in zip(results, [0, *ends], ends, strict=False):
@@ -161,7 +163,10 @@ class Tracer:
             self._record(result, AffineTensor(places, gain, offset))
 
     def arithmetic(self, kind: str, result: Name, source: Name, value: Array, first: bool) -> None:
-        """Trace an Add, Sub, Mul or Div of `source` and a constant; `first` gives their order."""
+        """Trace an Add, Sub, Mul or Div of `source` and the constant `value`.
+
+        `first` says that `source` is the left operand.
+        """
         if kind == "Mul" or (kind == "Div" and first):
             self.scale(result, source, value if kind == "Mul" else 1 / value, 0.0)
         elif kind == "Sub" and not first:

@@ -16,6 +16,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Place, list_places, list_state_places
 from tinymlaas.verify.reference.runners import ModelFiles
 
+# The limits on what is recorded for one model: bytes in all, tensors, and samples.
 MAX_BYTES = 16 << 20
 MAX_PLACES = 512
 MAX_SAMPLES = 512
@@ -75,6 +76,7 @@ def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list
     )[::-1]:
         operator = graph.operators[layer]
         variables = (n for n in operator.inputs if n >= 0 and graph.tensors[n].variable)
+        # The state that an operator keeps in variable inputs is numbered after its outputs.
         written = (*operator.outputs, *variables)
         if output >= len(written):  # an assignment, whose value is another operator's output
             continue

@@ -300,6 +300,10 @@ class _ReferenceRunner:
         *,
         sequence: bool,
     ) -> None:
+        """`sample` is any valid input. `drawing` perturbs inputs, to measure rounding errors.
+
+        In a `sequence`, the model's state is kept from one sample to the next.
+        """
         self._files = files
         self._drawing = drawing
         self._sequence = sequence
@@ -307,6 +311,8 @@ class _ReferenceRunner:
         self._both = effort is Effort.BOTH
         self._runners = RuntimeFactory(files if self._both else replace(files, source=None), sample)
         self._as_given = self._runners.as_given and (self._both or files.source is None)
+        # Functions that open each reference, starting with the one that modules must match. For an
+        # integer model that is `open_second`, the bit-exact TFLM; it is dropped if it cannot open.
         self.openers = self._runners.openers_by_priority()
         if self.openers[0] == self._runners.open_second and not _can_open(self.openers[0]):
             del self.openers[0]
@@ -404,6 +410,7 @@ class _ReferenceRunner:
     def _run_until_rejected(
         self, opener: Opener, samples: Sequence[Sample]
     ) -> ReferenceOutputs | None:
+        """Return the outputs for the samples before the first refused one; None without any."""
         outputs = []
         try:
             reference = opener()
@@ -433,6 +440,8 @@ class _ReferenceRunner:
         if second is None or _dtypes_and_shapes(second) != _dtypes_and_shapes(first):
             return replace(vectors, remark=self._runners.remark)
         cross_checked = samples[: len(second.outputs[0])]
+        # If the exact reference differs grossly from LiteRT, LiteRT's fast kernels cast a third
+        # vote. Unless they side with it, LiteRT becomes the reference that modules must match.
         remark, gross = self._check_disagreement(first, second, cross_checked)
         if gross and first.exact and (third := self._break_tie(first, cross_checked)) is not None:
             second = third

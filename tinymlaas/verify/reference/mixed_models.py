@@ -33,6 +33,7 @@ def only_moves_data(operator: str) -> bool:
 
 
 def _find_arithmetic_types(summary: ModelSummary) -> set[DType]:
+    """Return the data types of the operators that compute, and do not just move or convert."""
     return {
         use.dtype
         for use in summary.operators
@@ -80,7 +81,7 @@ class MixedReference(IntegerInterpreter):
             UnsupportedModel: LiteRT lacks an operator too.
         """
         self.delegated: dict[int, TfliteReference] = {}
-        self._tree = unpack(data)
+        self._tree = unpack(data)  # the file as editable objects
         self._declared = read_tflite(data).graphs
         self._intercept = intercept
         # The index of each operator of the main graph, by the id() of its node. `_prepare` fills
@@ -96,6 +97,7 @@ class MixedReference(IntegerInterpreter):
                 reference.reset()
 
     def _prepare(self, node: DeclaredOperator) -> Kernel:
+        """Return the function that runs `node`, with its results passed through the intercept."""
         if not self._layers:
             self._layers = {id(graph_node): n for n, graph_node in enumerate(self._graphs[0].nodes)}
         if id(node) not in self._layers:  # a loop is delegated whole, or not at all
@@ -118,6 +120,7 @@ class MixedReference(IntegerInterpreter):
         return run
 
     def _delegate(self, layer: int) -> Kernel:
+        """Return a function that runs the operator at index `layer` alone in LiteRT."""
         graph = self._declared[0]
         operator = graph.operators[layer]
         called = (
@@ -127,6 +130,7 @@ class MixedReference(IntegerInterpreter):
         )
         if any(name in _VARIABLE_OPERATORS for name in called):
             raise UnsupportedModel(f"{self.name} lacks {operator.name} with variables")
+        # For each input that is neither constant nor a variable, its position among the operands.
         positions = {
             index: position
             for position, index in enumerate(operator.inputs)
@@ -148,6 +152,7 @@ def _extract_operator(tree: Any, layer: int, inputs: Sequence[int], *, calls: bo
     The tensors `inputs` become its inputs. Other subgraphs are kept only if the operator `calls`
     any.
     """
+    # This maps old tensor indices to new ones, in the order of their first use.
     numbers: dict[int, int] = {}
 
     def renumber(indices: Sequence[int] | None) -> list[int]:

@@ -39,13 +39,13 @@ _ONNX_SUMS = (
     "ReduceMean",
     "ReduceSum",
 )
-_FLOAT_NOISE = 4 * float(np.finfo(np.float32).eps)
+_FLOAT_NOISE = 4 * float(np.finfo(np.float32).eps)  # the largest relative change of a float
 _FLAT_FACTOR = 16  # widens the margin for a constant input; see `choose_noise_margins`
 _INT16_NOISE = 2.0**-14
 """A share of each weight. It moves a sum as far as rounding the inputs to 16 bits does, if their
 peak is seven times their root mean square."""
 
-NOISE_PATTERNS = 6
+NOISE_PATTERNS = 6  # how many patterns of `draw_factors` are tried
 NOISE_MARGIN = 4.0
 """A correct module's error may be this many times the change that the noise causes in the
 reference."""
@@ -89,7 +89,7 @@ def add_noise_to_sums(data: bytes, form: ModelFormat, pattern: int) -> bytes:
     tree = unpack(data)
     graph = read_tflite(data).graphs[0]
     sums = {layer.outputs[0] for layer in graph.operators if layer.name in _TFLITE_SUMS}
-    inserted = 0
+    inserted = 0  # the MULs added so far, each of which shifts the later operators' indices
     for index, operator in enumerate(graph.operators):
         for operand, number in enumerate(operator.inputs):
             is_summed = operator.name in _TFLITE_SUMS and operand == 0
@@ -115,6 +115,7 @@ def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -
     results = {node.output[0] for node in graph.node if node.op_type in operators}
 
     def multiply_inputs(node: Any, nodes: Builder) -> bool:
+        """Emit `node`, with a Mul by noise before each selected float input that is no constant."""
         if computed.intersection(node.input):
             computed.update(filter(None, node.output))
         for operand, name in enumerate(node.input):

@@ -1,4 +1,8 @@
-"""Infers likely input ranges for test inputs from the first operators of an ONNX model."""
+"""Infers likely input ranges for test inputs from the first operators of an ONNX model.
+
+A tensor is *traced* while each of its elements is a known multiple of one input element, plus a
+constant. This file tells a `Tracer` what each operator does to such tensors.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +27,7 @@ _MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
 _COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
 _INDEXED = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
 _REAL = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
+# What tracing raises for a node that it cannot follow.
 _UNUSABLE = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
 
 
@@ -40,8 +45,9 @@ def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
 
 
 def _trace_ensembles(nodes: Any, tracer: Tracer, summary: ModelSummary, missing: bool) -> None:
-    kinds = [np.dtype(spec.dtype.value).kind != "f" for spec in summary.inputs]
-    integer_mask = np.repeat(kinds, [spec.size for spec in summary.inputs])
+    """Add hints for the leaves and thresholds of trees; `missing` says that they handle NaN."""
+    is_integer = [np.dtype(spec.dtype.value).kind != "f" for spec in summary.inputs]
+    integer_mask = np.repeat(is_integer, [spec.size for spec in summary.inputs])
     # Only trees define what NaN does; ArgMax, Max or Cast may do anything with it.
     nan = missing and all(
         node.op_type.startswith("TreeEnsemble") or node.output[0] in tracer.traced
@@ -116,6 +122,7 @@ class _Graph:
             self._trace_parameterised_layer(node)
 
     def _trace_index_bounds(self, node: Any) -> None:
+        """Limit the indices of a Gather or Scatter to the size of what they index."""
         shape = self._shapes[node.input[0]]
         if node.op_type.endswith("ND"):
             first = _attributes(node).get("batch_dims", 0)
@@ -125,12 +132,13 @@ class _Graph:
         self._tracer.set_range(node.input[1], 0, count - 1, index=True)
 
     def _trace_arithmetic(self, node: Any) -> None:
-        first = node.input[0] in self._tracer.traced
-        source, other = node.input if first else node.input[::-1]
+        is_traced_first = node.input[0] in self._tracer.traced
+        source, other = node.input if is_traced_first else node.input[::-1]
         value = self._constant(other).astype(np.float64)
-        self._tracer.arithmetic(node.op_type, node.output[0], source, value, first)
+        self._tracer.arithmetic(node.op_type, node.output[0], source, value, is_traced_first)
 
     def _trace_data_movement(self, node: Any) -> None:
+        """Trace a node that only casts, moves or selects elements; ignore any other."""
         kind = node.op_type
         tracer = self._tracer
         attributes = _attributes(node)
@@ -174,6 +182,7 @@ class _Graph:
         return tuple(slices)
 
     def _trace_parameterised_layer(self, node: Any) -> None:
+        """Take hints from the constants of a quantiser, a batch normalisation or a dense layer."""
         kind = node.op_type
         tracer = self._tracer
         attributes = _attributes(node)
@@ -187,6 +196,8 @@ class _Graph:
             step = float(first_constant.min())
             tracer.set_range(source, *((n - zero.mean()) * step for n in (limits.min, limits.max)))
         elif kind == "BatchNormalization":
+            # The constants are scale, bias, mean and variance. The result gets a made-up name,
+            # since only the hint is wanted, and the node's real output is not followed.
             channel_shape = (-1, *[1] * (len(self._shapes[source]) - 2))
             mean = other_constants[1].reshape(channel_shape)
             deviation = np.sqrt(other_constants[2].reshape(channel_shape) + 1e-5)

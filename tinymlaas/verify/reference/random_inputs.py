@@ -54,16 +54,18 @@ class InputGenerator:
         self.random = np.random.RandomState(list(bytes.fromhex(summary.digest)))
         self._summary = summary
         self._hints = hints
+        # The indices at which a point is split into its tensors.
         self._tensor_ends = np.cumsum([spec.size for spec in summary.inputs])[:-1]
         # The masks and limits below have one entry for each element of a point.
         self._is_integer = hints.index | self._expand(
             [s.dtype not in _FLOATS for s in summary.inputs]
         )
-        self._unsigned = ~self._is_integer & non_negative
+        self._unsigned = ~self._is_integer & non_negative  # the floats that lose their signs
         limits = [_dtype_range(spec) for spec in summary.inputs]
         self._min_valid, self._max_valid = (
             self._expand(side) for side in zip(*limits, strict=True)
         )
+        # Parallel arrays: the model compares the element at each place with that value.
         self._threshold_places = np.concatenate(
             [np.zeros(0, int), *(places for places, _ in hints.thresholds)]
         )
@@ -159,12 +161,16 @@ class InputGenerator:
         for point in plain:
             point[index] = self._draw_ints()[index]
         edges = [flatten_sample(sample) for sample in edge_inputs(self._summary)]
+        # The second extreme input gets the highest valid indices.
         edges[1][index] = self._max_valid[index]
         return [*map(self.to_sample, plain)], [*map(self.to_sample, edges)]
 
     def _draw_ints(self) -> Array:
-        steps = np.where(self._discrete, self._max_valid - self._min_valid + 1, 0)
-        return np.asarray(self._min_valid + np.floor(self.random.random_sample(steps.size) * steps))
+        """Return a point with a uniformly random valid value for each discrete element."""
+        value_counts = np.where(self._discrete, self._max_valid - self._min_valid + 1, 0)
+        return np.asarray(
+            self._min_valid + np.floor(self.random.random_sample(value_counts.size) * value_counts)
+        )
 
     def _randomise_discrete_elements(self, point: Array) -> Array:
         return np.where(self._discrete, self._draw_ints(), point) if self._discrete.any() else point
@@ -188,10 +194,12 @@ class InputGenerator:
         """Return a step for a search: a pattern over a whole point, or an offset in a box of it."""
         draw = self._draw_box if self.random.randint(2) else self._draw_pattern
         pattern = np.concatenate([draw(spec.shape) for spec in self._summary.inputs])
+        # The step is 1/4, 1/2 or 1 times the spread of the likeliest distribution.
         gain = 2.0 ** self.random.randint(-2, 1)
         return np.where(self._discrete, 0, gain * self._distributions[0][1] * pattern)
 
     def _draw_box(self, shape: tuple[int, ...]) -> Array:
+        """Return a flat tensor that is 3 (spreads) in one random block of `shape`, else 0."""
         box = np.zeros(shape)
         sizes = [max(n // self.random.choice((1, 2, 4, 8)), 1) for n in shape]
         starts = [self.random.randint(max(n - k, 0) + 1) for n, k in zip(shape, sizes, strict=True)]
@@ -204,6 +212,7 @@ class InputGenerator:
 
     def add_noise(self, points: Array) -> Array:
         """Return `points` with independent noise of one random strength."""
+        # The strength is a share of the spread of the likeliest distribution.
         gain = self.random.choice((0, 1 / 8, 1 / 2)) * self._distributions[0][1]
         noise = self.random.standard_normal(points.shape)
         return np.where(self._discrete, points, points + gain * noise)
@@ -216,6 +225,7 @@ class InputGenerator:
             return random.standard_normal(prod(shape))
         if kind == 1:  # a few spikes
             return 3 * random.standard_normal(prod(shape)) * (random.rand(prod(shape)) < 0.15)
+        # Otherwise each axis is cut into blocks of one random level each, with a little noise.
         blocks = [min(n, random.choice((1, 2, 4, 16, n))) for n in shape]
         places = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
         coarse = np.asarray(random.standard_normal(blocks)[places]).ravel()
@@ -261,6 +271,7 @@ class InputGenerator:
             )
 
     def _complete_input(self, partial: PartialInput) -> Array:
+        """Return a typical random point with the elements that `partial` fixes."""
         point = self.generate_typical_input()
         (places, values) = partial
         point[places] = values
@@ -277,18 +288,24 @@ class InputGenerator:
         """
         point = flatten_sample(sample)
         epsilon = self._expand([_machine_epsilon(spec) for spec in self._summary.inputs])
-        size = np.abs(point) * epsilon * self.random.uniform(ulps / 2, ulps, point.size)
+        distances = np.abs(point) * epsilon * self.random.uniform(ulps / 2, ulps, point.size)
         if steps:
             step = np.where(self._is_integer, 1.0, (self._high - self._low) / 255)
-            size = np.where(self._has_range, step, size)
-        size[self._discrete] = 0
-        size[self._threshold_places[point[self._threshold_places] == self._threshold_values]] = 0
-        change = size * (np.sign(point) if outwards else self.random.choice((-1, 1), point.size))
+            distances = np.where(self._has_range, step, distances)
+        distances[self._discrete] = 0
+        distances[
+            self._threshold_places[point[self._threshold_places] == self._threshold_values]
+        ] = 0
+        change = distances * (
+            np.sign(point) if outwards else self.random.choice((-1, 1), point.size)
+        )
         # A user's sample may lie outside of what is drawn here, and must not be moved there.
-        inside = (self._min_valid <= point) & (point <= self._max_valid) & (size > 0)
-        first, other = (flatten_sample(self.to_sample(point + side * change)) for side in (1, -1))
-        return self._split_into_tensors(np.where(inside, first, point)), self._split_into_tensors(
-            np.where(inside, other, point)
+        inside = (self._min_valid <= point) & (point <= self._max_valid) & (distances > 0)
+        forward, backward = (
+            flatten_sample(self.to_sample(point + side * change)) for side in (1, -1)
+        )
+        return self._split_into_tensors(np.where(inside, forward, point)), self._split_into_tensors(
+            np.where(inside, backward, point)
         )
 
 

@@ -4,6 +4,9 @@ Near a threshold, at a tie, or where large numbers cancel, two right implementat
 than any fixed tolerance. The reference shows such places itself: it gives other outputs when the
 last digits of the input change, or those before a dynamic-range layer. This is asked only where a
 module exceeds its tolerance, and the model in float64 does not give the module's outputs either.
+
+The *reference* is the interpreter that a compiled module is compared with. A *dynamic-range* layer
+rounds its float input to 8 bits. `files.static` is the model's file in its normalised form.
 """
 
 from __future__ import annotations
@@ -77,12 +80,14 @@ def measure_rounding_error(
                     continue
         return errors
 
+    # First, perturb the inputs.
     dynamic = has_dynamic_range(files)
     margin = _QUANTISED_MARGIN if files.quantised or dynamic else NOISE_MARGIN
     errors = moved(1 if dynamic else _PERTURBATIONS, outwards=False) * margin
     if not files.quantised and not dynamic:
         # Changes in random directions cancel in a mean, and hardly change how it is rounded.
         errors = np.maximum(errors, moved(_PERTURBATIONS, outwards=True) * _SUM_MARGIN)
+    # Second, run models that have noise inside, where their layers round.
     models: Iterable[bytes] = ()
     if dynamic:
         models = make_noisy_models(files.static, _PERTURBATIONS)
@@ -95,6 +100,7 @@ def measure_rounding_error(
         noisy = RuntimeFactory(replace(files, static=model, source=None), samples[0])
         differences = max_differences(expected, run(samples, noisy.open_standard))
         errors = np.maximum(errors, differences * margin)
+    # Third, at a near tie any class may win, so the discrete outputs may have any error there.
     discrete = [is_discrete(spec) for spec in files.summary.outputs]
     if any(discrete):
         errors[np.ix_(_find_near_ties(files, samples), discrete)] = WORST
@@ -153,6 +159,7 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
 
 
 def _is_tie(scores: Array, axis: int, sign: int, tie: float) -> bool:
+    """Return whether the two best of `sign` × `scores` are within the share `tie` of each other."""
     if scores.dtype.kind != "f" or scores.shape[axis] < 2:
         return False
     second, first = np.moveaxis(np.sort(sign * scores, axis), axis, 0)[-2:]
@@ -184,6 +191,7 @@ def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
             for node in nodes
             if node.input
         ]
+    # A tensor's place is the index of the operator that computes it, and that of the output.
     places = {name: (n, k) for n, names in enumerate(results) for k, name in enumerate(names)}
     signs = {"ArgMax": 1, "ARG_MAX": 1, "ArgMin": -1, "ARG_MIN": -1}
     return [

@@ -45,7 +45,7 @@ from tinymlaas.verify.reference.streams import StreamReference, find_state_limit
 
 _MAX_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
 _MAX_FLOAT64_CALLS = 5 * _MAX_CALLS
-_MAX_MACS = 200_000_000
+_MAX_MACS = 200_000_000  # multiply-accumulates of the largest model for ONNX's evaluator
 _INTEGER = (DType.INT8, DType.INT16)
 
 FLOAT64 = "float64"
@@ -86,8 +86,9 @@ class RuntimeFactory:
         self._stream = files.summary.stream
         self._front_end = files.summary.front_end
         self._onnx = files.summary.format is ModelFormat.ONNX
-        self._model = files.static
+        self._model = files.static  # the file to run; replaced by the user's own if that works
         self._saturates = files.saturates
+        # Whether the runtimes run the model as the user gave it.
         self.as_given = files.source is None
         self.remark = ""
         """Says why no exact reference judges an integer model, once `open_second` has failed."""
@@ -130,6 +131,7 @@ class RuntimeFactory:
         return self._wrap_model(TflmReference(self._static, keep))  # it needs declared shapes
 
     def _open_exact(self, keep: Sequence[Place]) -> Reference:
+        """Open a bit-exact reference; one for mixed models may leave some operators to LiteRT."""
         try:
             return open_exact_reference(self._static, keep)
         except UnsupportedModel as error:
@@ -155,6 +157,7 @@ class RuntimeFactory:
         return self._wrap_model(_NumPyReference(FLOAT64, load, self._summary, _MAX_FLOAT64_CALLS))
 
     def _wrap_model(self, model: Reference) -> Reference:
+        """Add the sliding window, state and feature extraction that the module has, if any."""
         if self._stream is not None:
             model = StreamReference(
                 model,
@@ -204,6 +207,7 @@ def _onnx_file(files: ModelFiles) -> bytes:
     lower_version_numbers(model)
     if has_double_trees(model):
         model = with_float32_io(model)
+    # The nodes with automatic padding, by their output, get the static form's explicit pads.
     automatic = {
         node.output[0]
         for node in model.graph.node

@@ -7,6 +7,8 @@
 
 A class's *margin* is how far its logit is above all others, so it is negative until the class wins.
 A *point* is an input as one flat vector of reals. A *detector* is a model with a single score.
+*Golden* inputs ship with the module, for its self-test. The *watched* tensors are intermediate ones
+that the reference returns after the outputs; their *activity* tells which channels an input uses.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ Run = Callable[[Sample], list[Array]]
 
 NEVER = 2 * budget.MAX_EXTRA_INPUTS
 """A count of test inputs that is never reached; it means that coverage is incomplete."""
-MAX_SOUGHT_CLASSES = 64
+MAX_SOUGHT_CLASSES = 64  # later classes are not searched for
 _SATURATING_STEPS = 160  # further tries, once all classes have won, to drive a score to its maximum
 _MAX_SWEPT = 256  # the values of an 8-bit logit; see `_sweep_logit`
 _FEW_CLASSES = 16  # a longer output without a softmax is seldom a row of logits
@@ -99,8 +101,8 @@ class InputSearch:
         self._drawing = drawing
         self._run = run
         self._watch = watch
-        self._scored = guess_scores_output(summary)
-        self.calls = 0
+        self._scored = guess_scores_output(summary)  # the index of the output with the scores
+        self.calls = 0  # of the reference so far
 
     def choose(self, *, replace_golden: bool) -> ChosenInputs:
         """Choose test inputs, the most informative first, as a slow simulator runs only a few."""
@@ -134,6 +136,7 @@ class InputSearch:
             further += self._sweep_logit(pool, min(room, _MAX_SWEPT))
         samples = [trial.sample for trial in further[: budget.extra_count(summary)]]
         random_golden, edges = self._drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
+        # Edge inputs take the place of the last random golden ones.
         golden_edges = []
         for edge in edges:
             outputs = self._try_sample(edge)
@@ -196,6 +199,7 @@ class InputSearch:
         return [trial for point in points if (trial := self._try_point(point)) is not None]
 
     def _try_point(self, point: Array) -> Trial | None:
+        """Run `point` in the reference and rate its outputs; None if it fails or is not finite."""
         sample = self._drawing.to_sample(point)
         count = len(self._summary.outputs)
         watch = self._watch
@@ -305,6 +309,7 @@ class InputSearch:
         return list(trials_by_logit.values())[:count]
 
     def _find_boundary(self, first: Trial, other: Trial) -> Iterator[Trial]:
+        """Yield the midpoints of a bisection between two inputs that have different classes."""
         for _ in range(_BISECTION_STEPS):
             for middle in self._try_points([(first.point + other.point) / 2]):
                 first, other = (middle, other) if middle.winner == first.winner else (first, middle)
@@ -314,6 +319,7 @@ class InputSearch:
         """Pick the `count` test inputs that add most: new classes, then outputs and activity."""
         if not pool:
             return []
+        # Build a matrix with a row for each trial, and a column for each thing that it can cover.
         reached = [self._coverage_features(trial) for trial in pool]
         columns = {feature: n for n, feature in enumerate(sorted(set().union(*reached)))}
         winners = np.unique([trial.winner for trial in pool], return_inverse=True)[1]
@@ -350,6 +356,7 @@ class InputSearch:
     ) -> list[Sample]:
         """Return the `golden` inputs, replacing those with near-equal outputs by `novel` ones."""
         outputs = [self._try_sample(sample) for sample in golden]
+        # First replace the inputs that the reference refuses.
         spare = iter(pool)
         for position, sample_outputs in enumerate(outputs):
             if (
@@ -401,7 +408,10 @@ class InputSearch:
         everything: list[list[Array]],
         margin: int = 1,
     ) -> bool:
-        """Return whether `outputs` match one of `candidates` within the verification tolerance."""
+        """Return whether `outputs` match one of `candidates` within the verification tolerance.
+
+        The tolerance follows from the outputs in `everything`, and is divided by `margin`.
+        """
         bounds = [tolerance / margin for tolerance in tolerances(self._summary.outputs, everything)]
         return any(
             is_within(compare([*everything, other], [*everything, outputs], bounds))
@@ -429,5 +439,6 @@ def class_margins(logits: Array) -> Array:
 
 
 def _interleave_trials(novel: list[Trial], extreme: list[Trial]) -> list[Trial]:
+    """Merge the two lists, with one extreme trial between each pair of novel ones."""
     turns = zip_longest(novel[::2], extreme, novel[1::2])
     return [trial for trials in turns for trial in trials if trial is not None]

@@ -1,7 +1,8 @@
 """Generates a long sequence of test inputs for a model with state, and searches for rare answers.
 
-A state averages independent random inputs away, and a wake word answers them all with 0. So the
-sequence consists of *episodes*, whose inputs stay or change slowly for a while, as a signal does.
+A state averages independent random inputs away, so that a wake-word model, for example, scores them
+all as 0. So the sequence consists of *episodes*, whose inputs stay or change slowly for a while, as
+a signal does. A *call* is one inference.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from tinymlaas.verify.reference.decisions import classify, guess_scores_output, 
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.search import MAX_SOUGHT_CLASSES, class_margins
 
-_CALLS = budget.EPISODE_CALLS
+_CALLS = budget.EPISODE_CALLS  # the length of an episode
 _STARTS = 8  # random episodes that are tried first; the search continues from the best
 _KEPT_STEPS = 6  # intermediate episodes of a search, whose scores lie between the extremes
 # The lengths, in calls, from which those of plateaus, ramps and changes are drawn.
@@ -35,7 +36,8 @@ class _Episode:
         points: The input of each call.
         margins: How near each class came to winning.
         classes: The classes that won.
-        saturated: Whether a score reached its maximum.
+        saturated: Whether the search need not drive the scores higher. That is so if a score
+            reached its maximum, or if the run shows no logits to climb on.
     """
 
     points: Array
@@ -69,8 +71,8 @@ class SequenceSearch:
         self._summary = summary
         self._drawing = drawing
         self._run = run
-        self._scored = guess_scores_output(summary)
-        self.calls = 0
+        self._scored = guess_scores_output(summary)  # the index of the output with the scores
+        self.calls = 0  # that the search has made so far
 
     def choose(self, count: int) -> list[Sample]:
         """Return `count` consecutive test inputs: runs that make each class win, then random ones.
@@ -102,6 +104,7 @@ class SequenceSearch:
         for turn in range(budget.sequence_trial_count(self._summary) // _CALLS // 2):
             unseen = [n for n in classes if n not in winners]
             # Once all classes have won, keep climbing on the last one until its score saturates.
+            # For a model with a single score, the last class is the one that a high score means.
             if not unseen and not best[-1].saturated:
                 unseen = [classes[-1]]
             if not unseen:
@@ -144,10 +147,13 @@ class SequenceSearch:
         """
         random = self._drawing.random
         span = random.choice(_SPANS)
-        since = np.arange(_CALLS) - random.randint(1 - span, _CALLS)
-        return np.outer((since >= 0) & (since < span), self._drawing.draw_change())
+        calls_since_start = np.arange(_CALLS) - random.randint(1 - span, _CALLS)
+        return np.outer(
+            (calls_since_start >= 0) & (calls_since_start < span), self._drawing.draw_change()
+        )
 
     def _try_call(self, sample: Sample) -> list[Array] | None:
+        """Run one inference; None if the reference refuses it or an output is not finite."""
         try:
             tensors = self._run(sample)
         except UnsupportedModel:

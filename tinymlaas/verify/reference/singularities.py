@@ -82,6 +82,8 @@ def needs_non_negative_inputs(files: ModelFiles) -> bool:
 
 
 def _rate(operator: _Operator, huge: set[object], nan: set[object]) -> Singularity:
+    """Rate one operator, given the tensors that have `huge` values and those that have `nan`."""
+
     def is_one_of(*parts: str) -> bool:
         return any(part in operator.kind.lower() for part in parts)
 

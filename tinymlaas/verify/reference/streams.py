@@ -35,6 +35,7 @@ class StreamReference:
         self._model = model
         self._stream = stream
         self._has_variables = variables
+        # Overlapping windows repeat time steps, so the model's variables are reset for each window.
         self._restarts = variables and stream.overlaps
         self._inputs = [_zero_point_tensor(spec) for spec in stream.inputs]
         self.name = model.name

@@ -1,4 +1,8 @@
-"""Infers likely input ranges for test inputs from the first operators of a TFLite model."""
+"""Infers likely input ranges for test inputs from the first operators of a TFLite model.
+
+A tensor is *traced* while each of its elements is a known multiple of one input element, plus a
+constant. This file tells a `Tracer` what each operator does to such tensors.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,7 @@ from tinymlaas.verify.reference.hints import Hints, Tracer
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
 # These operators move elements in a way that is not followed, so only their values stay known.
 _MOVES = ("PAD", "PADV2", "TILE", "UNPACK")
+# What tracing raises for an operator that it cannot follow.
 _UNUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 _COMPARISONS = (
     *("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL"),
@@ -59,6 +64,7 @@ class _Graph:
         return 0 if options is None else int(options.Axis())
 
     def _read_builtin_options(self, place: int, kind: str) -> Any:
+        """Return an operator's options as the flatbuffer class named `kind`; None without any."""
         import tflite
 
         table = self._model.Subgraphs(0).Operators(place).BuiltinOptions()
@@ -97,12 +103,15 @@ class _Graph:
             self._trace_data_movement(place, operator)
 
     def _trace_arithmetic(self, operator: TfliteOperator) -> None:
-        first = operator.inputs[0] in self.tracer.traced
-        source, other = operator.inputs if first else operator.inputs[::-1]
+        is_traced_first = operator.inputs[0] in self.tracer.traced
+        source, other = operator.inputs if is_traced_first else operator.inputs[::-1]
         value = self._constant(other).astype(np.float64)
-        self.tracer.arithmetic(operator.name.title(), operator.outputs[0], source, value, first)
+        self.tracer.arithmetic(
+            operator.name.title(), operator.outputs[0], source, value, is_traced_first
+        )
 
     def _trace_type_conversion(self, operator: TfliteOperator) -> None:
+        """Trace a DEQUANTIZE as a scaling; a QUANTIZE of floats gives the range of its input."""
         source = operator.inputs[0]
         result = operator.outputs[0]
         before, after = self.graph.tensors[source], self.graph.tensors[result]
@@ -117,6 +126,7 @@ class _Graph:
             self.tracer.set_range(source, (limits.min - zero) * scale, (limits.max - zero) * scale)
 
     def _trace_data_movement(self, place: int, operator: TfliteOperator) -> None:
+        """Trace an operator that only casts, moves or selects elements; ignore any other."""
         kind = operator.name
         tracer = self.tracer
         source = operator.inputs[0]
@@ -147,6 +157,7 @@ class _Graph:
                 tracer.rearrange(output, source, None)
 
     def _read_slices(self, place: int, operator: TfliteOperator) -> tuple[slice, ...]:
+        """Return a Python slice for each axis of a SLICE or STRIDED_SLICE."""
         starts, ends, *rest = (self._constant(index).tolist() for index in operator.inputs[1:])
         if not rest:  # SLICE has sizes
             sizes = self.graph.tensors[operator.outputs[0]].shape

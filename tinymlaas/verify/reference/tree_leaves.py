@@ -24,7 +24,7 @@ from tinymlaas.models.trees import Branch, Ensemble, Tree, VotingLeaf, nodes
 from tinymlaas.verify.reference.hints import AffineTensor, PartialInput, Tracer
 
 _MAX_STEPS = 1_250_000  # nodes visited for the leaves, and again for the thresholds
-_MAX_BRANCHES = 250_000
+_MAX_BRANCHES = 250_000  # the trees beyond this total size are left out
 _MAX_LEAF_PAIRS = 16  # tried below one branch, in search of two that differ
 _MARGIN = 2.0**-16  # around the threshold of a scaled feature, which is rounded; relative
 _FLOAT = np.finfo(np.float32)
@@ -68,6 +68,7 @@ def trace_trees(
     if tensor is None or not tensor.shaped:
         hints.all_leaves = False
         return
+    # One row of features. Each is `gain` × the model's input element at `places` + `offset`.
     row = tensor.rearrange(lambda array: array.reshape(-1, array.shape[-1])[0])
     sizes = accumulate(tree.size for tree in ensemble.trees)
     trees = ensemble.trees[: bisect_right(list(sizes), _MAX_BRANCHES)]
@@ -95,6 +96,7 @@ def _choose_values(
     input_index = row.places[feature]
     gain = row.gain[feature]
     offset = row.offset[feature]
+    # A branch tests either a threshold, or whether the feature is among its set of `members`.
     limits = np.array([branch.threshold for branch in branches if branch.members is None])
     members = np.unique([value for branch in branches for value in branch.members or ()])
     non_members = [members.max() + 1] if members.size else []
@@ -142,8 +144,8 @@ class _TreeSearch:
         """Try each feature with its sorted `values`, and those that may be `missing` with NaN."""
         self._values = values
         self._row = row
-        self._steps = 0
-        self._sets: dict[Branch, int] = {}
+        self._steps = 0  # the nodes visited so far
+        self._sets: dict[Branch, int] = {}  # a cache of the masks of the branches that test sets
         # For each feature, the mask of all its values without NaN, and then with NaN if allowed.
         self._numbers = {
             n: (1 << len(candidates) + 1) - 1 - _NAN for n, candidates in values.items()
@@ -321,6 +323,7 @@ class _TreeSearch:
         features = [n for n, mask in box.items() if mask != start[n] or len(self._values[n]) == 1]
         traced = self._row.traced_mask
         features = [n for n in features if traced[n]]
+        # Take the highest value that is still allowed.
         bits = [box[n].bit_length() - 1 for n in features]
         values = [
             self._values[n][bit - 1] if bit else np.nan

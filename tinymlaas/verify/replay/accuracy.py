@@ -39,6 +39,7 @@ def plan_accuracy(
     Samples without labels say nothing about a module alone, so it is not run on them,
     unless it has an anomaly threshold: then they count as normal.
     `meanings` are those that the user has stated; the classes that `limits` name are never omitted.
+    `service` and `pool` only go into the key under which the result is cached.
 
     The work raises:
         UsageError: the samples or the meanings do not match the module.
@@ -94,14 +95,17 @@ def measure_archive_accuracy(
             threshold=threshold,
             box_layout=record.box_layout,
         )
-        facts: dict[str, object] = {"samples": evaluation.samples, "evaluation": evaluation}
+        measured_fields: dict[str, object] = {
+            "samples": evaluation.samples,
+            "evaluation": evaluation,
+        }
         if (accuracy_metric := get_accuracy_metric(evaluation)) is not None:
-            pairs = confusion_counts(
+            confusion = confusion_counts(
                 loaded.labelled_outputs(outputs),
                 loaded.labels,
                 tensors.outputs[loaded.output],
                 logit=is_logit(evaluation, loaded.output),
             )
-            facts |= {"accuracy": accuracy_metric.module.value, "confusion": pairs}
-        accuracy = accuracy.model_copy(update=facts)
+            measured_fields |= {"accuracy": accuracy_metric.module.value, "confusion": confusion}
+        accuracy = accuracy.model_copy(update=measured_fields)
     return accuracy

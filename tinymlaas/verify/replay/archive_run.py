@@ -1,4 +1,8 @@
-"""Runs a module from its archive alone, in the simulator or on a board."""
+"""Runs a module from its archive alone, in the simulator or on a board.
+
+The *golden* inputs and outputs are the test vectors in the archive. Its *certificate* records how
+the module was verified when it was built, and with which tolerance.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ from tinymlaas.verify.run import CannotSimulate, RunResult, run_module
 from tinymlaas.verify.run_job import RunJob
 from tinymlaas.verify.simulators import host
 
-_TIMEOUT = 300.0
+_TIMEOUT = 300.0  # seconds
 Runners = Callable[[str], object]
 """Returns the compiler of a name, or raises a UsageError."""
 BoardRun = Callable[[Archive, Sequence[Sample], Collection[int]], RunResult]
@@ -228,6 +232,7 @@ class _ArchivedModuleFiles:
 
 
 def _read_file(archive: Archive, place: Callable[[str], str]) -> bytes:
+    """Return the archive's file whose path the function `place` derives from the module's name."""
     path = place(archive.manifest.name)
     if path not in archive.members:
         raise VerificationError(f"the archive has no {path}: it cannot be run")
@@ -385,6 +390,7 @@ def verify_golden(archive: Archive, golden: Vectors, run: RunResult) -> Verifica
     expected = split_samples(golden.outputs, golden.samples)
     numerics = compare(expected, run.outputs, _tolerances(archive, expected))
     decisive = numerics
+    # The module's own outputs, as they were when its layers were checked one by one.
     if golden.proven:
         proven = split_samples(golden.proven, golden.samples)
         decisive = compare(proven, run.outputs, float_tolerances(_input_output_specs(archive)[1]))

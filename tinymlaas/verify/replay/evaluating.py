@@ -82,6 +82,7 @@ def evaluate_outputs(
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:
+        """Return the rows of each output that are to be evaluated."""
         peak_hops = find_peak_hops(manifest, tensors, loaded, arrays[loaded.output])
         selected_rows = [array[peak_hops or calls] for array in arrays]
         labelled_output = selected_rows[loaded.output]
@@ -96,6 +97,7 @@ def evaluate_outputs(
 
     actual = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
     expected = None if original is None else evaluated(original)
+    # Samples with the label `UNJUDGED` are left out.
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
         context = context.select_samples(is_judged)
         actual = [output[is_judged] for output in actual]
@@ -120,6 +122,7 @@ def find_peak_hops(
         return None
     rows = scores.reshape(len(scores), -1).astype(np.float64)
     names = list(tensors.classes)
+    # `lead` says how sure each hop is: the one score, or the best event's lead over the background.
     if rows.shape[1] == 1 and np.isin(loaded.labels, (0, 1, UNJUDGED)).all():
         lead = rows[:, 0]
     elif len(names) == rows.shape[1] and (
@@ -145,8 +148,10 @@ def pick_peaks(
 ) -> tuple[list[Array], list[str]]:
     """Select the output that represents each clip, at its peak score if any, and the notes."""
     scores = [sample[loaded.output] for sample in outputs]
-    highest = find_peak_hops(manifest, tensors, loaded, np.array(scores)) if loaded.starts else None
-    if highest is None:
+    peak_hops = (
+        find_peak_hops(manifest, tensors, loaded, np.array(scores)) if loaded.starts else None
+    )
+    if peak_hops is None:
         return loaded.labelled_outputs(outputs), list(loaded.remarks)
     remarks = [
         about_file(str(fields_of(remark).get("file")), Code.JUDGED_AT_PEAK())
@@ -154,7 +159,7 @@ def pick_peaks(
         else remark
         for remark in loaded.remarks
     ]
-    return [scores[hop] for hop in highest], remarks
+    return [scores[hop] for hop in peak_hops], remarks
 
 
 def get_accuracy_metric(evaluation: Evaluation) -> Metric | None:

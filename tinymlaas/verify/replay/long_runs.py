@@ -1,4 +1,8 @@
-"""Runs a module on more samples than fit into memory or into a run's time limit, piece by piece."""
+"""Runs a module on more samples than fit into memory or into a run's time limit, piece by piece.
+
+A *hop* is the inputs of one call. The *arena* is the module's working memory, which holds its
+state. The *golden* inputs and outputs are the test vectors in its archive.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ from tinymlaas.verify.run_job import RunResult
 Hop = Sequence[Array]
 Call = tuple[Hop, bool]
 """The inputs of one call, and whether the module is reset before it."""
+# The most bytes of input, and the most hops, in one piece.
 _PIECE_BYTES = 8 << 20
 _PIECE_HOPS = 20_000
 # Instructions of the module in a piece, which keep it far below the time limit of a run.
@@ -54,13 +59,13 @@ class PieceRunner:
         resets = list[int]()
         done = 0
         arena: bytes | None = None
-        carries = self.sequence and self.resumes
+        carries_arena = self.sequence and self.resumes
 
         # This reads the current `piece`, `resets`, `done` and `arena`, which the loop rebinds.
         def run_held(*, last: bool) -> RunResult:
             announce(done, done + len(piece))
             # Passing `arena` makes the run return its final arena. An empty one starts afresh.
-            if not carries or (last and arena is None):
+            if not carries_arena or (last and arena is None):
                 return self.run(piece, resets=resets)
             return self.run(piece, resets=resets, arena=b"" if 0 in resets else arena or b"")
 
@@ -92,6 +97,7 @@ def choose_fast_runner(
     call_instructions = (verification.instructions if verification else None) or 1
 
     def at_once(instructions: int) -> int:
+        """Return the hops in a piece that may take so many `instructions`."""
         return max(
             min(_PIECE_BYTES // input_bytes, _PIECE_HOPS, instructions // call_instructions), 1
         )

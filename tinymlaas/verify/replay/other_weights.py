@@ -2,6 +2,7 @@
 
 The harness reaches a module through its header. So the header is replaced by one that holds the
 constants, and whose functions pass them to the library. None of the module's C is compiled.
+Only an *updatable* module allows this: its functions take a pointer to their constants.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.module.updatable import CONSTANTS_PATH
 from tinymlaas.module.weights_image import Threshold, decode_weights
 
-_LINE_BYTES = 1024
+_LINE_BYTES = 1024  # of the constants, in each line of the C string
 _ESCAPES = [f"\\{byte:o}" for byte in range(256)]
 
 _HEADER = """\
@@ -79,6 +80,7 @@ def with_image(archive: Archive, image: Image) -> Archive:
     """
     weights = decode_weights(image)
     manifest = archive.manifest
+    # The tensors stay where they are, but take the image's scales and zero points.
     tensors = []
     for old, new in zip((*manifest.inputs, *manifest.outputs), decode_tensors(image), strict=False):
         scale = new.spec.quantization if old.spec.quantization else None

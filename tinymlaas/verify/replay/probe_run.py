@@ -1,4 +1,8 @@
-"""Runs a module from its archive and image on a board behind a debug probe."""
+"""Runs a module from its archive and image on a board behind a debug probe.
+
+The *image* is the module linked as one block that can be loaded. Its *work* is the cycles that a
+simulator counted when it was built, from which the *modelled* cycles on a board are estimated.
+"""
 
 from __future__ import annotations
 
@@ -52,14 +56,14 @@ def run_image(
             TimedLayer(layer.operator, offsets, repeated=layer.calls > 1)
             for layer, offsets in zip(work.layers, entries, strict=True)
         ]
-    expected = None
+    expected_cycles = None
     if work is not None:
-        expected = speed.estimate_cycles(work.total, device) if device else work.total.cycles
+        expected_cycles = speed.estimate_cycles(work.total, device) if device else work.total.cycles
     board_run = board.run(
         image,
         [harness_streams.to_bytes(sample, inputs) for sample in samples],
         resets=resets,
-        modelled_cycles=expected,
+        modelled_cycles=expected_cycles,
         layers=layers,
         profile=profile,
         progress=progress or Silent(),
@@ -68,8 +72,10 @@ def run_image(
     if device is not None:
         measurement = _add_modelled_cycles(measurement, board_run.clock_hz, work, device)
     if measurement.place is CodePlace.RAM and record_of(manifest.target.core).system_bus:
-        slow = Code.SLOW_FETCH_FROM_RAM(core=manifest.target.core.value)
-        measurement = measurement.model_copy(update={"remarks": (*measurement.remarks, slow)})
+        slow_remark = Code.SLOW_FETCH_FROM_RAM(core=manifest.target.core.value)
+        measurement = measurement.model_copy(
+            update={"remarks": (*measurement.remarks, slow_remark)}
+        )
     if profile and not layers:
         remark = "the module names no layers to time: compile it again, with native or cmsis-nn"
         measurement = measurement.model_copy(update={"remarks": (*measurement.remarks, remark)})
@@ -141,6 +147,7 @@ def _add_modelled_cycles(
     def modelled(part: Work) -> int:
         cycles = speed.estimate_cycles(part, device, work.total)
         if measurement.place is CodePlace.RAM:
+            # Code in RAM does not wait for the flash.
             cycles -= speed.wait_cycles(part, device, work.total)
         return cycles
 

@@ -1,4 +1,7 @@
-"""Reads a user's file as the samples that a module is run on, which for a stream are its hops."""
+"""Reads a user's file as the samples that a module is run on, which for a stream are its hops.
+
+A *hop* is the new readings that a streaming module takes in one call.
+"""
 
 from __future__ import annotations
 
@@ -102,6 +105,7 @@ def read_clock(manifest: ModuleManifest, file: UserFile, tensors: ModelTensors) 
 def _load_sample_file(
     file: UserFile, tensors: ModelTensors, cut: CutSettings, *, sandboxed: bool
 ) -> LoadResult:
+    """Parse the part of `file` that `cut` selects, in the sandbox if that is wanted and exists."""
     if not (sandboxed and is_linux()):  # others have no sandbox; see `tools.modules.prepare_to_run`
         return file.read(lambda excerpt: load_recording_part(excerpt, file.name, tensors, cut))[0]
     return file.read(

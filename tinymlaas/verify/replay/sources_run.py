@@ -46,6 +46,7 @@ class HostLibrary:
         if archive.manifest.compiler.calls_users_cmsis_nn:
             return None
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
+        # The empty arguments say: no ready-made objects, one float ABI, and no entry functions.
         recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
         step = sandbox.WorkKind.COMPILE
         activity = "compiling the module's sources"

@@ -45,15 +45,15 @@ def time_modules(archives: Sequence[Archive], cache: Path) -> list[float]:
     """
     jobs = [make_golden_run_job(archive, cache) for archive in archives]
     distinct = {job.library: replace(job, samples=job.samples[:1]) for job in jobs}
-    took = sandbox.call(
+    durations = sandbox.call(
         time_interleaved,
         list(distinct.values()),
         step=WorkKind.SIMULATE,
         what="timing the modules",
     )
-    if len(took) != len(distinct) or not all(
-        0 <= nanoseconds < _MAX_NANOSECONDS for nanoseconds in took
+    if len(durations) != len(distinct) or not all(
+        0 <= nanoseconds < _MAX_NANOSECONDS for nanoseconds in durations
     ):
         raise RunFailed("the harness has measured an impossible time")
-    by_library = dict(zip(distinct, took, strict=True))
+    by_library = dict(zip(distinct, durations, strict=True))
     return [max(by_library[job.library], 1) / 1e6 for job in jobs]

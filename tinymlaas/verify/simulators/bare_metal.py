@@ -24,6 +24,7 @@ from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.run_job import NO_STACK, JobResult, RunFailed, RunFolder, RunJob, StackTooDeep
 from tinymlaas.verify.simulators import qemu, unicorn
 
+# The harness's message after a fault, with the address at which it happened.
 _FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
 
 
@@ -73,6 +74,7 @@ def run_on_machine(job: RunJob) -> JobResult:
 
 
 def _bound_stack(bench: RunFolder, trace: Trace | None) -> int | None:
+    """Return a bound on the module's stack, derived from its code; None if there is none."""
     core = bench.job.target.core
     listing = trace.listing if trace else read_listing(bench.folder / FIRMWARE, core)
     entries = [f"{bench.job.name}_{suffix}" for suffix in ("init", "reset", "invoke")]
@@ -99,6 +101,7 @@ def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
 
 
 def _run_program(bench: RunFolder, place: int, machine: Machine) -> Trace | None:
+    """Link and run the module on `machine`, the job's place number `place`; return any trace."""
     job = bench.job
     program = _link_for_machine(bench, machine)
     entry = f"{job.name}_invoke"

@@ -1,4 +1,8 @@
-"""Runs a module in a process: natively, under qemu-user, which counts instructions, or in Node."""
+"""Runs a module in a process: natively, under qemu-user, which counts instructions, or in Node.
+
+A core's `runner` is the program that runs its code, and is None if that runs natively. A `bench` is
+the folder in which the module is linked with the test harness and run.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,7 @@ def _runner_path(core: Core) -> str:
 
 
 def _query(core: Core, option: str) -> str:
+    """Return what the core's runner prints when it is called with `option`."""
     runner = _runner_path(core)
     return tool_versions.read_once(
         runner, lambda: tools.run([runner, option], Path("/"), 30.0).stdout, option

@@ -1,4 +1,8 @@
-"""Runs MSP430 code in mspdebug's simulator: the 16-bit CPU, with memory at every address."""
+"""Runs MSP430 code in mspdebug's simulator: the 16-bit CPU, with memory at every address.
+
+The test harness stops at a breakpoint whenever it needs input or a reading of the instruction
+counter. A script of mspdebug's commands, written beforehand, serves each of these stops.
+"""
 
 from __future__ import annotations
 
@@ -98,6 +102,7 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
 
 
 def _simulate(bench: RunFolder, commands: Iterable[str]) -> str:
+    """Run mspdebug with `commands` after the usual first ones, and return what it prints."""
     (bench.folder / "commands").write_text("\n".join((*_START, *commands, "")), newline="\n")
     printed = bench.folder / "mspdebug.txt"
     printed.unlink(missing_ok=True)
@@ -113,6 +118,8 @@ def _estimate_cycles(bench: RunFolder, instructions: int) -> ModuleWork | None:
     too slow to print every instruction.
     """
     commands = list(_mspdebug_commands(bench.job))
+    # Replay the run up to the counter's reading before the first inference. Then step from one
+    # random instruction to the next, and price the one at each stop.
     begin = [index for index, command in enumerate(commands) if command == _CLOCK][
         2 * _FIRST_INFERENCE
     ]
@@ -133,16 +140,22 @@ def _estimate_cycles(bench: RunFolder, instructions: int) -> ModuleWork | None:
 
 def _mspdebug_commands(job: RunJob) -> Iterator[str]:
     """Yield the mspdebug commands that feed the harness and read the clock at each stop."""
-    loaded = read = 0
+    loaded_bytes = needed_bytes = 0
     stream = harness_streams.encode(job.samples, job.inputs, job.outputs, job.script)
-    word = 4 if job.script else 0  # the guard's size, and each sample's order
+    script_bytes = 4 if job.script else 0  # the guard's size, and each sample's order
     # Each pair is the bytes that the harness reads next, and the calls that it then measures. A
     # sample has its inputs, each after its size, then one call, then the sizes of its outputs. The
     # stream's header has 12 bytes.
-    sample = [(word + sum(4 + spec.nbytes for spec in job.inputs), 1), (4 * len(job.outputs), 0)]
-    for size, calls in [(12 + word, _FIRST_INFERENCE), *sample * len(job.samples)]:
-        read += size
-        while loaded < read:
-            yield from ("run", f"mw port_piece {stream[loaded : loaded + _PIECE_BYTES].hex(' ')}")
-            loaded += _PIECE_BYTES
+    sample = [
+        (script_bytes + sum(4 + spec.nbytes for spec in job.inputs), 1),
+        (4 * len(job.outputs), 0),
+    ]
+    for size, calls in [(12 + script_bytes, _FIRST_INFERENCE), *sample * len(job.samples)]:
+        needed_bytes += size
+        while loaded_bytes < needed_bytes:
+            yield from (
+                "run",
+                f"mw port_piece {stream[loaded_bytes : loaded_bytes + _PIECE_BYTES].hex(' ')}",
+            )
+            loaded_bytes += _PIECE_BYTES
         yield from _CALL * calls

@@ -91,6 +91,7 @@ def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:
     arena = b""
     while True:
         end = min(begin + count, total)
+        # The bytes of the arena that the harness appends to its output, for the next run.
         saved = job.state_bytes if end < total else 0
         script = job.script and replace(
             job.script, orders=job.script.orders[begin:end], arena=arena, saved=bool(saved)
@@ -119,6 +120,7 @@ def _read_sample_cycles(bench: RunFolder) -> list[int]:
     path = bench.folder / _MARKS
     text = path.read_text(errors="replace") if path.exists() else ""
     scale = _TIMESCALE.search(text)
+    # Skip what simavr has logged before the mark with the value 1.
     marks = dropwhile(lambda mark: int(mark[1], 2) != 1, _MARK.findall(text))
     times = [int(time) for time, _ in marks]
     calls = [after - before for before, after in zip(times[::2], times[1::2], strict=False)]
@@ -130,6 +132,7 @@ def _read_sample_cycles(bench: RunFolder) -> list[int]:
 
 
 def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Commands | None) -> Path:
+    """Link a program for the memories of `chip`, with `samples` and `script` in its flash."""
     bench.write_inputs(samples, script)
     target = bench.module.target
     toolchain = toolchain_for(target.core)
@@ -153,6 +156,7 @@ def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Comma
 
 
 def _run(bench: RunFolder, chip: Chip, program: Path) -> bytes:
+    """Run `program` in simavr, and return the bytes that the harness has printed as data."""
     printed = bench.folder / "simavr.txt"
 
     def crashed() -> bool:

@@ -126,6 +126,7 @@ class EmulatedCore:
         self.engine.mem_map(*SETTINGS["flash"], uc.UC_PROT_READ | uc.UC_PROT_EXEC)
         self.engine.mem_map(*SETTINGS["ram"], uc.UC_PROT_READ | uc.UC_PROT_WRITE)
         self.engine.mem_write(self.origin, flash)
+        # The hooks count instructions in this page, which the firmware can read.
         self.counter = (ctypes.c_uint64 * (PAGE // 8))()
         self.engine.mem_map_ptr(SETTINGS["counter"], PAGE, uc.UC_PROT_READ, self.counter)
         self.lent: list[Any] = []  # keeps the memory alive that the hooks have allocated
@@ -317,6 +318,7 @@ class EmulatedRv32(EmulatedCore):
 
 def main() -> int:
     """Run the firmware, and then once more for its trace if that is wanted."""
+    # `constants` is Unicorn's module with the names of that architecture's CPU models.
     kind, constants = (EmulatedCortexM, arm) if SETTINGS["thumb"] else (EmulatedRv32, riscv)
     hooks = ctypes.CDLL(os.path.abspath(SETTINGS["hooks"]))
     flash = read_flash(SETTINGS["program"], SETTINGS["flash"][0])

@@ -35,6 +35,7 @@ class Float64OnnxInterpreter:
         self._inputs = [x.name for x in graph.input if x.name not in self._constants]
         self._outputs = [x.name for x in graph.output]
         self._nodes = [_Node(node, model) for node in graph.node]
+        # By tensor name: the last node that reads it, after which `run` frees its values.
         self._last_reader = {name: node for node in self._nodes for name in node.reads}
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
@@ -54,13 +55,15 @@ class _Node:
     def __init__(self, node: Any, model: Any) -> None:
         self._node = node
         self._model = model
+        # The node's attributes, by name.
         self._given = {
             attribute.name: helper.get_attribute_value(attribute) for attribute in node.attribute
         }
         self.reads = frozenset(_input_tensor_names(node))
         self.outputs = [name for name in node.output if name]
         self._session: OnnxReference | None = None
-        self._in_float32 = False
+        self._in_float32 = False  # set once onnxruntime has refused the node in float64
+        # A cast to float32 would round, so it becomes one to float64.
         if node.op_type == "Cast" and self._given["to"] == TensorProto.FLOAT:
             next(
                 attribute for attribute in node.attribute if attribute.name == "to"
@@ -84,6 +87,7 @@ class _Node:
         return self._run_in_onnxruntime({name: _narrow_to_float32(x) for name, x in feeds.items()})
 
     def _run_in_onnxruntime(self, feeds: dict[str, Array]) -> list[Array]:
+        """Run the node as a model of its own, which is built for the types of the first `feeds`."""
         if self._session is None:
             inputs = [
                 helper.make_tensor_value_info(name, helper.np_dtype_to_tensor_dtype(x.dtype), None)
@@ -105,6 +109,7 @@ def _narrow_to_float32(x: Array) -> Array:
 
 
 def _input_tensor_names(node: Any) -> Iterator[str]:
+    """Yield the names that `node` reads, also within its subgraphs."""
     yield from node.input
     for attribute in node.attribute:
         for inner in attribute.g.node:

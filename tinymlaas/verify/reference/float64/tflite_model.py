@@ -57,6 +57,7 @@ class Float64TfliteInterpreter:
         self._options = [
             operator.builtinOptions for operator in unpack(data).subgraphs[0].operators
         ]
+        # By tensor index: the last operator that reads it, after which `run` frees its values.
         self._last_reader = {number: op for op in graph.operators for number in op.inputs}
         buffers = constant_bytes(data)
         self._constants = {
@@ -89,6 +90,7 @@ class Float64TfliteInterpreter:
 
 
 def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.PaddedWindow:
+    """Return the window of a convolution or pool with a kernel of `size`, on the NHWC input `x`."""
     options = node.options
     strides = options.strideH, options.strideW
     dilations = getattr(options, "dilationHFactor", 1), getattr(options, "dilationWFactor", 1)
@@ -105,6 +107,7 @@ def _read_window(node: _Node, x: Array, size: Sequence[int]) -> windows.PaddedWi
 
 
 def _conv(node: _Node, x: Array, weights: Array, bias: Any = 0.0) -> Any:
+    """Convolve in TFLite's layout; `windows` wants the channels on axis 1, and not on axis 3."""
     window = _read_window(node, x, weights.shape[1:3])
     result = windows.convolve(np.moveaxis(x, 3, 1), np.moveaxis(weights, 3, 1), window)
     return np.moveaxis(result, 1, 3) + bias
@@ -133,6 +136,7 @@ def _log_softmax(x: Array) -> Any:
 
 def _gelu(node: _Node, x: Array) -> Any:
     if getattr(node.options, "approximate", False):
+        # The usual tanh approximation of GELU.
         return x / 2 * (1 + np.tanh(math.sqrt(2 / math.pi) * (x + 0.044715 * x**3)))
     return x / 2 * np.vectorize(math.erfc, otypes=[float])(-x / math.sqrt(2))
 
@@ -165,6 +169,7 @@ def _slice(node: _Node, x: Array, begin: Array, _: Array) -> Any:
 
 
 def _split_by_sizes(_: _Node, x: Array, sizes: Array, axis: Array) -> Any:
+    # A negative size stands for whatever the others leave.
     rest = x.shape[axis.item()] - sizes[sizes >= 0].sum()
     return np.split(x, np.where(sizes < 0, rest, sizes).cumsum()[:-1], axis.item())
 

@@ -1,4 +1,7 @@
-"""Convolves and pools arrays of shape (batch, channels, *space), one tap at a time."""
+"""Convolves and pools arrays of shape (batch, channels, *space), one tap at a time.
+
+A tap is one position in the kernel.
+"""
 
 from __future__ import annotations
 

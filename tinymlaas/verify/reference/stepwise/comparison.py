@@ -4,6 +4,10 @@ The reference runs in *stretches*: each continues from a quantised tensor of the
 rounding errors do not accumulate. A tensor's *position* is its index among the module's outputs
 followed by its taps. A rounding is *hidden* if the module has no tap for its result. A value is at
 a *tie* if it lies halfway between two quantisation steps.
+
+Each tensor has a `Precision`. From the strictest to the loosest: EXACT; CLOSE, after float
+rounding; UNLESS_TIED, after a hidden quantiser; LOOSE, after a hidden integer layer that may round
+in its own way.
 """
 
 from __future__ import annotations
@@ -72,7 +76,8 @@ def compare_stepwise(
 ) -> StepwiseResult:
     """Compare a module's outputs and intermediate tensors (`taps`) with the reference's.
 
-    `module_tensors` has the module's values for each of the consecutive `inputs`.
+    `module_tensors` has the module's values for each of the consecutive `inputs`. `data` is the
+    model's file, and `promises` lists the operators for which the compiler promises TFLM's bits.
 
     Raises:
         UnsupportedModel: the reference cannot run the model in stretches.
@@ -144,7 +149,7 @@ class _Comparison:
         self._specs = summary.outputs
         self._stateful = summary.stateful
         self._inputs = inputs
-        self._shown = module_tensors
+        self._shown = module_tensors  # for each sample, the module's outputs and then its taps
         self._expected = model.run(inputs, module_tensors)
         self.outputs: list[Array] = []
         self.inconclusive = np.zeros(len(inputs), bool)
@@ -156,36 +161,45 @@ class _Comparison:
         """
         rule = self._model.rules[position]
         actual = np.stack([sample[position] for sample in self._shown])
-        values = np.stack([expected.values[position] for expected in self._expected])
-        numerics = compare([[values]], [[actual]], [0.0])
-        errors = sample_errors([values], [actual], [values], stepped=False)
-        if values.dtype.kind == "f":
-            bound = relative_rounding_error([values])
+        reference_values = np.stack([expected.values[position] for expected in self._expected])
+        # Step 1: measure the errors. `errors` are reported, and `decisive_errors` are judged. For
+        # an integer tensor the latter are taken against the reference's values before rounding.
+        numerics = compare([[reference_values]], [[actual]], [0.0])
+        errors = sample_errors([reference_values], [actual], [reference_values], stepped=False)
+        if reference_values.dtype.kind == "f":
+            relative_bound = relative_rounding_error([reference_values])
             decisive_errors = errors
         else:
-            bound = 0.0
+            relative_bound = 0.0
             target = np.stack([_targets(expected)[position] for expected in self._expected])
             target = np.where(np.isnan(target), actual, target)  # no format defines a quantised NaN
             decisive_errors = sample_errors([target], [actual], [target], stepped=True)
-        over_tolerance = decisive_errors.exceeding([bound], rule.allowed)[:, 0] & (
+        # Step 2: find the samples beyond the rule's tolerance. Column 0 is this one tensor.
+        over_tolerance = decisive_errors.exceeding([relative_bound], rule.allowed)[:, 0] & (
             errors.absolute[:, 0] > 0
         )
         wrong = over_tolerance
+        # Step 3: excuse the samples whose error is no more than noise causes in the reference.
         # A sample is undecided if a rounding that the module does not expose may explain its error.
         undecided = np.full(len(actual), rule.precision is Precision.LOOSE)
         if over_tolerance.any() and Precision.EXACT < rule.precision < Precision.LOOSE:
             leeway = self._leeway.tensors[position][:, None]
-            wrong = over_tolerance & decisive_errors.exceeding([bound], rule.allowed + leeway)[:, 0]
+            wrong = (
+                over_tolerance
+                & decisive_errors.exceeding([relative_bound], rule.allowed + leeway)[:, 0]
+            )
             if rule.precision is Precision.UNLESS_TIED:
                 undecided = wrong & self._leeway.tied
             self.inconclusive |= over_tolerance & (undecided | ~wrong)
+        # Step 4: excuse the undecided samples. An output's are left to a later check, and an
+        # integer tap's are excused only if they are not far off.
         if position < len(self._specs):
             wrong = wrong & ~undecided
             if rule.precision is Precision.LOOSE or not is_discrete(self._specs[position]):
-                actual[undecided] = values[undecided]
+                actual[undecided] = reference_values[undecided]
             # `StepwiseResult` describes which values these are.
             self.outputs.append(actual)
-        elif values.dtype.kind == "f":  # the quantiser's result is compared too
+        elif reference_values.dtype.kind == "f":  # the quantiser's result is compared too
             wrong = wrong & ~undecided
         else:
             is_far_off = errors.absolute > np.maximum(
@@ -193,12 +207,14 @@ class _Comparison:
             )
             wrong = wrong & (is_far_off[:, 0] | ~undecided)
         if not wrong.any():
-            return numerics.model_copy(update={"tolerance": max(bound, numerics.max_rel_error)})
+            return numerics.model_copy(
+                update={"tolerance": max(relative_bound, numerics.max_rel_error)}
+            )
         return Numerics(
             max_abs_error=errors.absolute[wrong].max(),
             max_rel_error=errors.relative[wrong].max(),
             bit_exact=False,
-            tolerance=bound,
+            tolerance=relative_bound,
         )
 
     @cached_property
@@ -212,6 +228,7 @@ class _Comparison:
         hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}
         targets = [*map(_targets, self._expected)]
         steps = [expected.hidden for expected in self._expected]
+        # For each sample, the factor between the change that noise causes and the allowed error.
         margins = choose_noise_margins(self._inputs, linked=self._stateful)
         for pattern in range(NOISE_PATTERNS):
             try:
@@ -227,12 +244,14 @@ class _Comparison:
                 np.abs(sample_steps[key] % 1 - 0.5).min(initial=np.inf) for sample_steps in steps
             ]
             tied |= ~(np.array(distances) > leeway)  # also true for NaN
+        # If the state carries a tie's effect on, all samples after a tied one count as tied.
         return _Leeway(
             tensors, np.logical_or.accumulate(tied) if self._model.ties_persist else tied
         )
 
 
 def _targets(expected: Expected) -> dict[int, Array]:
+    """Return the values that tolerances apply to: the unrounded ones, where there are any."""
     return expected.values | expected.unrounded
 
 
@@ -242,6 +261,7 @@ def _widen_leeway(
     plain: Sequence[Mapping[int, Array]],
     noisy: Sequence[Mapping[int, Array]],
 ) -> None:
+    """Raise each `leeway` to `margins` times the distance of the `noisy` run from the `plain`."""
     for key, current_leeway in leeway.items():
         before = np.stack([sample[key] for sample in plain])
         after = np.stack([sample[key] for sample in noisy])

@@ -34,6 +34,7 @@ from tinymlaas.verify.reference.stepwise.rules import (
 from tinymlaas.verify.reference.streams import StreamReference
 
 _ONE_STEP = 1.5  # one step from the rounded value is up to 1.5 from the unrounded one
+# Operators that sum products, that only move or select values, and that onnxruntime approximates.
 _PRODUCTS = ("Conv", "Gemm", "MatMul")
 _SELECTING = ("Flatten", "MaxPool", "Relu", "Reshape", "Slice", "Squeeze", "Transpose", "Unsqueeze")
 _APPROXIMATED = ("Erf", "GRU", "LSTM", "Sigmoid", "Tanh")
@@ -46,6 +47,8 @@ class OnnxStretches:
     onnxruntime continues from each of the module's quantised tensors, so errors do not accumulate.
     """
 
+    # Whether the state carries on the effect of a value that lay halfway between two steps. No
+    # rule that is derived here depends on such ties.
     ties_persist = False
 
     def __init__(
@@ -66,20 +69,24 @@ class OnnxStretches:
         self._taps = dict(enumerate(taps, len(summary.outputs)))
         # A position is an index into the module's outputs followed by its taps. These are the
         # positions of the taps that the reference continues from, by the index of their node.
+        # A tap with `channels` holds only some channels of its tensor, and is not fed.
         self._fed = {
             tap.layer: position
             for position, tap in self._taps.items()
+            # These operators quantise with a given scale, which they do not compute from the data.
             if graph.node[tap.layer].op_type in STATIC_ROUNDING and not tap.channels
         }
         uncut = _CutModel(data, self._output_count, [(layer, 0) for layer in self._fed])
         self._with_state(uncut).run(sample)
         self._example_tensors = dict(zip(self._fed.values(), uncut.tensors, strict=True))
         self._names: dict[int, str] = {}  # of the compared taps' tensors in the cut model
+        # By a fed tap's position: the name of the float tensor that is quantised, and how.
         self._quantisers: dict[int, tuple[str, Quantiser]] = {}
         self.rules: dict[int, ToleranceRule] = {}
         self._cut_graph(graph)
         self._derive_rules(graph)
         sources = [name for name, _ in self._quantisers.values()]
+        # The names of the tensors that become extra outputs of the graph, in that order.
         self._kept = [*dict.fromkeys([*self._names.values(), *sources])]
         for number, name in enumerate(self._kept):
             output_name = f"tinymlaas_kept_{number}"
@@ -104,23 +111,30 @@ class OnnxStretches:
             self._names[position] = node.output[0]
 
     def _derive_rules(self, graph: Any) -> None:
+        """Fill `rules` with a tolerance for each output, fed tap, and float tap before a quantiser.
+
+        A tolerance is a real number for a float tensor, and a count of steps for a quantised one.
+        """
         inputs = [value.name for value in runtime_inputs(graph)]
         outputs = [value.name for value in graph.output]
         loose = _tensors_after_hidden_rounding(graph, set(self._fed), set())
-        pairs = self._stream.state if self._stream else ()
-        if any(outputs[computed] in loose for _, computed in pairs):
-            states = {inputs[state_input] for state_input, _ in pairs}
+        state_pairs = self._stream.state if self._stream else ()
+        # Each pair is an input and the output that feeds it. A loose state makes its inputs loose.
+        if any(outputs[computed] in loose for _, computed in state_pairs):
+            states = {inputs[state_input] for state_input, _ in state_pairs}
             loose = _tensors_after_hidden_rounding(graph, set(self._fed), states)
 
         def make_rule(name: str, allowed: float) -> ToleranceRule:
             return ToleranceRule(Precision.LOOSE if name in loose else Precision.CLOSE, allowed)
 
         approximates = any(node.op_type in _APPROXIMATED for node in graph.node)
-        negligible = _APPROXIMATION_ERROR if approximates else 0.0
+        approximation_error = _APPROXIMATION_ERROR if approximates else 0.0
+        # The outputs. A streaming module shows only those that are not its state.
         exposed = self._stream.shown if self._stream else range(len(outputs))
         for position, number in enumerate(exposed):
-            self.rules[position] = make_rule(outputs[number], negligible)
-        floats = {
+            self.rules[position] = make_rule(outputs[number], approximation_error)
+        float_positions = {
+            # The position of each float tap, by its tensor's name.
             graph.node[tap.layer].output[tap.output]: position
             for position, tap in self._taps.items()
             if tap.tensor.spec.dtype is DType.FLOAT32
@@ -128,14 +142,14 @@ class OnnxStretches:
         for layer, position in self._fed.items():
             node = graph.node[layer]
             source = node.input[0]
-            allowed = 1.0
+            allowed = 1.0  # in quantisation steps, here and below
             if quantiser := self._read_quantiser(node, self._example_tensors[position]):
                 self._quantisers[position] = source, quantiser
-                allowed = quantiser.max_error_steps + negligible / quantiser.scale
-                if source in floats:
-                    self._names[floats[source]] = source
-                    error = negligible + NEGLIGIBLE_STEPS * quantiser.scale
-                    self.rules[floats[source]] = make_rule(source, error)
+                allowed = quantiser.max_error_steps + approximation_error / quantiser.scale
+                if source in float_positions:
+                    self._names[float_positions[source]] = source
+                    error = approximation_error + NEGLIGIBLE_STEPS * quantiser.scale
+                    self.rules[float_positions[source]] = make_rule(source, error)
                 elif source not in inputs and not self._only_selects(source, quantiser):
                     # An integer kernel rounds the bias and the scaled sum before its last shift.
                     allowed += 2 * self._find_sum_scale(source) / quantiser.scale
@@ -259,6 +273,7 @@ def _tensors_after_hidden_rounding(
         names = set(names_read_by(node))
         if names & computed:
             computed.update(filter(None, node.output))
+            # `ROUNDING` has all quantising operators, also DynamicQuantizeLinear.
             if names & loose or (node.op_type in ROUNDING and index not in checked_nodes):
                 loose.update(filter(None, node.output))
     return loose

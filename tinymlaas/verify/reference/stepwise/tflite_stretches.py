@@ -60,12 +60,13 @@ class TfliteStretches:
         self._summary = summary
         self._promises = promises
         self._interpreter = MixedReference(data, self._intercept)
-        self._noise: int | None = None
+        self._noise: int | None = None  # the number of the current run's pattern of noise
         self._draw_factors = cache(draw_factors)
-        self._shown: Sequence[Array] = ()
-        self._computed: dict[int, Array] = {}
+        self._shown: Sequence[Array] = ()  # the module's outputs and taps for the current sample
+        self._computed: dict[int, Array] = {}  # the reference's own results, by tensor index
 
         graph = self._graph
+        # By the index of a QUANTIZE's result: the index of its float input, and its parameters.
         self._quantisers = {
             operator.outputs[0]: (
                 operator.inputs[0],
@@ -77,6 +78,7 @@ class TfliteStretches:
         # The float tensors that are quantised, each with its quantiser. A stretch ends there.
         float_ends = dict(self._quantisers.values())
         exposed = summary.stream.shown if summary.stream else range(len(graph.outputs))
+        # The tensor index of each output and tap that is compared, by its position.
         self._indices = dict(enumerate(graph.outputs[number] for number in exposed))
         self._taps = dict(enumerate(taps, len(self._indices)))
         # A position is an index into the module's outputs followed by its taps. These are the
@@ -89,7 +91,7 @@ class TfliteStretches:
             if index in self._fed or index in float_ends:
                 self._indices[position] = index
 
-        self._hidden: set[int] = set()
+        self._hidden: set[int] = set()  # quantisers' hidden results, in which ties are looked for
         # The state carries its imprecision into the next call, so repeat until it gets no worse.
         rules, state = self._derive_rules(Precision.EXACT)
         before = Precision.EXACT
@@ -141,6 +143,7 @@ class TfliteStretches:
         """
         graph = self._graph
         operator = graph.operators[layer]
+        # A delegated layer is one that our interpreter leaves to LiteRT.
         exact = layer not in self._interpreter.delegated and self._is_promised(operator, graph)
         close = max(before, Precision.CLOSE)
         loose = ToleranceRule(Precision.LOOSE), Precision.LOOSE
@@ -173,6 +176,7 @@ class TfliteStretches:
         return any(tensor.type in types for graph in called for tensor in graph.tensors)
 
     def _is_promised(self, operator: TfliteOperator, graph: TfliteGraph) -> bool:
+        """Return whether the compiler promises TFLM's bits for `operator`, or for all it calls."""
         if operator.subgraphs:
             return all(
                 self._is_promised(body_operator, body) or _keeps_values(body_operator, body)
@@ -208,6 +212,7 @@ class TfliteStretches:
         return expectations
 
     def _intercept(self, index: int, values: Array) -> Array:
+        """Record a tensor that the reference has computed; return what later layers are to read."""
         self._computed[index] = values
         if (position := self._fed.get(index)) is not None:
             return from_tap_layout(self._taps[position], self._shown[position], values)
@@ -219,6 +224,7 @@ class TfliteStretches:
         return np.asarray(values * self._draw_factors(values.shape, self._noise, seed))
 
     def _collect_tensors(self) -> Expected:
+        """Return the expected values of the compared tensors, after one sample has run."""
         expected = Expected({}, {}, {index: self._read_unrounded(index) for index in self._hidden})
         for position, index in self._indices.items():
             if (values := self._computed.get(index)) is None:  # an input or a constant
