@@ -4,6 +4,9 @@ The arena is the one block of RAM that holds a module's tensors and its kernels'
 too large, chains of layers are computed in *strips* of a few rows, so that the images between them
 are never stored whole. A *small* core has 16-bit pointers: an AVR or an MSP430. An *updatable*
 module has C that does not depend on its trained values, so it can take new weights.
+
+Throughout, `codes` holds the C kernel of each step, and `entry` is the name of the module's entry
+function. A *turn* is one iteration of a loop layer.
 """
 
 from __future__ import annotations
@@ -72,6 +75,7 @@ def generic_kernels(
     def kernel(layer: Layer, function: str) -> KernelCode:
         if not isinstance(layer, LoopLayer):
             return generic_kernel(layer, function, context)
+        # A loop's body is compiled as a module of its own, whose arena is the loop's scratch.
         inner = replace(switches, off=switches.off | {"separate-io"}, resident=False)
         inner = replace(inner, in_steps=False, fast_ram=0, turns=switches.turns * layer.turns)
         if switches.updatable:  # the passes have run on the body, as they do for new weights
@@ -137,6 +141,7 @@ def _assemble_with_shorter_loops(
 
 
 def _count_new_input_bytes(before: Program, after: Program, step: Step) -> int:
+    """Return the bytes of those inputs of `step` that exist only in the program `after`."""
     return sum(after.values[n].nbytes for n in step.inputs if n not in before.values)
 
 
@@ -181,6 +186,7 @@ def _assemble(
     *,
     tapped: bool = False,
 ) -> BuiltModule:
+    """Choose kernels unless `codes` are given, lay out the arena, and check the result."""
     check_steps(program)
     chooses_kernels = codes is None
     core = target.core  # without its vector unit, an ESP32-S3 gets the kernels of another core
@@ -194,6 +200,7 @@ def _assemble(
         codes = KernelChooser(program, codes, context).choose()
         codes = with_overriding_kernels(program, codes, context)
     if small:
+        # Give up speed where the program would not fit the RAM otherwise.
         program, codes = _min_ram_variant(program, codes, target, switches)
     elif chooses_kernels:
         program, codes = _fastest_fitting_schedule(program, codes, entry, target, switches)
@@ -202,6 +209,7 @@ def _assemble(
 
         codes = with_packed_weights(program, codes, target, switches)
     program, codes, layout = _lay_out_arena(program, codes, entry, target, switches)
+    # With `resident`, setup copies as many weights into RAM as the budget leaves room for.
     if chooses_kernels and switches.resident:
         from tinymlaas.compiler.memory.resident_constants import copy_constants_to_arena
 
@@ -221,6 +229,8 @@ def _assemble(
     module = ModuleSource(
         entry, program, codes, layout, debug_copies, multiplier, in_steps, switches.updatable
     )
+    # A module that firmware runs step by step keeps a flag for a refused input behind its arena.
+    # That place is taken if the arena ends with a camera frame, which is marked `last`.
     ends_with_frame = any(value.last for value in program.values.values())
     if in_steps and not ends_with_frame and find_checked_inputs(program):
         module = replace(module, refusal_flag=size)
@@ -263,6 +273,7 @@ def _lay_out_arena(
     """
 
     def copying(positions: Iterable[int]) -> tuple[Program, Sequence[KernelCode], Layout]:
+        """Return program, kernels and layout with a final copy of the outputs at `positions`."""
         longer = program.with_output_copies(positions)
         context = KernelContext(target, switches)
         added = enumerate(longer.steps[len(codes) :])
@@ -323,6 +334,7 @@ def _fastest_fitting_schedule(
     from tinymlaas.compiler.memory.schedule import MemoryScheduler
 
     scheduler = MemoryScheduler(program, codes, target, switches)
+    # `room` is the bytes that the arena may take. It is 0 if the objective is RAM.
     if room > 0 and (fitting := scheduler.fastest_schedule(room)):
         return fitting
     if switches.is_on("specialise") and switches.for_speed:

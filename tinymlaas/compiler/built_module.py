@@ -1,4 +1,9 @@
-"""A compiled module: its C files, its compiler flags, and the record that describes them."""
+"""A compiled module: its C files, its compiler flags, and the record that describes them.
+
+The *arena* is the module's one block of RAM. A *far* constant stays in an AVR's flash. An
+*updatable* module keeps its weights in a *block*, which can be replaced without new code. *Live*
+steps are those that have code.
+"""
 
 from __future__ import annotations
 
@@ -109,6 +114,7 @@ class BuiltModule:
     @property
     def state(self) -> StateRange | None:
         """The part of the arena that holds the module's state, if it has any."""
+        # `resident` values persist too, but they are weights that setup copies into RAM.
         values = self.program.values
         offsets = {
             n: offset for n, offset in self.layout.persistent.items() if not values[n].resident
@@ -153,6 +159,7 @@ class BuiltModule:
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
         depthwise = any(isinstance(layer, DepthwiseLayer) for layer in all_layers(self.program))
         moves_invariants = depthwise and family_of(self.core) is CoreFamily.RV32
+        # The first flag alone still lets gcc move loop invariants.
         less_stack = _LESS_STACK[:1] if moves_invariants else _LESS_STACK
         aligned_only = not self.switches.unaligned and record_of(self.core).thumb == 2
         return (
@@ -190,6 +197,7 @@ class BuiltModule:
         if self.switches.esp_nn:
             calls = sum(esp_nn.has_esp_nn_call(code) for _, _, code in self.module.live_steps())
             return (_CALLS_ESP_NN.format(calls) if calls else _NO_ESP_NN,)
+        # `dots` are kernels for dot-product instructions, which the module selects at run time.
         vectors = None if self.core is Core.HOST else simd_set_for_core(self.core)
         if vectors is None or vectors.dots is None:
             return ()
@@ -279,6 +287,7 @@ class BuiltModule:
         )
 
     def _describe_movable_weights(self) -> MovableWeights | None:
+        """Describe the weights that could be copied into RAM; None if that is no option."""
         switches = self.switches
         # If the board has a separate fast RAM, the arena is in slow RAM.
         if switches.resident or switches.updatable or switches.fast_ram or not self.chosen_for:
@@ -291,6 +300,7 @@ class BuiltModule:
         return (*self._vector_unit_notes(used=any(map(uses_vector_unit, codes))), *notes)
 
     def _vector_unit_notes(self, *, used: bool) -> tuple[str, ...]:
+        """Return the notes on an ESP32-S3's or P4's vector unit ("PIE"), if `used` or missed."""
         target = self.chosen_for
         if target is None or target.cpu != ESP32_P4:
             return (_ON_OUR_MODEL,) if used else ()

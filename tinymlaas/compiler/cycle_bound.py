@@ -29,6 +29,7 @@ def min_cycles(module: ModuleSource, target: CapabilityClass) -> int:
 
 
 def _cycles_per_mac(target: CapabilityClass) -> int:
+    """Return the fewest cycles of a multiply-accumulate (MAC); 0 if no bound is known."""
     core = record_of(target.core)
     if core.family is CoreFamily.RV32:
         return 6  # two loads, a multiplication, an addition, the next address and a branch
@@ -47,6 +48,7 @@ def generic_macs(layer: layers.Layer) -> int:
         return layer.batch * layer.weights.size
     if not isinstance(layer, layers.Convolution):
         return 0
+    # A tap is one position of the filter's window, whose height and width are axes 1 and 2.
     for_each_tap = layer.weights.size // prod(layer.weights.shape[1:3])
     return layer.input_shape[0] * _count_taps(layer, 0) * _count_taps(layer, 1) * for_each_tap
 

@@ -9,6 +9,9 @@ them to traced modules; run it again after a change to a kernel's speed.
     total = (Σ cycles + Σ waits + waits for code) × the board's correction
 
 The waits for weights count only if these outgrow the board's cache, and likewise those for code.
+
+A *tier* is a group of kernels that are about equally fast. Layers that run in *strips* are called
+for a few rows at a time, to save RAM. A *small* core has 8 or 16 bits.
 """
 
 from __future__ import annotations
@@ -143,6 +146,7 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             layer_cycles = guess * (factor if record_of(target.core).small else 1)
             flash_bytes_read = counts.weights
         else:
+            # The first set of prices is in cycles, and the second in bytes read from flash.
             layer_cycles = _dot(prices[0], counts)
             flash_bytes_read = _dot(prices[1], counts)
         missed = _estimate_missed_bytes(counts.weights / counts.calls, flash_bytes_read, timing)
@@ -156,6 +160,7 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             cycles += _STRIP_COPY * built.program.values[step.inputs[0]].nbytes
     constant_bytes = built.weight_bytes
     code_bytes = sizes(built, target).flash_bytes - constant_bytes if timing.wait_states else 0
+    # With `shared_cache`, code and constants compete for one cache, so each counts for both.
     if constant_bytes + code_bytes * timing.shared_cache > timing.data_cache_bytes:
         cycles += waits
     if (
@@ -212,6 +217,7 @@ def estimate_front_end_cycles(
     """Estimate the cycles of the features of one inference; by default, built for latency."""
     from tinymlaas.compiler.kernels.features.core_units import choose_unit  # few need it
 
+    # `work` is the number of multiplications. The other kind of front end is a camera's.
     if not isinstance(front_end, FrontEnd):
         return _PIXELS * front_end.work
     definition = front_end.features.definition
@@ -256,6 +262,7 @@ def name_core_kind(target: CapabilityClass) -> str:
 def _describe_layer(
     program: Program, step: Step, function: str, tier: Tier, calls: int
 ) -> PricedLayer:
+    """Count the work of a step whose kernel has `calls` calls, and name its kind of prices."""
     layer = step.layer
     kind = type(step.layer).__name__.removesuffix("Layer")
     reads, results = (

@@ -29,6 +29,7 @@ from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
 
+# A constant table in C, which is data and no code.
 _TABLE = re.compile(r"static const [^{;]*\{[^}]*\};")
 _COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 _LOOP = re.compile(r"( *)(?:for|while|do)\b")
@@ -79,6 +80,7 @@ _FAMILIES = {
 
 _NO_CODE = re.compile(r"^\S.*\n|^.*NN_FORGET.*\n", re.MULTILINE)  # heads, and a loop's calls
 _MATH_FUNCTION = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
+# A kernel's `#if` branch holds assembly, and its `#else` branch the same in plain C.
 _ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
 _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)
 # What nn_compiler.h has for a firmware's flags; with ours it gives no code.
@@ -101,16 +103,19 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     live = built.module.live_steps()
     core = record_of(target.core)
     coefficients = _coefficients_for_target(target)
+    # Collect the C of float and of integer layers. A kernel with `code_bytes` states its own size.
     float_codes = [c for _, step, c in live if _is_float(step.layer)]
     float_source = _source_without_comments([c for c in float_codes if c.code_bytes is None])
     integer_codes = [c for _, step, c in live if not _is_float(step.layer)]
     library, _ = inline_library_files(name for c in integer_codes for name in c.library)
     kernel_source = _approximate_preprocessed(_source_without_comments(integer_codes))
     integer_source = kernel_source + _COMMENT.sub("", _TABLE.sub("", _FOR_FLAGS.sub("", library)))
+    # Integer code is estimated from its characters.
     code_bytes = coefficients.character * (len(integer_source) + _CALL_CHARS * len(integer_codes))
     code_bytes += coefficients.rescale * kernel_source.count(
         "nn_requantize("
     ) + coefficients.word * integer_source.count("int32_t")
+    # Float code is estimated from its tokens, with the parts of the C library that it links.
     has_fpu = target.fpu is not Fpu.NONE or target.core.hosted
     base, per_token, shared_math, per_function = _FPU if has_fpu else coefficients.floats
     base_without_library = (
@@ -124,6 +129,7 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     )
     math_functions = len(set(_MATH_FUNCTION.findall(float_source)))
     code_bytes += (shared_math if math_functions else 0) + per_function * math_functions
+    # The stack is estimated from how deeply loops nest.
     stack = (
         coefficients.deep
         if _max_loop_depth(integer_source + float_source) > _MAX_SHALLOW_DEPTH
@@ -145,6 +151,7 @@ def _coefficients_for_target(target: CapabilityClass) -> _CodeSizeCoefficients:
     core = record_of(target.core)
     if target.mve is not Mve.NONE:
         return _MVE
+    # The keys are the versions of Arm's Thumb instruction set.
     thumb = {1: _THUMB1, 2: _DSP if target.dsp else _THUMB2}
     return _FAMILIES.get(core.family) or thumb.get(core.thumb, _DSP)
 

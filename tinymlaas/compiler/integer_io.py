@@ -40,6 +40,7 @@ def with_integer_io(
     reader = OnnxModel(inspected.model)
     graph = model.graph
     main = reader.read()
+    # An `affine` is a tensor's scale and zero point. An input has that of the nodes that read it.
     uses = Values(reader.rewriter, reader.rewriter.outputs)
     # For each input and output: its ONNX value, its quantisation if any, and whether it is an
     # input.
@@ -71,6 +72,7 @@ def _to_int8(graph: Any, value: Any, affine: Affine, fresh: list[str], *, is_inp
     This inserts the inverse of the model's own (de)quantisation, so the two cancel and need no
     code.
     """
+    # `fresh` has three unused tensor names: for the float tensor, its scale and its zero point.
     real, scale, zero = fresh
     for names in (side for node in graph.node for side in (node.input, node.output)):
         names[:] = [real if name == value.name else name for name in names]

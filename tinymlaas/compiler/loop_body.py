@@ -1,4 +1,8 @@
-"""Writes a loop's kernel. Its body is a module of its own, whose arena is the loop's scratch."""
+"""Writes a loop's kernel. Its body is a module of its own, whose arena is the loop's scratch.
+
+A *turn* is one iteration. The first `layer.states` inputs and outputs are carried from turn to
+turn. The next `layer.rows` inputs and all further outputs are sequences with a *row* for each turn.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,10 @@ def loop_kernel(
     copies_out = list[str]()
 
     def copy(number: int, pointer: str, *, inwards: bool, row: bool) -> str:
+        """Return C that copies tensor `number` from `pointer` (`inwards`) or to it.
+
+        With `row`, the pointer is to a sequence, of which the current turn's row is meant.
+        """
         size = program.values[number].nbytes
         addresses = (
             f"arena + {module.layout.values[number]}u",

@@ -2,6 +2,10 @@
 
 Every compiler that builds on ours calls these functions, so that they all accept the same models.
 They differ only in which kernels they use.
+
+Three switches restrict the rewrites. An `updatable` module must have the same steps for any
+weights. A `stepwise` one shows each rounded result of an ONNX model. `earlier_layers` asks for the
+steps that updatable modules of earlier releases have.
 """
 
 from __future__ import annotations
@@ -75,6 +79,7 @@ def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:
         graph = model.read(None, **_reader_options(switches))
         graph = graph.subgraph(graph.outputs)
         origins = find_refused_operators(graph, fold=switches.is_on("constant-folding"))
+        # A node is identified by its position in the file and by the operator that was refused.
         refused = {
             (origin.place, origin.part) for origin in origins if origin.part in DECOMPOSITIONS
         }
@@ -170,6 +175,7 @@ def add_stream_and_features(
     """
     if summary is None:
         return program
+    # `placed` means that another compiler has fixed the tensors' addresses, as in `to_program`.
     if summary.int8_weights:
         program = mark_int8_weights(program)
     if summary.stream is not None:

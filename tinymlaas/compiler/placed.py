@@ -23,6 +23,7 @@ CACHE_LINE = 32  # of the Cortex-M55 and M85
 # Our own layout is replaced, so it need not be small, nor keep outputs off inputs.
 SWITCHES = Switches(off=frozenset({"in-place", "placement", "reshape-removal", "separate-io"}))
 
+# The arena offset in bytes of each placed tensor, by the tensor's number.
 Offsets = Mapping[int, int]
 
 
@@ -144,6 +145,7 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
     )
     for number in (n for n in unplaced_numbers if not values[n].last):
         new_offsets[number], end = end, end + round_up_to_cache_lines(values[number].nbytes)
+    # All kernels share one scratch buffer. Values marked `last`, such as a camera frame, follow it.
     size = end + round_up_to_cache_lines(max(code.scratch_bytes for code in built.module.codes))
     for number in (n for n in unplaced_numbers if values[n].last):
         new_offsets[number] = round_up_to_cache_lines(size)
@@ -155,6 +157,7 @@ def _layout_with_fixed_offsets(built: BuiltModule, offsets: Offsets, end: int) -
         scratch=dict.fromkeys(planned_layout.scratch, end)
         | dict.fromkeys(_external_calls(built.program), 0),
         size=size,
+        # A reshape needs no code if its result lies where its input does.
         elided=frozenset(
             index
             for index, step in enumerate(steps)

@@ -20,6 +20,7 @@ _TYPED_BY_INDICES = {DType.INT32: ("EMBEDDING_LOOKUP",)}
 
 def tflite_operators(dtype: DType) -> set[str]:
     """Return all operators that we can compute on elements of `dtype`."""
+    # Each table maps an element type to the names of operators.
     tables = (OPERATORS, BEYOND_INTEGERS, FURTHER, REWRITES, _EXACT_IN_C, _TYPED_BY_INDICES)
     return {name for table in tables for name in table.get(dtype, ())}
 
@@ -28,5 +29,6 @@ def exact_tflite_operators(dtype: DType) -> set[str]:
     """Return the operators on `dtype` that are tested to match TensorFlow Lite Micro bit
     for bit.
     """
+    # `BEYOND_TFLM` are the operators that TensorFlow Lite Micro lacks.
     shared = set(OPERATORS.get(dtype, ())).difference(BEYOND_TFLM)
     return shared | tflite_operators(dtype).intersection(BATCHING) | _EXACT_IN_C.get(dtype, set())

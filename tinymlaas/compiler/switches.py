@@ -24,6 +24,7 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.targets.cores import record_of
 
+# The optimisations that an option of the same name turns on or off.
 _SWITCHES = (
     "specialise",
     "constant-folding",
@@ -60,7 +61,8 @@ class Switches:
             taken.
         integer_onnx: Whether quantised ONNX operators may be computed in integers.
         decompose: Whether an ONNX operator that has no kernel is computed by simpler ones.
-        stepwise: Whether the result of each of ONNX's roundings is whole and a value of its own.
+        stepwise: Whether each rounded result of a quantised ONNX model stays a complete tensor of
+            its own, so that it can be compared with the reference.
         packed: Whether weights may be stored in a Huffman code.
         ram: The job's limit for arena, data and stack, in bytes.
         resident: Whether setup copies weights into RAM.
@@ -136,7 +138,7 @@ class Switches:
         return name not in self.off
 
     def lowering_options(self) -> dict[str, str]:
-        """Return the options with which `parse` makes another model become the same layers."""
+        """Return the options that lower a retrained model to the same layers as this one."""
         options = dict.fromkeys(sorted(self.off), "off")
         options |= {} if self.integer_onnx else {"integer-onnx": "off"}
         options |= {} if self.decompose else {"decompose": "off"}
@@ -171,7 +173,10 @@ def parse(options: Mapping[str, str]) -> Switches:
 
 
 def compile_task_options(task: CompileTask) -> dict[str, str]:
-    """Return a task's options, with its capacity, and ``stepwise`` for tapped, quantised ONNX."""
+    """Return a task's options, with its capacity, and ``stepwise`` for tapped, quantised ONNX.
+
+    A tapped module keeps copies of the tensors between its layers, for verification.
+    """
     options = dict(task.options)
     if (capacity := task.build_options().get("capacity")) is not None:
         options["capacity"] = str(capacity)

@@ -3,6 +3,10 @@
 Only the difference between two estimates is meaningful. A layer without a cost model counts as 0 in
 every variant, so it cancels out. ``benchmarks/variants.py`` compares the resulting choices with
 builds of all variants.
+
+A *variant* is the same model compiled with other options. A *tier* is a group of kernels that are
+about equally fast. A layer's `counts` are its calls, multiply-accumulates, results, inputs read and
+bytes of weights. Its *prices* are the fitted cycles for one of each, on a core and in a tier.
 """
 
 from __future__ import annotations
@@ -55,10 +59,12 @@ def _price_float_mac(layer: FloatLayer, built: BuiltModule, target: CapabilityCl
     if not built.switches.for_speed and has_soft_float_kernel(layer, KernelContext(target)):
         is_depthwise = isinstance(layer, DepthwiseF32Layer)
         return _LIBRARY_DEPTHWISE_MAC if is_depthwise else _LIBRARY_MAC
+    # Code that is compiled for size does not unroll its loops, which costs extra cycles.
     return FLOAT_MAC_FOR_SIZE if built.optimises_for_size else 0
 
 
 def _price_layer(priced: PricedLayer, built: BuiltModule, target: CapabilityClass) -> float:
+    """Estimate a layer's cycles; for a float layer, only those beyond its fastest variant."""
     counts = priced.counts
     if isinstance(priced.layer, FloatLayer):
         return counts.macs * _price_float_mac(priced.layer, built, target)
@@ -67,10 +73,13 @@ def _price_layer(priced: PricedLayer, built: BuiltModule, target: CapabilityClas
         return 0
     # The prices were fitted to whole layers, and overstate what a further call costs.
     single_call_counts = counts._replace(calls=1, weights=counts.weights / counts.calls)
+    # `prices[0]` is in cycles. `prices[1]`, the bytes read from flash, is not needed here.
     cycles = sum(price * count for price, count in zip(prices[0], single_call_counts, strict=True))
     if priced.tier is Tier.GENERIC and isinstance(priced.layer, Convolution):
         # A generic kernel skips the padding, which the others multiply too.
         cycles *= generic_macs(priced.layer) / max(counts.macs, 1)
+    # Several calls mean that the layer runs on a few rows at a time. A depthwise layer then copies
+    # the rows that two calls share again.
     if counts.calls > 1 and priced.kind.startswith("Depthwise") and target.mve is Mve.NONE:
         cycles += estimate_overlap_cycles(counts.reads, target)
     return cycles * (WINOGRAD_SHARE if priced.tier is Tier.WINOGRAD else 1)

@@ -18,6 +18,7 @@ from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask,
 
 # These steps only copy bytes and compute features, so no layer gains from a specialised kernel.
 _SWITCHES = replace(placed.SWITCHES, off=placed.SWITCHES.off | {"specialise"})
+# `{name}_network` is the step that calls the network, and `{name}_run` the module's new entry.
 _GLUE = """
 {declarations}
 /* The network's status waits behind its part of the arena until the inference has ended. */
@@ -66,6 +67,7 @@ def wrap_compiled_network(
     name = task.name
     stream = task.summary.stream
     network, files = _rename_entry_points(network, files, name)
+    # Treat the network as one step with fixed tensors, and compile our own steps around it.
     bare, offsets = _as_single_step_program(network, f"{name}_network")
     status_offset = placed.round_up_to_cache_lines(network.arena.size)
     built = placed.build_around_placed_tensors(
@@ -78,9 +80,11 @@ def wrap_compiled_network(
         overlap=True,  # whether outputs lie on inputs was up to the network's compiler
     )
     wrapper = built.to_record(task, network.compiler, network.version)
+    # Append the C that joins both parts.
     call = f"{network.entry}(arena)"
     if network.stateful and stream is not None and stream.overlaps:
         # Each window is a sample of its own to the model, so its variables begin anew.
+        # The status is -2 if that fails.
         call = f"{network.init}(arena) ? -2 : {call}"
     functions = filter(None, (network.entry, network.init))
     source = built.source + _GLUE.format(
@@ -95,6 +99,7 @@ def wrap_compiled_network(
         rest = f"{network.init}(arena)" if network.init else "0"
         source += _SETUP.format(name=name, init=wrapper.init, network=rest)
         init = f"{name}_setup"
+    # Describe both parts as one module.
     alignment = max(wrapper.arena.alignment, network.arena.alignment)
     changes = {
         "entry": f"{name}_run",

@@ -133,8 +133,11 @@ def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
 def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
     """Return calibration samples from all over a recording, with the state that `run` computes."""
     inputs = playback.stream.inputs
-    fitting = max(MAX_OUT_BYTES // sum(spec.nbytes for spec in inputs), 1)
-    rows = stratified_rows(len(playback.calls), min(MAX_SAMPLES, fitting), playback.judged.labels)
+    # The most samples that fit the size limit. They are picked among the calls that are evaluated.
+    max_samples_in_memory = max(MAX_OUT_BYTES // sum(spec.nbytes for spec in inputs), 1)
+    rows = stratified_rows(
+        len(playback.calls), min(MAX_SAMPLES, max_samples_in_memory), playback.judged.labels
+    )
     samples = playback.select(rows).collect_inputs(run)
     remark = (
         f"{name}: was played as one recording with the model's state fed back, and {len(rows):,} "
@@ -151,6 +154,7 @@ def _to_calibration(loaded: LoadResult, inputs: Sequence[TensorSpec]) -> Calibra
 
 
 def _warnings(samples: Samples, inputs: Sequence[TensorSpec]) -> list[str]:
+    """Return warnings if there is only one sample, or if an input never changes."""
     warnings = []
     count = len(samples.samples)
     if count == 1:

@@ -71,6 +71,7 @@ def _stack_output_rows(outputs: Outputs, index: int) -> Array:
 
 
 def _measure(name: str, expected: Array, actual: Array) -> OutputError:
+    """Return one output's errors as shares of its range, and its signal-to-noise ratio in dB."""
     error = np.abs(actual - expected)
     spread = value_range([expected])
     noise = float(np.mean(error**2))

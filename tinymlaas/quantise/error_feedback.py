@@ -7,6 +7,7 @@ import numpy as np
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 
+# The largest magnitude of an int8 weight. Weights are given in units of their scale.
 _MAX_STEP = 127
 
 

@@ -64,8 +64,11 @@ class Evaluator:
 
     samples: Sequence[Sequence[Array]]
     taken: slice
+    # The float model's results: an array for each output, with a row for each sample.
     original: list[Array]
+    # What the metrics need besides outputs, such as labels and class names.
     context: Context
+    # What each output is taken to be, such as probabilities or logits.
     meanings: tuple[OutputMeaning, ...]
     criteria: Criteria
     playback: Playback | None = None
@@ -94,6 +97,7 @@ class Evaluator:
         """
         stream = playback.stream
         model_boundary = model.boundary
+        # Only the inputs (`given`) and outputs (`shown`) that are not state are evaluated.
         boundary = replace(
             model_boundary,
             inputs=tuple(map(stream.module_input, stream.given)),
@@ -119,6 +123,7 @@ class Evaluator:
         rows = slice(None, None, step)
         samples = dataset.samples[rows]
         original = [np.stack(output) for output in zip(*results, strict=True)]
+        # An output as large as the input may be an autoencoder's, which is compared with the input.
         may_reconstruct = any(spec.size == boundary.inputs[0].size for spec in boundary.outputs)
         context = Context(
             outputs=[spec.name for spec in boundary.outputs],
@@ -248,6 +253,7 @@ def damage_warnings(
 
         return bool(limits.check_default_limits(evaluator(evaluator.play(run))).broken)
 
+    # Find the cause by giving the float model clipped inputs, and then rounded ones.
     advice = "Calibrate with more typical samples and no outliers"
     if other_scale:
         advice = "The cause is that the calibration samples have another scale: correct that"

@@ -104,6 +104,8 @@ class FittedWeights:
         `layer` is given if their bias is known.
         """
         name = name_factors(rows)
+        # `x` is [vector, input] and `rows` is [output, input]. First infer the inputs' offsets and
+        # factors from the weights and the bias.
         x = vectors[np.isfinite(vectors).all(axis=1)].astype(np.float64)
         offsets = infer_offsets(layer, x.mean(axis=0) if len(x) else None) if layer else None
         deviations = infer_deviations(rows)
@@ -121,6 +123,7 @@ class FittedWeights:
             has_large_offset = bool(damping.max() > 1)
         factors = inferred
         rounded = None
+        # Then refine the factors and the rounding by the samples, if these vary enough.
         if _vary_enough(x * measure_columns(rows)):
             factors = inferred if has_large_offset else _fit_factors(rows, x, inferred, deviations)
             rounded = _round_with_feedback(rows / factors, x * factors)
@@ -175,6 +178,7 @@ def fit_weights(
 
 
 def _vary_enough(x: Array) -> bool:
+    """Return whether the input vectors `x` show more than a constant offset."""
     return len(x) > 1 and bool(x.var(axis=0).mean() > _MIN_VARIATION * np.mean(x**2))
 
 
@@ -233,6 +237,7 @@ def _round_with_feedback(rows: Array, x: Array) -> Array | None:
 
 def _measure_error(rows: Array, x: Array, rounded: Array | None = None) -> float:
     """Return the error of a product whose weights and inputs are rounded as in a module."""
+    # A module rounds each input vector to 16 bits of its largest magnitude.
     steps = np.abs(x).max(axis=1, keepdims=True) / PEAK_STEPS
     weights = round_rows(rows) if rounded is None else rounded
     inputs = np.rint(x / np.where(steps > 0, steps, 1)) * steps
@@ -254,6 +259,7 @@ def _record_inputs(
     products = [product for product in _list_products(probe, format) if product[1] in matrices]
     if not products or not samples:
         return matrices, {}
+    # Run that model with those results as further outputs, and keep a random share of the vectors.
     runtime = open_reference(probe, format, keep=[(index, 0) for index, _, _ in products])
     random = np.random.default_rng(0)
     recorded_vectors = defaultdict(list)

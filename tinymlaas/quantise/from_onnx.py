@@ -24,6 +24,8 @@ class FloatOnnxModel:
         Raises:
             Rejection: see `read_float_model`.
         """
+        # The attributes are those of `FloatModel`: the file with static shapes, its inputs and
+        # outputs (`boundary`), and the name of the runtime (`reference`).
         self.file, self.boundary = read_float_model(data, name, shapes)
         self._float = OnnxReference(self.file)
         self.reference = self._float.name

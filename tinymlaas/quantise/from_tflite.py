@@ -27,14 +27,18 @@ class FloatTfliteModel:
         Raises:
             Rejection: see `read_float_model` and `to_float`.
         """
+        # The attributes are those of `FloatModel`: the inputs and outputs (`boundary`), the file
+        # with static shapes, and the name of the runtime (`reference`).
         model, self.boundary = read_float_model(data, name, shapes)
         self._graph = from_tflite.read(model)
-        hybrids = 0
+        int8_tensor_count = 0
         if needs_graph:
-            self._graph, hybrids = to_float(self._graph)
-        self.remarks: tuple[str, ...] = (_HYBRID.format(hybrids),) if hybrids else ()
+            self._graph, int8_tensor_count = to_float(self._graph)
+        self.remarks: tuple[str, ...] = (
+            (_HYBRID.format(int8_tensor_count),) if int8_tensor_count else ()
+        )
         names = [spec.name for spec in (*self.boundary.inputs, *self.boundary.outputs)]
-        self.file = to_tflite.write(self._graph, names) if hybrids else model
+        self.file = to_tflite.write(self._graph, names) if int8_tensor_count else model
         runtime = TfliteReference(self.file)
         self.reference = runtime.name
         self.run = RunWithVariables(runtime) if self.boundary.has_variables else runtime.run

@@ -24,6 +24,7 @@ _MIN_SAMPLES = 30
 _SAMPLES_PER_GLITCH = 200  # what is more frequent is part of the data
 # An outlier lies beyond the range of the other samples by more than this many times that range.
 _MARGIN_IN_RANGES = 4.0
+# A longer axis is not taken to be one of channels.
 _MAX_CHANNELS = 64
 _MIN_SHARE_OF_CLASS = 0.25  # if such a share of a class is far out, the class really is large
 # A real signal has at least this many distinct values out of range, as a share of its elements.
@@ -48,6 +49,7 @@ def find_outlier_samples(samples: Sequence[Sequence[Array]], classes: Array | No
         extremes = list(_sample_extremes(values))
         is_outlier = _outlier_mask(extremes, max_glitches, np.zeros_like(is_glitch))
         if is_outlier.any():
+            # Outliers that look real widen the ordinary range, and the test is repeated.
             is_genuine = (
                 _strong_signal_mask(values, is_outlier)
                 if classes is None
@@ -88,6 +90,7 @@ def _outlier_mask(
         high = np.maximum(falling[max_glitches], highs[trusted].max(axis=0, initial=-np.inf))
         margin = _MARGIN_IN_RANGES * (high - low)
         # A channel that mostly rests, such as a picture's corner, has no typical range.
+        # It varies if the upper quartile of its maxima exceeds the lower quartile of its minima.
         varies = falling[len(is_outlier) // 4] > rising[len(is_outlier) // 4]
         is_outlier |= (varies & ((lows < low - margin) | (highs > high + margin))).any(axis=1)
     return is_outlier

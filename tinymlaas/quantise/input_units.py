@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.layer_biases import BiasedLayer
 
+# The smallest size of an input's weights, as a share of the largest. Below it, an input is dead.
 MIN_FACTOR = 2.0**-40
 _BALANCING_ROUNDS = 4
 # Training leaves a bias before an activation with a smaller RMS than this. A larger bias probably
@@ -80,11 +81,13 @@ def infer_offsets(layer: BiasedLayer, sample_means: Array | None = None) -> Offs
     """
     if not np.isfinite(layer.bias).all() or rms(layer.bias) < _MAX_ORDINARY_BIAS:
         return None
+    # The bias cancels the samples' means if these at least halve the results at zero.
     cancels = sample_means is not None and 2 * rms(layer.rows @ sample_means + layer.bias) < rms(
         layer.bias
     )
     if sample_means is not None and not (cancels and layer.is_activated):
         return Offsets(sample_means, sample_means) if cancels else None
+    # Solve rows @ means + bias ≈ 0 for a correction to the known means, or to zeros.
     start = np.zeros(layer.rows.shape[1]) if sample_means is None else sample_means
     rows = layer.rows[:_MAX_SOLVED_ROWS].astype(np.float64)
     target = -(rows @ start + layer.bias[:_MAX_SOLVED_ROWS])
@@ -125,6 +128,7 @@ def _guess_spreads(effects: Array, target: Array) -> tuple[Array, float]:
         picked_columns.append(int(np.argmax(np.abs(residuals[-1] @ effects) / lengths)))
         part = effects[:, picked_columns] / lengths[picked_columns]
         residuals.append(target - part @ np.linalg.lstsq(part, target, rcond=None)[0])
+    # A score is n × log(1 + mean square of the residual), plus a penalty for each picked column.
     penalty = np.log(row_count * columns**2)
     scores = [
         row_count * np.log1p(rms(residual) ** 2) + n * penalty

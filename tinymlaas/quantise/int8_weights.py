@@ -74,13 +74,15 @@ def round_weights(
 
     Layers get factors for their inputs where the weights or the `samples` show a gain. All layers
     of an `updatable` module get them, as ones if need be, since later weights may need them.
-    For `input_factors`, see `QuantiseTask`. The `float_layers` are not rounded.
+    A factor multiplies an input and divides its weights, which then round better.
+    Without `input_factors`, no layer gets any. The `float_layers` are not rounded.
 
     Raises:
         UnsupportedModel: no layer would gain from int8 weights.
     """
+    # Bytes 4 to 7 of a TFLite file are its identifier.
     format = ModelFormat.TFLITE if data[4:8] == IDENTIFIER else ModelFormat.ONNX
-    # Packing a TFLite file drops the marks that follow it.
+    # Marks are metadata, such as class names, behind the model. Packing a TFLite file drops them.
     marks = boundary.marks if format is ModelFormat.TFLITE else ""
     weight_bytes = summarise(data, format).weight_bytes
     rounded_bytes = []
@@ -93,6 +95,7 @@ def round_weights(
         data = shift_biases(data, format, fitted.correct_bias)
 
     def find_factors(rows: Array) -> Array | None:
+        """Return the input factors of the matrix `rows`; None if it is to have none."""
         ones = np.ones(rows.shape[1], np.float32) if input_factors and updatable else None
         return fitted.factors.get(name_factors(rows), ones)
 

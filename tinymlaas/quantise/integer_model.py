@@ -123,6 +123,7 @@ def prepare_and_calibrate(
     _reject_float_only_operators([x for x in graph.operators if x not in spectra], activations)
     copy_aliased_outputs(graph)
     _narrow_argmax_outputs(graph)
+    # One sample shows later whether the rewritten graph still computes what the model does.
     probe_sample = pick_probe(samples)
     runnable = graph
     (outputs,) = float_run.run_samples(graph, [probe_sample])
@@ -142,6 +143,7 @@ def share_state_ranges(
     graph: Graph, ranges: float_run.Ranges, pairs: Sequence[tuple[int, int]]
 ) -> float_run.Ranges:
     """Give the input and the output of each state one range, so that no call rounds it twice."""
+    # `pairs` are the positions of each state's input and output.
     shared = dict(ranges)
     for state_input, computed in pairs:
         state_pair = (graph.inputs[state_input], graph.outputs[computed])
@@ -173,6 +175,7 @@ def simplify(graph: Graph, activations: Activations, *, updatable: bool = True) 
 
 
 def _reject_float_only_operators(operators: Sequence[Operator], activations: Activations) -> None:
+    """Raise `UnsupportedModel` with one reason for each type of operator without integer form."""
     reasons: dict[str, str] = {}
     for operator in operators:
         name = operator.name

@@ -56,6 +56,7 @@ def _replace_product(rewriter: Rewriter, node: Node, nodes: Builder) -> bool:
 
 
 def _find_left_weights(node: Node, rewriter: Rewriter) -> Array | None:
+    """Return the constant left matrix of a product, times Gemm's alpha, if it would be rounded."""
     if operator_name(node) not in ("Gemm", "MatMul"):
         return None
     left, right = map(rewriter.constant, node.input[:2])
@@ -67,6 +68,7 @@ def _find_left_weights(node: Node, rewriter: Rewriter) -> Array | None:
 
 
 def _write_dense(node: Node, rows: Array, rank: int, nodes: Builder) -> None:
+    """Add nodes for ``(xᵀ @ rowsᵀ)ᵀ`` and any bias in place of `node`; x has `rank` axes."""
     options = attributes(node)
     order = _swap_last_axes(rank)
     x = (
@@ -83,8 +85,9 @@ def _write_dense(node: Node, rows: Array, rank: int, nodes: Builder) -> None:
 
 
 def _move_in_tflite(data: bytes) -> bytes:
+    """Rewrite each float BATCH_MATMUL with weights on the left; return `data` if there is none."""
     tree = unpack(data)
-    buffers = len(tree.buffers)
+    old_buffer_count = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
         layers = list(edited.operators or ())
         for operator, layer in zip(graph.operators, layers, strict=True):
@@ -93,7 +96,7 @@ def _move_in_tflite(data: bytes) -> bytes:
             if is_product and _append_dense(layer, Appender(tree, edited, before=layer)):
                 edited.operators.remove(layer)
     # Each rewrite adds a constant, so the number of buffers shows whether anything has changed.
-    return pack(tree) if len(tree.buffers) > buffers else data
+    return pack(tree) if len(tree.buffers) > old_buffer_count else data
 
 
 def _append_dense(product: Any, new: Appender) -> bool:

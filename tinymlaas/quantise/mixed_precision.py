@@ -102,6 +102,7 @@ def search_mixed_precision(
             list(_int16_blocks(graph, search.types)), DType.INT16, INT16_RUNS, _has_weights
         )
     layers = [operator for operator in graph.operators if _has_float_tensor(operator)]
+    # The types of the layers that do more than move data.
     computing = {search.types[layer] for layer in layers if not traits(layer.name).moves}
     if computing <= {DType.FLOAT32} or all(search.types[layer] is narrow for layer in layers):
         return None
@@ -132,6 +133,7 @@ def _build_and_describe(
     narrow: DType,
     explain: Callable[[Operator, DType], str],
 ) -> MixedPrecisionGraph:
+    """Build the graph with these `types`; `explain` says why a layer is not of type `narrow`."""
     precisions = (
         LayerPrecision(
             operator=operator.name,
@@ -181,8 +183,11 @@ class _Search:
         self._ranges = ranges
         self._evaluator = evaluator
         self._work = {operator: _macs(operator) for operator in graph.operators}
+        # For an operator that failed alone in a type, the description of the loss.
         self._harms: dict[tuple[Operator, DType], str] = {}
+        # The largest noise of the model as it is quantised so far.
         self._noise = 0.0
+        # The operators of FFTs, which always stay in float.
         self._spectra = find_spectrum_operators(graph)
         self.types = dict.fromkeys(graph.operators, DType.FLOAT32)
 

@@ -38,6 +38,7 @@ _MACS_PER_OPERATOR = 5_000
 # A model has forgotten its beginning if that changes an output by at most this share of the
 # output's standard deviation.
 _MAX_FORGOTTEN_CHANGE = 0.02
+# So many samples are checked for whether each one's state follows from the one before.
 _CHECKED_ROWS = 16
 _GOLDEN_RATIO = (5**0.5 - 1) / 2  # the fractions of its multiples are spread evenly
 
@@ -113,6 +114,7 @@ class Playback:
         longest = judged_files[first]
         budget = max(int(max_work / self.work), MIN_CALLS)
         other_calls = self.length - lengths[longest]
+        # The longest file must be played at least up to its first judged call.
         until_judged = self.calls[first] - starts[longest] + 1
         # The number of calls that are played from the start of each file.
         counts = np.zeros_like(lengths)
@@ -126,6 +128,7 @@ class Playback:
                 counts[file_index] = min(lengths[file_index], remaining)
                 remaining -= counts[file_index]
         files = [file[:count] for file, count in zip(self.files, counts, strict=True) if count]
+        # Keep the judged calls that are still played, and renumber them.
         played = np.concatenate(
             [start + np.arange(count) for start, count in zip(starts, counts, strict=True)]
         )
@@ -213,6 +216,7 @@ def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[st
 def _remembers_beginning(playback: Playback, file: Sequence[Sequence[Array]], run: Run) -> bool:
     """Play `file` twice without a reset; return whether its second half then gets other answers."""
     count = len(file)
+    # The step keeps the number of compared calls below `MIN_CALLS`.
     second_half_calls = np.arange(count // 2, count, -(-count // MIN_CALLS))
     twice = replace(
         playback,
@@ -232,6 +236,7 @@ def estimate_call_work(module: ModelSummary) -> int:
 
 
 def _select_samples(dataset: Samples, rows: Array) -> Samples:
+    """Return these `rows` of `dataset`. Fewer samples overlap less, in proportion."""
     return Samples(
         samples=[dataset.samples[row] for row in rows],
         labels=None if dataset.labels is None else dataset.labels[rows],

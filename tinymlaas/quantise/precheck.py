@@ -111,6 +111,8 @@ def check_samples(
     source = detect_format(model_input.model, model_input.name)
 
     def read(file: ExcerptReader) -> None:
+        """Read all that the later job will read, so that missing ranges come to light."""
+        # A stream's recording may be played whole, if it is small enough.
         playable = model_input.stream is not None and file.size <= MAX_OUT_BYTES
         if source is FloatFormat.KERAS:  # only Keras itself knows its inputs
             prefetch_sampled_rows(file, name, MAX_SAMPLES)

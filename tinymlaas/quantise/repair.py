@@ -121,6 +121,7 @@ def quantise_and_repair(
     """
     if precisions and (prescribed := apply_precisions(graph, ranges, precisions)):
         return _evaluate(model, prescribed, judges)
+    # A model with an FFT has mixed precision from the start, since that stays in float.
     if mixed := quantise_around_spectra(graph, ranges, activations):
         best = replace(_evaluate(model, mixed.graph, judges), layers=mixed.layers)
     else:
@@ -167,6 +168,7 @@ def evaluate_model(
     """
     play, evaluator, data_evaluator = judges
     outputs, reference, remarks = run(play)
+    # `taken` selects the calibration samples that the evaluator uses.
     evaluation = evaluator(outputs[evaluator.taken])
     suspicion = _describe_suspicion(evaluator, outputs[evaluator.taken], evaluation)
     damaged = bool(limits.check_default_limits(evaluation).broken)
@@ -207,6 +209,7 @@ def evaluate_model(
 def _describe_suspicion(
     evaluator: Evaluator, outputs: Outputs, evaluation: Evaluation
 ) -> str | None:
+    """Return a warning of a loss that is likely or possible, but not proved; None if none is."""
     if not evaluation.labelled and (loss := evaluator.find_likely_loss(outputs)):
         return Code.LIKELY_LOSS(points=100 * loss)
     return limits.describe_unproven_damage(evaluation)

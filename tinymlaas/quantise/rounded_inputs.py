@@ -54,6 +54,7 @@ def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
 
 
 def _round_input(node: Any, nodes: Builder) -> bool:
+    """Add `node` behind its input's rounding if it has rounded weights; return whether it has."""
     if len(node.input) < 2 or not node.input[1].startswith(NAME_PREFIX):
         return False
     rounding = list(_round_in_onnx(node, nodes.opset))
@@ -76,6 +77,7 @@ def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
         return make_node(operator, names, [prefix + output], **attributes)
 
     is_transposed = any(attribute.name == "transA" and attribute.i for attribute in layer.attribute)
+    # The axis that the layer sums over.
     axis = 1 if layer.op_type == "Conv" else 0 if is_transposed else -1
     yield make("Abs", "x", "sizes")
     if opset < _OPSET_WITH_AXES_INPUT:

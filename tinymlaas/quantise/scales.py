@@ -99,6 +99,7 @@ class _GraphQuantiser:
     """Builds the quantised version of a float graph, operator by operator."""
 
     def __init__(self, graph: Graph, ranges: Ranges, activations: Activations) -> None:
+        """Group the tensors that must share a scale, and quantise `graph` into `result`."""
         self._activations = activations
         self._dtype: np.dtype[Any] = np.dtype(
             "int8" if activations is Activations.INT8 else "int16"
@@ -120,6 +121,7 @@ class _GraphQuantiser:
         for operator in operators:
             if operator.name == LOOP:
                 self._constrain_loop(operator)
+        # The quantised version of each float tensor, at each scale that it is needed in.
         self._tensors: dict[tuple[Tensor, Affine | None], Tensor] = {}
         self._quantise_operators(graph)
 
@@ -175,6 +177,8 @@ class _GraphQuantiser:
         """Make a loop's inputs, outputs and states share their scales with its body's tensors."""
         (body,) = loop.subgraphs
         states = loop.option("states")
+        # In order: a state before and after a turn, the final states, and the other outputs and
+        # inputs, inside and outside the body.
         pairs = [
             *zip(body.outputs[:states], body.inputs, strict=False),
             *zip(body.inputs[:states], loop.outputs, strict=False),
@@ -232,6 +236,7 @@ class _GraphQuantiser:
         return bool(low <= group.low and group.high <= high)
 
     def _merge_scale_groups(self, tensor: Tensor, other: Tensor) -> None:
+        """Let two tensors share a scale, unless `other` does not fit `tensor`'s fixed one."""
         first = self._groups[tensor]
         second = self._groups[other]
         if first is second or not self._range_fits_scale(first.fixed, second):
@@ -297,6 +302,7 @@ class _GraphQuantiser:
         )
 
     def _quantise_operator(self, operator: Operator) -> Operator:
+        """Return `operator` on quantised tensors, each at the scale that its kernel needs."""
         name = operator.name
         float_inputs = operator.inputs
         options = operator.options
@@ -329,6 +335,7 @@ class _GraphQuantiser:
         """Return a layer's quantised inputs: activation, per-channel int8 weights, and int32/64
         bias.
         """
+        # The positions of the data (`source`) and the `bias`, and the weights' channel `axis`.
         layout = WEIGHTED[operator.name]
         weights = operator.inputs[1]
         operands = operator.inputs[: layout.bias]
@@ -370,6 +377,7 @@ def _clamped_input(operator: Operator) -> Tensor | None:
     """Return the input of an operator that only clamps it to a constant, such as RELU;
     else None.
     """
+    # Constants sort last.
     x, *limits = sorted(operator.inputs, key=lambda operand: operand.data is not None)
     cuts = operator.name in ("MAXIMUM", "MINIMUM", "RELU", "RELU6")
     plain = all(limit.data is not None and limit.data.size == 1 for limit in limits)

@@ -137,6 +137,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
 NEAR = 1e-3
 """Largest accepted difference of a rebuilt float model from its source, by the output's range.
 """
+# The least range that a difference is measured against, if the outputs' ranges are not known.
 _MIN_OUTPUT_RANGE = 0.01
 
 

@@ -113,6 +113,7 @@ def _cut_before_activations(graph: Graph) -> tuple[Graph, bool]:
     An output that an input reaches without passing an activation stays one.
     """
     cut = Graph(graph.inputs)
+    # The float tensors that an input reaches without passing an activation.
     reached = {tensor for tensor in graph.inputs if tensor.dtype == FLOAT}
     ends = list[Tensor]()
     for operator in graph.operators:
@@ -122,6 +123,7 @@ def _cut_before_activations(graph: Graph) -> tuple[Graph, bool]:
         if operator.name in _ACTIVATIONS:
             ends.append(operator.inputs[0])
         elif operator.option(FUSED) and operator.name in OPERATORS:
+            # The value before a fused activation needs a copy of the operator without it.
             unfused = operator.options | {FUSED: 0}
             ends.append(replace(operator.outputs[0]))
             cut.append(replace(operator, outputs=ends[-1:], options=unfused))
@@ -135,6 +137,10 @@ def _cut_before_activations(graph: Graph) -> tuple[Graph, bool]:
 def _infer_ranges(
     inputs: Sequence[Tensor], respond: _Respond, is_activated: bool
 ) -> dict[int, InputRange]:
+    """Infer the ranges of `inputs` from `respond`, which runs the model's beginning on a sample.
+
+    `is_activated` says that all its results enter activation functions.
+    """
     zeros = [np.zeros(tensor.shape, tensor.dtype) for tensor in inputs]
 
     def respond_to(values: dict[int, Array]) -> Array:
@@ -167,6 +173,7 @@ def _infer_ranges(
     layer = BiasedLayer(jacobian[is_responsive], at_zero[is_responsive], is_activated)
 
     def split(values: Array) -> dict[int, Array]:
+        """Cut one number for each column of the Jacobian into an array for each tensor."""
         ends = np.cumsum([prod(axis.shape) for axis in effects.values()])
         parts = zip(effects.items(), np.split(values, ends[:-1]), strict=True)
         return {number: part.reshape(axis.shape) for (number, axis), part in parts}
@@ -181,6 +188,7 @@ def _infer_ranges(
         return {}
     deviations = split(infer_deviations(layer.rows))
     random = np.random.RandomState(0)
+    # Check with noise that the response is linear, and scale the deviations to a response of 1.
     noise = {n: random.standard_normal(inputs[n].shape) * deviations[n] for n in effects}
     at_mean = respond_to(means)
     single, double = (

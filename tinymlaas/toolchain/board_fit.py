@@ -89,6 +89,7 @@ def link(
     if reasons:
         raise ModuleDoesNotFit(footprint, *reasons)
     if family_of(target.core) is CoreFamily.MSP430:
+        # With 16-bit addresses, the flash is usable from its start up to the vectors.
         limit = _MSP430_VECTORS - default_placement(target).code.origin
         if footprint.flash_bytes > limit:
             raise CannotLink(
@@ -118,6 +119,7 @@ def object_footprint(module: ModuleFiles, compiled: Compiled, target: Capability
     _check_sections(object_sections)
     code = sum(section.size for section in object_sections if section.executable)
     constant = sum(s.size for s in object_sections if not s.executable and not s.writable)
+    # A section is `stored` if it has content in the file.
     data_bytes = sum(s.size for s in object_sections if s.writable and s.stored)
     bss_bytes = sum(s.size for s in object_sections if s.writable and not s.stored)
     arena = compiled.arena.size
@@ -145,6 +147,7 @@ def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
     """Reject an impossible link result: negative sizes, or memory that the board lacks."""
     linked = fitted.linked
     placement = fitted.placement
+    # `share` is the module's own bytes of code and of weights, without the firmware's.
     static_bytes = sum(s.size for s in linked.sections if s.writable) - linked.arena_bytes
     _check_sections(linked.sections, static_bytes, linked.arena_bytes, *vars(linked.share).values())
     regions = placement.regions() if placement is not None else ()

@@ -84,6 +84,7 @@ class _LinkJob:
     around: list[str]
 
     def link(self, script: str | None, extra: tuple[str, ...] = ()) -> Sizes:
+        """Link with the linker `script`, if any, and `extra` flags; return the image's sizes."""
         elf = link_image(self.module, self.around, Path(), script=script, extra=extra)
         linker_map = elf.with_suffix(".map").read_text(encoding="utf-8", errors="replace")
         return Sizes(
@@ -181,6 +182,7 @@ def _candidate_placements(
 
 
 def _sections_fit_regions(use: tuple[MemoryRegion, int], other: tuple[MemoryRegion, int]) -> bool:
+    """Return whether two pairs of (region, bytes) fit, also if they share the region."""
     (first, first_size) = use
     (second, second_size) = other
     if first == second:

@@ -57,6 +57,7 @@ static inline int32_t {name}_anomaly_score(const float *sample, float *score) {{
 }}
 """
 
+# A module with state refuses an input that is not finite. This gives such a sample a score too.
 _NO_ANSWER = """\
   if (status == TINYMLAAS_NOT_FINITE) {{ /* NaN gets the highest score */
     *score = {name}_reconstruction_error(sample, {name}_output({upper}_RECONSTRUCTION_OUTPUT));
@@ -64,6 +65,7 @@ _NO_ANSWER = """\
   }}
 """
 
+# If the weights can be replaced, the score function exists only for the linked-in weights.
 _ONLY_LINKED = f"\n#ifndef {{upper}}_WEIGHTS /* it runs the linked weights */{_SCORE}#endif\n"
 
 
@@ -73,7 +75,10 @@ def header_code(
     threshold: AnomalyThreshold | None,
     in_use: WeightsInUse | None = None,
 ) -> str:
-    """Return the anomaly-score code for a module's C header; empty without a `threshold`."""
+    """Return the anomaly-score code for a module's C header; empty without a `threshold`.
+
+    `in_use` says whether the module's weights can be replaced, and with them the threshold.
+    """
     if threshold is None:
         return ""
     number = threshold.output

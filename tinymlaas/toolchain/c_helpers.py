@@ -189,7 +189,9 @@ def class_code(
     """Return the class-name and best-class code for a module's C header; empty if no `classes`.
 
     `scored` is the index of the output that holds the class scores, or else one `logit`.
-    `labels` are the numbers by which output 0 tells the classes, if these are not their places.
+    `labels` are the numbers by which output 0 tells the classes, if these are not their indices.
+    A `decision` says that the model picks one of two classes by a threshold of its own.
+    `in_use` writes the C for values that may change when the module's weights are replaced.
     """
     if not classes:
         return ""
@@ -252,6 +254,7 @@ def category_code(name: str, columns: Sequence[InputColumn]) -> str:
     for column in text_columns:
         word = _claim_name(used_names, f"{name}_CATEGORY".upper(), column.name, column.place)
         members = [*enumerate(column.categories)]
+        # As a factor, the flag adds the member once or not at all.
         members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown
         code += _CATEGORIES.format(
             place=column.place,

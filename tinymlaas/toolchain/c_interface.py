@@ -228,6 +228,9 @@ def generate_header(
     table that do not hold plain numbers. A `decision` tells the best class. An updatable module has
     a `code_id`. For `readings` and `graph_scale`, see `readings_code`. An object detector with a
     `box_layout` gets a decoder.
+
+    `scored` is the index of the output with the class scores, or with a single `logit`. A stream's
+    header states the sample `rate` in Hz, and the settings of its event `detector`.
     """
     upper = name.upper()
     in_use = WeightsInUse(name, code_id)
@@ -280,6 +283,7 @@ def has_reset(name: str, text: bytes) -> bool:
 
 def calls_init(text: bytes) -> bool:
     """Return whether a module's C interface source calls the compiler's init function."""
+    # Search for the template's fixed text, up to its first placeholder.
     return _INIT_CALL.partition("{")[0].encode() in text
 
 
@@ -313,6 +317,8 @@ def generate_source(name: str, compiled: Compiled) -> str:
     init = compiled.init
     run = f"{name}_run"
     setup = f"{name}_setup"
+    # Unless the compiler's functions have the public names already, small functions forward to
+    # them.
     compiler_symbols = [
         symbol for symbol in (compiled.entry, init) if symbol and symbol not in (run, setup)
     ]
@@ -338,6 +344,7 @@ def generate_source(name: str, compiled: Compiled) -> str:
 
 
 def _check_symbols_and_tensors(name: str, compiled: Compiled) -> None:
+    """Raise `CompilerCrashed` unless the compiler's symbols and arena layout suit the interface."""
     suffixes = ["init", "input", "invoke", "output"]
     if compiled.stateful:
         suffixes.append("reset")
@@ -378,7 +385,7 @@ def _overlap_warning(upper: str, compiled: Compiled) -> str:
 def _all_tensor_macros(
     prefix: str, tensors: Sequence[ArenaTensor], first: int, in_use: WeightsInUse
 ) -> str:
-    """Return the macros of `tensors`, which an image lists from the place `first` on."""
+    """Return the macros of `tensors`; an image of weights lists their scales from `first` on."""
     return "".join(
         _tensor_macros(f"{prefix}{i}", tensor, first + i, in_use)
         for i, tensor in enumerate(tensors)
@@ -386,6 +393,10 @@ def _all_tensor_macros(
 
 
 def _tensor_macros(macro: str, tensor: ArenaTensor, place: int, in_use: WeightsInUse) -> str:
+    """Return the macros with the prefix `macro` that describe one input or output.
+
+    `place` is its index among all inputs and outputs, by which new weights give it a new scale.
+    """
     spec = tensor.spec
     # The name comes from the model: it must not end the comment that contains it.
     safe_name = re.sub(r"[^A-Za-z0-9_.:;,\-]", "?", spec.name)[:80]

@@ -1,4 +1,8 @@
-"""Generates the part of a module's header with which firmware feeds it a sensor's readings."""
+"""Generates the part of a module's header with which firmware feeds it a sensor's readings.
+
+A *reading* has one value for each of the sensor's *axes*. An axis's *step* is the real value of 1
+in the input. `in_use` writes the C for numbers that change if the module's weights are replaced.
+"""
 
 from __future__ import annotations
 
@@ -155,11 +159,13 @@ def _conversion_code(
     graph_scale: Quantization | None,
     in_use: WeightsInUse,
 ) -> str:
+    """Return the C functions ``<name>_axis_step`` and ``<name>_quantise_reading``."""
     upper = name.upper()
     spec = compiled.inputs[0].spec
     means = ", ".join(map(c_float_literal, readings.means))
     replace_nan = _REPLACE_NAN.format(upper=upper, means=means) if means else ""
     if spec.dtype is DType.FLOAT32:
+        # `checked_inputs` are the positions of the inputs that the module tests for NaN.
         keeps_nan = not means or 0 in compiled.checked_inputs  # the inference then reports it
         template = _STEP + (_UNCHANGED if keeps_nan else _UNCHANGED_BUT_NAN)
         body = _COMMON_STEP.format(step="1.0f")
@@ -170,6 +176,7 @@ def _conversion_code(
     if steps := differing_steps(compiled.front_end):
         body = _OWN_STEPS.format(upper=upper, steps=", ".join(map(c_float_literal, steps)))
     else:
+        # All axes have the scale of input 0. `linked` is that of the weights in the firmware.
         linked = c_float_literal(scale.scale if scale else 1)
         body = _COMMON_STEP.format(step=in_use.choose("scale", 0, linked))
     zero_point = in_use.choose("zero_point", 0, f"({scale.zero_point if scale else 0})")

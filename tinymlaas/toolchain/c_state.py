@@ -39,6 +39,7 @@ def state_code(name: str, compiled: Compiled) -> str:
 
 
 def _describe_guards(compiled: Compiled) -> list[str]:
+    """Return the lines of the C comment that says when the status is TINYMLAAS_NOT_FINITE."""
     lines = []
     if compiled.checked_inputs:
         inputs = " or ".join(map(str, compiled.checked_inputs))

@@ -16,6 +16,7 @@ int32_t {name}_step(uint32_t step);
 int32_t {name}_run_step(uint8_t *arena, uint32_t step);
 """
 
+# Only for a module whose weights can be replaced, which is one with a `weights_layout`.
 _WITH = "int32_t {name}_run_step_with(uint8_t *arena, uint32_t step, const uint8_t *constants);\n"
 
 _SOURCE = """

@@ -1,4 +1,8 @@
-"""Finds the cross compiler of a core on this machine: the system's, or zig from PyPI."""
+"""Finds the cross compiler of a core on this machine: the system's, or zig from PyPI.
+
+A toolchain's fields come from `CrossTools`. `packages` are its Debian packages, `specs` are the
+flags that choose its C library, and `probe` is a file that this library must have.
+"""
 
 from __future__ import annotations
 
@@ -136,6 +140,7 @@ class ZigToolchain(Toolchain):
 
     def link_command(self, flags: Sequence[str], arguments: Sequence[str]) -> list[str]:
         """Return the command of LLD itself, since `zig clang` cannot start it."""
+        # LLD takes the options that gcc would pass on, without their "-Wl,".
         words = [
             word
             for argument in arguments
@@ -171,6 +176,7 @@ _TOOLCHAINS = {core: Toolchain(**vars(record_of(core).tools)) for core in Core}
 def _choose_toolchain(core: Core) -> Toolchain:
     system_tools = _TOOLCHAINS[core]
     if tool_paths.uses_zig(system_tools.program(system_tools.compiler)):
+        # The empty string is `probe`: zig has no C library to look for.
         return ZigToolchain(
             system_tools.prefix, system_tools.packages, "", system_tools.elf_machine
         )
@@ -306,6 +312,7 @@ def toolchain_for(core: Core) -> Toolchain:
 def archiver_for(core: Core, *, objects: bool = False) -> Toolchain:
     """Return a toolchain that can at least put objects for `core` into a library."""
     if why_cannot_link(core, objects=objects):
+        # This machine's own `ar` serves: it has no prefix, and needs no C library to probe for.
         return Toolchain("", "binutils", "", _TOOLCHAINS[core].elf_machine, compiler="ar")
     return _choose_toolchain(core)
 
@@ -321,6 +328,7 @@ def _version(toolchain: Toolchain, gcc: str) -> str:
 
 
 def _check_libc_installed(toolchain: Toolchain, gcc: str, cwd: Path) -> None:
+    # gcc prints an absolute path if it finds the file, and otherwise only the name.
     target = [flag for flag in toolchain.specs if flag.startswith("--target")]
     lookup = tools.run([gcc, *target, f"-print-file-name={toolchain.probe}"], cwd, _PROBE_TIMEOUT)
     if lookup.returncode != 0 or not os.path.isabs(lookup.stdout.strip()):

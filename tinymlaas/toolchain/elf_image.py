@@ -27,6 +27,7 @@ _SHF_ALLOC = 0x2
 _SHF_EXECINSTR = 0x4
 _SHF_WRITE = 0x1
 _SHF_TLS = 0x400
+# The prefixes of the sections that hold constants.
 _CONSTANTS = (".rodata", ".srodata", ".data.rel.ro", ".progmem")
 _AR_MAGIC = b"!<arch>\n"
 _AR_HEADER = 60
@@ -43,6 +44,7 @@ class Section:
     load: int
     size: int
     writable: bool
+    # Whether the file holds its content; zeroed memory such as .bss has none.
     stored: bool
     executable: bool
 
@@ -107,6 +109,7 @@ def parse_sections(file: BinaryIO) -> tuple[Section, ...]:
 
 
 def _iter_allocated_sections(elf: Any) -> Iterator[Section]:
+    """Yield the non-empty sections that need memory, with load addresses from their segments."""
     segments = [segment for segment in elf.iter_segments() if segment["p_type"] == "PT_LOAD"]
     for section in elf.iter_sections():
         flags = section["sh_flags"]
@@ -116,15 +119,15 @@ def _iter_allocated_sections(elf: Any) -> Iterator[Section]:
         if not takes_memory or thread_zeros:
             continue
         address = section["sh_addr"]
-        shift = 0
+        load_offset = 0
         for segment in segments:
             if segment["p_vaddr"] <= address < segment["p_vaddr"] + max(segment["p_memsz"], 1):
-                shift = segment["p_paddr"] - segment["p_vaddr"]
+                load_offset = segment["p_paddr"] - segment["p_vaddr"]
                 break
         yield Section(
             name=section.name,
             address=address,
-            load=address + shift,
+            load=address + load_offset,
             size=section["sh_size"],
             # An AVR's .data is in RAM also if it has only constants, which newer linkers mark.
             writable=bool(flags & _SHF_WRITE) or section.name == ".data",

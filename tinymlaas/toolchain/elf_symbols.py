@@ -97,6 +97,7 @@ class ElfObject:
             self.symbols = list(self._read_symbols())
         except (struct.error, IndexError, ValueError):
             raise DamagedObject("it is not a valid ELF file: its symbols cannot be read") from None
+        # The relocation tables, by the number of the section that they apply to.
         self._relocations = {s.info: s for s in self.sections if s.kind in (_REL, _RELA)}
 
     def _read_sections(self) -> tuple[list[SectionHeader], int, bytes]:
@@ -111,11 +112,14 @@ class ElfObject:
         return sections, first, self._content(sections[zero.link if names == _XINDEX else names])
 
     def _read_symbols(self) -> Iterator[Symbol]:
+        """Yield the entries of the symbol table in order; none if the object has no such table."""
         table = self.sections[self._symtab_index]
         names = self._content(self.sections[table.link])
+        # This table holds the symbols' section numbers that do not fit 16 bits.
         extended_indices = b"".join(
             self._content(s) for s in self.sections if s.kind == _SYMTAB_SHNDX
         )
+        # These are st_name, st_info, st_shndx and st_size; st_other and st_value are skipped.
         layout = self._byte_order + ("IBxH8xQ" if self._is_64_bit else "I4xIBxH")
         entries = struct.iter_unpack(layout, self._content(table) if self._symtab_index else b"")
         for number, (name, *rest) in enumerate(entries):

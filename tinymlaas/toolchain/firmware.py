@@ -32,6 +32,7 @@ _LINK_TIMEOUT = 300.0
 _NO_MEMORY = "memory exhausted"  # as GNU ld says it
 # In the words of GNU ld and of LLD.
 UNDEFINED = re.compile(r"undefined (?:reference to [`']|(?:hidden )?symbol: )([^'\r\n]+)")
+# Linker messages which mean that the image is too large for its memory map.
 _OVERFLOW = (
     "overflowed by",
     "will not fit in region",
@@ -40,6 +41,7 @@ _OVERFLOW = (
     "out of range:",
 )
 
+# The C through which the firmware finds any module's arena and functions.
 _TABLE = """\
 #include "{name}.h"
 #include "module_table.h"
@@ -112,6 +114,7 @@ def startup_sources(core: Core) -> tuple[Path, ...]:
     """Return the start-up files of `core`; none if the C library has its own."""
     if family_of(core) is CoreFamily.AVR or core.hosted:
         return ()
+    # A toolchain without a C library names a folder with our own run-time sources.
     if runtime := record_of(core).tools.runtime:
         return (
             *sorted((FIRMWARE_DIR / runtime).glob("*.[cS]")),
@@ -241,8 +244,9 @@ def link_image(
         return _link_with_lld(module, around, folder, script or "", extra)
     toolchain = toolchain_for(target.core)
     image = folder / FIRMWARE
-    by_lx106 = family_of(target.core) is CoreFamily.XTENSA
-    flags = xtensa.LINK_FLAGS if by_lx106 else toolchain.cflags(target)
+    # Xtensa code is linked with the toolchain of the ESP8266 (LX106); see `xtensa`.
+    is_xtensa = family_of(target.core) is CoreFamily.XTENSA
+    flags = xtensa.LINK_FLAGS if is_xtensa else toolchain.cflags(target)
     command = ["-Wl,--gc-sections"]
     if script is not None:
         path = folder / "firmware.ld"

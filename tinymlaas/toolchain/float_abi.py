@@ -118,6 +118,7 @@ def mark_neutral(library: Path, toolchain: Toolchain, mark: bytes, cwd: Path) ->
 
 
 def _attributes_of(mark: bytes) -> bytes:
+    """Return the build attributes of `mark`, the compiled `MARK_SOURCE`."""
     mark_object = ElfObject(mark)
     return mark_object.section_content(mark_object.find_section(_SECTION) or 0)
 
@@ -139,6 +140,7 @@ def _archive_marked_objects(
 
 
 def _add_to_archive(library: Path, objects: list[str], toolchain: Toolchain, cwd: Path) -> None:
+    # Add the objects, create the archive if need be, index it, and write no times or owners.
     options = ("rcsD", *no_plugin_options(toolchain, cwd / "obj"))
     _run(toolchain.command("ar", (*options, library.name, *objects)), cwd)
 

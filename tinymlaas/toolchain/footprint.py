@@ -133,6 +133,10 @@ def _overflow_reason(
     footprint: Footprint,
     target: CapabilityClass,
 ) -> str | None:
+    """Return the message for an overflow of this `kind` of memory; None if no region overflows.
+
+    `total` is the bytes needed of it, and `parts` splits these up by name.
+    """
     regions = [region for region in target.memory if region.kind is kind]
     over = {use.region for use in footprint.regions if use.used > use.length}
     if not over.intersection(region.name for region in regions):
@@ -176,6 +180,7 @@ def with_stack(footprint: Footprint, stack_bytes: int, target: CapabilityClass) 
         ModuleDoesNotFit: no RAM region has that much free memory.
     """
     ram = {region.name for region in target.memory if region.kind is MemoryKind.RAM}
+    # External RAM is used only if there is no other.
     ram = ram - {EXTERNAL_RAM} or ram
     room = [use for use in footprint.regions if use.region in ram]
     region = max(room, key=lambda use: use.length - use.used).region if room else _UNLIMITED

@@ -49,6 +49,7 @@ def static_variable_sizes(objects: list[ElfObject], entries: Iterable[str]) -> d
         for symbol in elf_object.symbols:
             if symbol.external and symbol.section != UNDEFINED:
                 defined.setdefault(symbol.name, (elf_object, symbol))
+    # Walk from the entries along relocations, section by section, as --gc-sections does.
     size_of: dict[str, int] = {}
     visited_sections: dict[ElfObject, set[int]] = {}
     todo = [defined[entry] for entry in entries if entry in defined]
@@ -56,9 +57,11 @@ def static_variable_sizes(objects: list[ElfObject], entries: Iterable[str]) -> d
         owner, symbol = todo.pop()
         if symbol.section == COMMON:
             size_of[symbol.name] = symbol.size
+        # Undefined, common and absolute symbols have no section to follow.
         if symbol.section <= UNDEFINED:
             continue
         sections = [symbol.section]
+        # An object that is linked at all brings its constructors along.
         if owner not in visited_sections:
             sections += filter(owner.is_init_section, range(len(owner.sections)))
         for section in set(sections) - visited_sections.setdefault(owner, set()):

@@ -26,6 +26,7 @@ from tinymlaas.toolchain import cflags, object_cache
 from tinymlaas.toolchain.cross_compilers import archiver_for
 from tinymlaas.toolchain.library_job import make_object
 
+# The sources that are compiled at the same time.
 _JOBS = 2
 # Also #include_next, __has_include(…) and the assembler's .include. A header too many does no harm.
 _NAMED = re.compile(rb'include(?:_next)?[\s\\(]{0,80}["<]([^">\n]{1,400})[">]')
@@ -68,6 +69,7 @@ class KernelLibrary:
         self._files = files
         self._folders = include_dirs
         self._flags = cflags.check_extra_flags(flags)
+        # For each file, the library's files that it may include directly.
         self._includes = {path: self._files_included_by(path) for path in files}
         macros = {name for text in files.values() for name in _DEFINED.findall(text)}
         macros |= {flag[2:].partition("=")[0].encode() for flag in flags if flag.startswith("-D")}
@@ -111,6 +113,7 @@ class KernelLibrary:
             compilation = self.plan_compile(sources[number], target)
             return load_or_compile(compilation, cache, place, shared)
 
+        # `bind_choice` tells the pool's threads whether this thread uses the sandbox.
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
             return list(pool.map(bind_choice(get_object), range(len(sources))))
 

@@ -22,6 +22,7 @@ from tinymlaas.toolchain.cross_compilers import (
     no_plugin_options,
 )
 
+# The sources that are compiled at the same time.
 _JOBS = 2
 _TIMEOUT = 600.0
 # What gcc and clang print at a limit of memory.
@@ -143,6 +144,7 @@ def _to_machine_code(
 
 
 def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, cwd: Path) -> BuiltArchive:
+    """Archive the objects, and make the library serve both float ABIs where that is possible."""
     library = cwd / f"lib{recipe.name}.a"
     _archive_objects(toolchain, library, cwd)
     if not recipe.two_abis:
@@ -211,12 +213,14 @@ def compile_source(
 
 def first_error(stderr: str) -> str:
     """Return the first error in a tool's messages, without the tool's path."""
+    # gcc's collect2 only reports that the linker failed, and not why.
     lines = [line for line in stderr.splitlines() if line.strip() and "collect2:" not in line]
     errors = [line for line in lines if "error:" in line or "overflowed" in line] or lines[-1:]
     return errors[0].rpartition("ld: ")[2] if errors else "no message"
 
 
 def _check_elf_machine(object_path: Path, path: str, toolchain: Toolchain) -> None:
+    """Raise `CompilerCrashed` unless the object is for the toolchain's machine; `path` names it."""
     try:
         machine = elf_image.machine_of_object(object_path)
     except elf_image.DamagedObject as error:

@@ -148,6 +148,7 @@ class ObjdumpListing(Listing):
         if family_of(core) is CoreFamily.RV32:
             self._name_vector_instructions()
         self._decode = decode_riscv if family_of(core) is CoreFamily.RV32 else decode_thumb
+        # objdump does not disassemble Xtensa code here; its bytes are decoded directly.
         self._code = _read_code(program, tables) if xtensa else None
         self._decoded: dict[tuple[str, ...], Instruction] = {}
 
@@ -230,6 +231,7 @@ class CapstoneListing(Listing):
 
     def line_at(self, address: int) -> DisassembledLine | None:
         """Return the text of the instruction at `address`; None for data."""
+        # The last mapping symbol up to the address says whether code lies there.
         marks = bisect_right(self._marks, (address, True))
         if address not in self._place:
             return None

@@ -49,6 +49,8 @@ def bound_stack(listing: Listing, core: Core, functions: Collection[str]) -> int
 
 @dataclass(frozen=True)
 class _Switch:
+    """A computed jump at `address`, with the stack's `depth` there."""
+
     address: int
     depth: int
     may_be_tail_call: bool
@@ -97,6 +99,8 @@ class _Call:
 
 
 class _Program:
+    """A linked program, whose functions are each walked once, and remembered by their address."""
+
     def __init__(self, listing: Listing, core: Core) -> None:
         self._listing = listing
         self._decode = _DECODERS[family_of(core)]
@@ -105,6 +109,7 @@ class _Program:
         self._calls: dict[int, _Call] = {}
 
     def walk_call(self, entry: int, nesting: int = 0) -> _Call:
+        """Visit all that a call of the function at `entry` reaches; `nesting` counts callers."""
         if entry in self._calls:
             return self._calls[entry]
         if nesting > _MAX_NESTED_CALLS:
@@ -140,6 +145,7 @@ class _Program:
             raise UnboundedStack(f"a jump through a pointer at {switch.address:#x}")
 
     def _visit(self, call: _Call, address: int, depth: int, nesting: int) -> None:
+        """Apply the instruction at `address` to the stack's `depth`, and queue its successors."""
         depths = call.depths.setdefault(address, [])
         line = self._listing.line_at(address)
         if line is None or (depths and depth <= depths[-1]):
@@ -153,6 +159,7 @@ class _Program:
         depth += effect.pushed_bytes
         call.max_bytes = max(call.max_bytes, depth)
         if effect.flow is Flow.NEXT:
+            # Padding before the next function does not run on into it.
             if not (_is_padding(line) and line.end in self._names):
                 call.add_successor(line, line.end, depth)
         elif effect.flow is Flow.JUMP:
@@ -162,12 +169,14 @@ class _Program:
         elif effect.flow in (Flow.CALL, Flow.PROLOGUE_CALL):
             self._visit_callee(call, line, effect, depth, nesting)
         else:
+            # A tail call needs a frame that has been popped.
             may_be_tail_call = effect.flow is Flow.COMPUTED_JUMP and depth <= 0
             call.switches.append(_Switch(address, depth, may_be_tail_call))
 
     def _visit_callee(
         self, call: _Call, line: DisassembledLine, effect: Effect, depth: int, nesting: int
     ) -> None:
+        """Add the stack of the function that `line` calls, and queue what follows the call."""
         target = self._require_code(effect.target)
         if target in self._names or effect.flow is Flow.PROLOGUE_CALL:
             callee = self.walk_call(target, nesting + 1)

@@ -48,10 +48,14 @@ Earlier = Iterator[DisassembledLine]
 
 _NO_EFFECT = Effect()
 _THUMB_BRANCH = re.compile(f"(b|bl|bx|blx){CONDITION}")
+# Branches that test a register: compare-and-branch, and Armv8.1-M's low-overhead loops.
 _THUMB_TESTING_BRANCHES = ("cbz", "cbnz", "le", "letp", "wls", "wlstp")
+# Transfers of several registers. Group 1 is the operation, and group 2 the condition.
 _THUMB_MULTIPLE = re.compile(f"v?(push|stmdb|pop|ldmia|ldm){CONDITION}")
+# Loads and stores with one address. Group 1 is the condition.
 _THUMB_SINGLE = re.compile(f"v?(?:ldr|str)s?[bhdw]??{CONDITION}")
 _THUMB_ARITHMETIC = re.compile(f"(add|sub)w?{CONDITION}")
+# An address that also moves sp, before the access (group 1) or after it (group 2).
 _THUMB_WRITEBACK = re.compile(r"\[sp, #(-?\w+)\]!|\[sp\], #(-?\w+)")
 _TRAPS = ("udf", "trap", "unimp")
 
@@ -80,6 +84,7 @@ def decode_thumb_effect(line: DisassembledLine, earlier: Earlier, listing: Listi
 def _decode_thumb_branch(
     name: str, line: DisassembledLine, earlier: Earlier, listing: Listing
 ) -> Effect:
+    """Decode b, bl, bx or blx. A bx returns if its register is lr, or was popped."""
     if name in ("b", "bl"):
         return Effect(Flow.JUMP if name == "b" else Flow.CALL, _parse_target(line))
     if name == "blx":
@@ -140,7 +145,9 @@ def decode_riscv_effect(line: DisassembledLine, earlier: Earlier, listing: Listi
 
 
 def _decode_riscv_jump(line: DisassembledLine, earlier: Earlier) -> Effect:
+    """Decode j, jal, jr or jalr as a jump, a call or a return."""
     operands = _split_operands(line)
+    # `base` is the target or the register that holds it. A link register may come before it.
     is_direct = line.mnemonic in ("j", "jal")
     *links, base = operands if is_direct else [x for x in operands if x[0].isalpha()]
     # The register that gets the return address tells a jump from a call.
@@ -196,6 +203,7 @@ def _find_writer(register: str, earlier: Earlier, listing: Listing) -> Disassemb
 
 
 def _split_operands(line: DisassembledLine) -> list[str]:
+    """Return the registers and numbers of an instruction, without objdump's comment."""
     return re.findall(r"-?\w+", line.operands.partition(" # ")[0])
 
 

@@ -1,4 +1,8 @@
-"""Builds a static library with the fixed C interface from a compiler's output."""
+"""Builds a static library with the fixed C interface from a compiler's output.
+
+`compiled` is the compiler's description of its output, which it wrote as ``compiled.json``. The
+*glue* is the interface's own C source. A *unit* is a source that is compiled here.
+"""
 
 from __future__ import annotations
 
@@ -81,6 +85,9 @@ def build_library(
     the module's name in front, so that several modules can share a folder. So do all external
     symbols, so that they can share a firmware.
 
+    `classes` are the class names for the header, and `scored` the index of the output with their
+    scores.
+
     Raises:
         CompilerCrashed: the output breaks the interface: missing files, forbidden flags, objects
             for another machine, or sources that do not compile.
@@ -102,6 +109,7 @@ def _build(
     classes: tuple[str, ...],
     scored: int | None,
 ) -> Library:
+    """Build the library for exactly this `target`; see `build_library`."""
     toolchain = archiver_for(target.core, objects=bool(compiled.objects))
     version = toolchain.version()
     flags = (*toolchain.cflags(target), *cflags.check_extra_flags(compiled.cflags))
@@ -110,12 +118,14 @@ def _build(
     header = c_interface.generate_header(name, compiled, classes, scored).encode()
     sources[interface_source] = c_interface.generate_source(name, compiled).encode()
     units = _compilable_sources(compiled, interface_source, target)
-    if target.custom_core:  # ours are gcc's
+    if target.custom_core:  # our own flags are for gcc, and not for a vendor's compiler
         flags = cflags.check_extra_flags(compiled.cflags)
     compile_flags = (*flags, "-Iinclude", *(f"-Isrc/{folder}" for folder in compiled.include_dirs))
+    # The sources in folders are a kernel library, whose objects are cached one by one.
     in_folders = {path: content for path, content in sources.items() if "/" in path}
     kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
     kernel_units = [unit for unit in units if "/" in unit]
+    # A core with two float ABIs needs a small object whose attributes mark code as fit for both.
     two_abis = float_abi.with_other_abi(target) is not None
     abi_mark_compilation = Compilation(
         target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE}
@@ -140,6 +150,7 @@ def _build(
         if two_abis and not compiled.objects
         else b"",
     )
+    # Compile the model's own sources, and archive all objects.
     archive = call_shared(
         make_library,
         recipe,
@@ -147,6 +158,7 @@ def _build(
         step=WorkKind.COMPILE,
         what="compiling the module's sources",
     )
+    # The sources are delivered too, under names that begin with the module's.
     paths = _prefixed_source_paths(sources, compiled, name)
     renamed_sources = {paths.get(path, path): content for path, content in sources.items()}
     source_list = SourceList(
@@ -247,6 +259,7 @@ def _extra_files(files: Files, compiled: Compiled) -> tuple[str, ...]:
 
 
 def _list_headers(files: Files, compiled: Compiled) -> Iterator[str]:
+    """Yield the headers that lie beside a source, or anywhere below an include folder."""
     for folder in compiled.include_dirs:
         if not any(path.startswith(f"{folder}/") for path in files):
             raise CompilerCrashed(f"compiled.json lists {folder}, which does not exist")

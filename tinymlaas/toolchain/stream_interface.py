@@ -138,6 +138,7 @@ _SKIP_NON_FINITE = """\
   }}
 """
 
+# `least` is the threshold for the sum of `smooth` scores. For quantised scores it is rounded up.
 _FLOAT_THRESHOLD = "  detector->least = threshold * (float)smooth;\n"
 _QUANTISED_THRESHOLD = """\
   float least = (threshold / {macro}_SCALE + (float){macro}_ZERO_POINT) * (float)smooth;
@@ -183,6 +184,7 @@ def stream_header_code(
     code = _DETECTOR.format(
         settings=settings,
         start=_START_WITH_NEW_SETTINGS.format(name=name) if settings else "",
+        # The version of the weights in use, or 0. The detector starts again when it changes.
         version=in_use.choose("field", f"{VERSION_FIELD}u", "0u"),
         number=number,
         macro=macro,
@@ -190,6 +192,7 @@ def stream_header_code(
         sum="int32_t" if is_quantised else "float",
         least=_QUANTISED_THRESHOLD.format(macro=macro) if is_quantised else _FLOAT_THRESHOLD,
         skip=_SKIP_NON_FINITE.format(macro=macro) if outputs[number].dtype == "float32" else "",
+        # The inferences before the window is full.
         filling=window.hops - 1 if window else 0,
         **names,
     )
@@ -197,6 +200,11 @@ def stream_header_code(
 
 
 def _write_settings(detector: Detector, mask: int, in_use: WeightsInUse) -> dict[str, str]:
+    """Return the C expression of each detector setting; `mask` has a bit for each ignored class.
+
+    If the module's weights can be replaced (`can_change`), new weights may bring new settings.
+    """
+
     def count(place: Threshold, linked: int) -> str:
         if not in_use.can_change:
             return f"{linked}u"

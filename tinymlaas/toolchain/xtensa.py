@@ -15,8 +15,10 @@ from tinymlaas.system import tools
 from tinymlaas.targets.cores import XTENSA_LIBC
 
 LINK_FLAGS = (f"-L{XTENSA_LIBC}/lib", "-Wl,--no-relax,-z,noexecstack")
+# A function's literal pool in clang's assembly: the constants that it loads with L32R.
 _POOL = re.compile(r"^\t\.literal_position\n((?:\t\.literal .*\n)*)", re.M)
 _LITERAL = re.compile(r"\t\.literal (\S+), ")
+# A call of LLVM's multiply-add that may or may not be fused.
 _MAY_FUSE = re.compile(r"^(  %[^@\n]*)@llvm\.fmuladd\.f32\(", re.M)
 
 

@@ -56,6 +56,7 @@ def objects_for(
 
     add(_STRING)  # the other parts call it too
     for source in (_MATH, _MORE_MATH):
+        # Names with an underscore are the compiler's helpers. Any other may be a math function.
         if inputs is None or any(not name.startswith("_") for name in missing()):
             add(source)
     if inputs is None or missing():
@@ -66,6 +67,7 @@ def objects_for(
 def _c_object(
     source: Path, toolchain: ZigToolchain, target: CapabilityClass, cache: Path | None
 ) -> bytes:
+    """Return the object of one of our own C files, from the cache or compiled."""
     # Position-independent, so that the same objects serve firmware and device images.
     flags = (*toolchain.cflags(target), *cflags.INDEPENDENT, *cflags.OWN_LIBC)
     flags += cflags.EXACT_FLOATS if source == _MORE_MATH else ()
@@ -80,6 +82,7 @@ def _c_object(
 
 
 def _compiler_rt(toolchain: ZigToolchain, target: CapabilityClass, cache: Path | None) -> bytes:
+    """Return zig's compiler_rt for `target` as one object, from the cache or compiled."""
     triple, cpu = record_of(target.core).zig_target
     if "-mfloat-abi=hard" in toolchain.cflags(target):  # its arithmetic needs no FPU, its ABI does
         triple = f"{triple}hf"

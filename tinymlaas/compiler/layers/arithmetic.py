@@ -64,11 +64,14 @@ def doubling_high_mul(a: int, b: int) -> int:
 def rounding_shift_right(value: Integers, exponent: Integers | int) -> Integers:
     """Return value / 2^exponent rounded to nearest, halves away from zero."""
     mask = (1 << exponent) - 1
+    # Round up if the remainder is at least a half; for a negative value, if it is more than that.
     return (value >> exponent) + ((value & mask) > (mask >> 1) + (value < 0))
 
 
 def requantize(values: Array, multiplier: Array | int, shift: Array | int) -> Array:
     """Return TFLite's MultiplyByQuantizedMultiplier with two roundings, as TFLM computes it."""
+    # A positive shift is applied before the multiplication by multiplier / 2^31, and a negative
+    # one after it.
     left = np.maximum(shift, 0, dtype=np.int64)
     shifted = (values << left).astype(np.int32).astype(np.int64)  # wraps, as on the device
     high: Array = (shifted * multiplier + (1 << 30)) >> 31

@@ -89,5 +89,6 @@ class SvmLayer(FloatLayer):
         its probabilities.
         """
         classes = len(self.ends)
+        # Coupling turns the probabilities of pairs into those of classes. A number has 4 bytes.
         coupling = 0 if self.sigmoids is None else classes * (classes + 1)
         return 4 * (len(self.intercepts) + classes + coupling)

@@ -69,6 +69,7 @@ def strided_indices(counts: Sequence[int], strides: Sequence[int]) -> Array:
 
 
 def _evaluate_data_movement(layer: layers.MoveLayer, inputs: Sequence[Array]) -> Array:
+    """Run the layer's strided copies on flat `inputs`. Its `fill` is an unsigned bit pattern."""
     out = np.full(layer.size, layer.fill or 0, f"u{layer.itemsize}").view(inputs[0].dtype)
     for region in layer.regions:
         elements = inputs[region.source][

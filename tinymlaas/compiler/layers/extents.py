@@ -66,6 +66,7 @@ def _scatter_nd(layer: ScatterNdLayer) -> Extents:
 
 
 def _matmul(layer: MatMulLayer) -> Extents:
+    # The strides over the batch axes (`outer`) count whole matrices.
     left_elements, right_elements = (
         extent(layer.outer, operand_strides) * layer.depth for operand_strides in layer.strides
     )
@@ -109,6 +110,7 @@ def _banded(layer: BandedProduct) -> Extents:
         (*vectors.counts, vectors.depth), (*vectors.source_strides, vectors.tap_stride)
     )
     results = prod(vectors.counts) * layer.channels
+    # A second input, if there is one, is a residual of the size of the result.
     return [input_extent, results], [results]
 
 
@@ -145,6 +147,8 @@ def _lstm(layer: layers.LstmLayer) -> Extents:
 
 
 def _recurrent(layer: f32.RecurrentF32Layer) -> Extents:
+    # The operands are the sequence and the two states. With `takes_products`, the sequence has
+    # been multiplied by the weights already. Without `sequence`, the first output is a dummy.
     depth, state = (layer.batch * weights.shape[1] for weights in layer.weights)
     depth = layer.batch * len(layer.weights[0]) if layer.takes_products else depth
     output_extent = layer.steps * state if layer.sequence else 1
@@ -160,6 +164,7 @@ def _by_shapes(layer: Any) -> Extents:
 def _by_size(layer: Any) -> Extents:
     """Return the extents of a layer that maps `size` elements, or `rows` of them, to as many."""
     count = layer.size * getattr(layer, "rows", 1)
+    # The second count is for layers with two inputs; others ignore it.
     return [count, count], [count]
 
 

@@ -87,6 +87,7 @@ class FrontEndLayer(Layer):
     def kept(self) -> int:
         """The number of raw samples that streaming feature extraction keeps between calls."""
         definition = self.front_end.features.definition
+        # Pre-emphasis needs one more sample, the one before. A sample has a number for each axis.
         return (definition.hop - definition.start + bool(definition.preemphasis)) * definition.axes
 
     @property
@@ -96,5 +97,6 @@ class FrontEndLayer(Layer):
         All start as zeros.
         """
         definition = self.front_end.features.definition
+        # The "micro" front end also keeps an estimate of the noise in each band.
         noise = [("noise", definition.bands, DType.INT32)] if definition.kind == "micro" else []
         return (("last samples", self.kept, DType.INT16), *noise) if definition.continuous else ()

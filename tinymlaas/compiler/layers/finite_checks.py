@@ -45,6 +45,7 @@ def find_checked_states(program: Program) -> list[int]:
     """
     if not (states := _find_states(program)):
         return []
+    # A state that an infinite constant reaches element by element may rightly be infinite.
     infinite = [n for n in program.values if _is_infinite_constant(program, n)]
     steps = _find_dependent_steps(program, infinite, _keeps_elements_apart)
     may_be_infinite = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
@@ -52,6 +53,7 @@ def find_checked_states(program: Program) -> list[int]:
     for number in (n for n in states if n not in may_be_infinite):
         value = program.values[number]
         if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
+            # Follow the state through at least one step that computes, and see whether it returns.
             readers = _find_dependent_steps(program, [number], lambda _: True)
             computed = [n for x in readers if not isinstance(x.layer, _COPIES) for n in x.outputs]
             later = _find_dependent_steps(program, computed, lambda _: True)
@@ -67,10 +69,12 @@ def find_saturating_states(program: Program) -> set[int]:
     """
     if not (states := set(find_checked_states(program))):
         return states
+    # The results of saturating steps, and all that is computed from them.
     reached = {n for step in filter(_saturates, program.steps) for n in step.outputs}
     reached |= {
         n for x in _find_dependent_steps(program, reached, lambda _: True) for n in x.outputs
     }
+    # The tensors that start with huge numbers, and what is made of them element by element.
     huge = {
         number
         for number, value in program.values.items()
@@ -88,6 +92,7 @@ def _saturates(step: Step) -> bool:
 
 
 def _find_states(program: Program) -> list[int]:
+    """Return the tensors that persist between inferences, but for weights in RAM (`resident`)."""
     used = sorted({n for step in program.steps for n in (*step.inputs, *step.outputs)})
     return [n for n in used if program.values[n].persistent and not program.values[n].resident]
 
@@ -119,6 +124,7 @@ def _find_dependent_steps(
 
 
 def _may_be_non_finite(program: Program, number: int) -> bool:
+    """Return whether the model gives NaN or infinity in input `number` a meaning."""
     if program.values[number].takes_missing:
         return True
     readers = _find_dependent_steps(program, [number], _keeps_elements_apart)
@@ -131,6 +137,7 @@ def _may_be_non_finite(program: Program, number: int) -> bool:
 
 
 def _tests_for_missing_values(program: Program, step: Step) -> bool:
+    """Return whether `step` tests for NaN or infinity. Trees take NaN as a missing value."""
     if not isinstance(step.layer, UnquantisedLayer):
         return isinstance(step.layer, TreesLayer)
     if step.layer.kind not in ("equal", "not_equal"):

@@ -51,6 +51,7 @@ def _exp_on_quarter_interval(value: int) -> int:
 
 def _newton_reciprocal(value: int) -> int:
     """Return 2 / (1 + value) as Q2.29 for value in [0, 1] as Q0.31."""
+    # Three steps of Newton's method, x += x × (1 − d × x), for d = (1 + value) / 2.
     half = (value + _ONE + 1) // 2
     x = _48_OVER_17 + doubling_high_mul(half, _MINUS_32_OVER_17)
     for _ in range(3):
@@ -63,9 +64,11 @@ def divide(value: int, divisor: int, multiplier: int, shift: int) -> int:
     """Return the rescaled quotient of TFLite's DIV; ``nn_divide.h`` explains the odd cases."""
     dividend = -value if divisor < 0 else value
     exponent = abs(divisor).bit_length() - 1
+    # With |divisor| = (1 + f) × 2^exponent, `inverse` is 1 / (1 + f) in Q0.31.
     inverse = _INVERSE_OF_ZERO
     if divisor:
         inverse = saturate32(_newton_reciprocal((abs(divisor) << 31 - exponent) & _ONE) << 1)
+    # Shift the dividend to the left as far as int32 allows, for precision; `right` undoes that.
     headroom = 31 - max(dividend, ~dividend).bit_length()
     scaled = doubling_high_mul(doubling_high_mul(dividend << headroom, inverse), multiplier)
     right = exponent + headroom - shift
@@ -88,6 +91,7 @@ def tanh(value: int, integer_bits: int) -> int:
         return 0
     # The same bits with one more integer bit stand for 2 |value|.
     x = _newton_reciprocal(exp_negative(-abs(value), integer_bits + 1))
+    # tanh(v) = 2 / (1 + exp(−2v)) − 1, converted from Q2.29 to Q0.31.
     positive = saturate32((x - (1 << 29)) << 2)
     return positive if value > 0 else -positive
 

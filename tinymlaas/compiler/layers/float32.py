@@ -17,7 +17,8 @@ Bounds = tuple[float, float]  # a fused activation: the least and the largest re
 UNBOUNDED: Bounds = (-inf, inf)
 
 SHORT_SUM = 128
-"""The most terms that a plain loop adds up. Its error is then about three last places."""
+"""The most terms that a plain loop adds up. Its error is then about three units in the last place.
+"""
 SHORT_REDUCTION = 32
 """The same for MEAN and SUM. Variances are differences of these, which amplifies their error."""
 
@@ -74,6 +75,7 @@ class ConvolutionF32(FloatLayer):
 
 
 def _has_long_sum_of_one_sign(layer: ConvolutionF32) -> bool:
+    """Return whether some output channel has more than `SHORT_SUM` weights, all of one sign."""
     if layer.in_order or layer.scales is not None or layer.weights[:1].size <= SHORT_SUM:
         return False
     rows = layer.weights.reshape(len(layer.weights), -1)
@@ -150,6 +152,7 @@ class PoolF32Layer(FloatLayer):
     @property
     def pairwise(self) -> bool:
         """Whether an average pool's window is so large that it needs pairwise summation."""
+        # A window along a single axis gets the stricter limit of MEAN.
         short = SHORT_REDUCTION if min(self.window) == 1 else SHORT_SUM
         return self.kind == "average" and prod(self.window) > short and not self.in_order
 

@@ -34,5 +34,6 @@ def history_init_steps(program: Program) -> list[int]:
         primed = isinstance(step.layer, HistoryLayer) and step.layer.primed
         if primed or not needed_tensors.isdisjoint(step.outputs):
             step_indices.append(index)
+            # An input with an `idle` byte is taken to be full of it, so no step has to compute it.
             needed_tensors.update(n for n in step.inputs if program.values[n].idle is None)
     return step_indices[::-1]

@@ -31,6 +31,7 @@ EVERY_INT8 = np.arange(-128, 128, dtype=np.int64)
 def relu_table(slopes: ReluS16Layer, source: Affine, target: Affine) -> Table:
     """Return the int8 lookup table of RELU, RELU6 or LEAKY_RELU."""
     steps = EVERY_INT8 - source.zero_point
+    # The factor for negative inputs is stored without its sign; `falling` says that it had one.
     below = requantize(steps, *slopes.negative) * (-1 if slopes.falling else 1)
     scaled = np.where(steps >= 0, requantize(steps, *slopes.positive), below)
     return np.clip(scaled + target.zero_point, slopes.low, slopes.high).astype(np.int8)
@@ -48,6 +49,7 @@ def logistic_or_tanh_table(kind: str, source: Affine, target: Affine) -> Table:
     steps = EVERY_INT8 - source.zero_point
     results = [function(raw, _INPUT_BITS) for raw in requantize(steps, multiplier, shift).tolist()]
     inside = np.clip(rounding_shift_right(np.array(results), bits) + target.zero_point, -128, 127)
+    # Inputs that do not fit the fixed-point format saturate.
     beyond = np.where(steps > 0, 127, -128)
     return np.where(abs(steps) < input_radius(_INPUT_BITS, shift), inside, beyond).astype(np.int8)
 
@@ -77,6 +79,7 @@ def hard_swish(source: Affine, target: Affine) -> Table:
 
 
 def _high_mul16(values: Array, multiplier: int) -> Array:
+    """Return `values` times the Q0.31 `multiplier`, which is first cut to Q0.15; rounded."""
     return (values * reduce_multiplier(multiplier) + (1 << 14)) >> 15
 
 

@@ -10,6 +10,7 @@ from tinymlaas.compiler.layers.float32 import SHORT_SUM, FloatLayer
 from tinymlaas.compiler.strides import Shape
 from tinymlaas.contract.tensors import DType
 
+# A float product with more rows or columns than this is never summed pairwise.
 _MAX_PAIRWISE_OUTPUT_SIDE = 16
 
 
@@ -55,6 +56,7 @@ class MatMulLayer(Layer):
 class MatMulF32Layer(MatMulLayer, FloatLayer):
     """A BATCH_MATMUL of float32 tensors."""
 
+    # Whether terms are added one by one, as in TFLite's reference kernels.
     in_order: bool = False
 
     @property

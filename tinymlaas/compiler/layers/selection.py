@@ -40,8 +40,8 @@ class NonMaxSuppressionLayer(FloatLayer):
     classes: int
     boxes: int
     most: int
-    overlap: float
-    threshold: float | None
+    overlap: float  # the intersection over union above which a box suppresses a weaker one
+    threshold: float | None  # the score that a box needs
     centred: bool
 
     @property

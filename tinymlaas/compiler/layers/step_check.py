@@ -56,6 +56,7 @@ def check_steps(program: Program) -> None:
 
 
 def _check_sizes(program: Program, step: Step) -> None:
+    """Verify that `step` reads within its inputs, and writes exactly the size of its outputs."""
     layer = step.layer
     # Layers that only copy count in units of their own, all others in elements.
     copies = isinstance(layer, layers.ReshapeLayer | layers.MoveLayer | layers.ResizeNearestLayer)
@@ -80,10 +81,12 @@ def _covers_whole_output(layer: layers.MoveLayer) -> bool:
     """Return whether a data-movement layer's copies stay in bounds and cover its whole output."""
     done = np.full(layer.size, layer.fill is not None)
     for r in layer.regions:
+        # Negative strides read so many elements before the offset.
         before = extent(r.counts, [-stride for stride in r.source_strides]) - 1
         if before > r.source_offset:
             return False
         try:
+            # Mark the region's targets through a strided view of `done`.
             np.ndarray(r.counts, bool, done, r.target_offset, r.target_strides)[...] = True
         except (ValueError, TypeError):  # NumPy checks the bounds of a view
             return False

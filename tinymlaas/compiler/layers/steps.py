@@ -1,4 +1,7 @@
-"""The lowered model: values in the arena or in flash, and the steps that compute them."""
+"""The lowered model: values in the arena or in flash, and the steps that compute them.
+
+The *arena* is the module's one block of RAM, and *setup* its function that runs once at the start.
+"""
 
 from __future__ import annotations
 
@@ -111,18 +114,20 @@ class Program:
 
         These are outputs that are constants, inputs or other outputs.
         """
-        same = {s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)}
+        reshape_sources = {
+            s.outputs[0]: s.inputs[0] for s in self.steps if isinstance(s.layer, ReshapeLayer)
+        }
         values = self.values
         used_roots = set(self.inputs)
-        shared = []
+        aliased_positions = []
         for position, number in enumerate(self.outputs):
             root = number
-            while root in same and not values[root].persistent:
-                root = same[root]
+            while root in reshape_sources and not values[root].persistent:
+                root = reshape_sources[root]
             if root in used_roots or values[number].data is not None:
-                shared.append(position)
+                aliased_positions.append(position)
             used_roots.add(root)
-        return self.with_output_copies(shared)
+        return self.with_output_copies(aliased_positions)
 
     def with_output_copies(self, positions: Iterable[int]) -> Program:
         """Return the program with a final copy step for each of the outputs at `positions`."""

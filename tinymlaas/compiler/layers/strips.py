@@ -1,6 +1,8 @@
 """Works out which input rows a layer needs for each output row, so that it can run in strips.
 
 The rows of a tensor are its first dimension that is not 1: those of an image, or a signal's times.
+A *strip* is a few rows. An *updatable* module can take retrained weights, so its code must not hold
+trained numbers such as the zero point that a convolution pads with.
 """
 
 from __future__ import annotations
@@ -132,6 +134,7 @@ def row_windows(
     if is_channel_sum(program, step):
         return (Window(),)
     layer = step.layer
+    # The other heights are those of any further inputs, and last that of the result.
     (input_rows, *other_heights) = map(num_rows, values)
     layer = layer.pool if isinstance(layer, layers.PoolS16Layer) else layer
     if type(layer) in (*_CONVOLUTIONS, *_POOLS):
@@ -157,6 +160,7 @@ def row_windows(
 def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tuple[Window] | None:
     """Return the row window of a PAD that only adds constant rows above and below; else None."""
     region = layer.regions[0]
+    # The bytes of a row.
     line = source.nbytes // num_rows(source)
     top, rest = divmod(region.target_offset * layer.itemsize, line)
     counts, strides = merge(region.counts, region.source_strides, region.target_strides)
@@ -206,6 +210,10 @@ def _padding_byte(program: Program, step: Step, layer: Any) -> int | None:
 
 
 def _row_window(layer: Any, rows: int, results: int, fill: Fill) -> Window | None:
+    """Return the window of a convolution or pool from `rows` input rows to `results` rows.
+
+    It is None for a batch of images, and if padding is needed but no byte `fill` acts like it.
+    """
     axis = _row_axis(layer)
     shapes = (layer.input_shape[: 2 + axis], layer.output_shape[: 2 + axis])
     if shapes != ((*[1] * (1 + axis), rows), (*[1] * (1 + axis), results)):
@@ -237,6 +245,7 @@ def to_strip(layer: Any, rows: int, of: int) -> layers.Layer:
         target = list(layer.output_shape)
         source[1 + axis] = (rows - 1) * layer.stride[axis] + _row_span(layer)
         target[1 + axis] = rows
+        # Drop the padding along the rows. The sides are top, left, bottom and right.
         padding = tuple(0 if side % 2 == axis else n for side, n in enumerate(layer.padding))
         changes = {"input_shape": tuple(source), "output_shape": tuple(target), "padding": padding}
     strip: Any = layer

@@ -1,4 +1,8 @@
-"""Says which fields of each layer a new training may change. All others are its architecture."""
+"""Says which fields of each layer a new training may change. All others are its architecture.
+
+Fields are named by dotted paths. A *packer* is the function that turns them into the constant
+arrays of a module whose weights can be replaced.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +36,7 @@ _TWO_OPERANDS = ("input_zero_points", "output_zero_point", "multipliers", "shift
 _SCALING = ("bias", "multipliers", "shifts", *_CLAMP)
 _LSTM_FACTORS = ("forget_factor", "update_factor", "output_factor")
 _DETECTOR_SCALES = [f"operands.{n}.{name}" for n in range(3) for name in ("scale", "zero_point")]
+# The path to a front end's settings. `_FEEDS` describe the network input that it fills.
 _KEY = "front_end.features."
 _SIGNAL_SCALING = ("scale", "offset", "clip", "mean", "std")
 _FEEDS = ("front_end.feeds.name", "front_end.feeds.quantization")
@@ -79,6 +84,7 @@ def trained_fields(layer: layers.Layer) -> tuple[str, ...]:
     """Return the attribute paths of the layer's fields that an update of the weights may change."""
     if isinstance(layer, layers.MoveLayer):  # int8 is padded with its zero point
         return ("fill",) if layer.fill is not None and layer.itemsize == 1 else ()
+    # The zero points of int16 are always 0.
     if type(layer) is MatMulLayer and layer.dtype is DType.INT16:
         return ("factor",)
     if isinstance(layer, layers.ElementwiseLayer) and layer.kind in ("minimum", "maximum"):

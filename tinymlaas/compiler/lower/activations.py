@@ -1,5 +1,6 @@
-"""Lowers activations, SOFTMAX and (de)quantisation: to lookup tables for int8, otherwise
-to loops.
+"""Lowers activations, SOFTMAX and (de)quantisation: to lookup tables for int8, otherwise to loops.
+
+`context.wide` means that the operator computes int16. TFLM is TensorFlow Lite Micro.
 """
 
 from __future__ import annotations
@@ -67,6 +68,8 @@ def relu(context: Context) -> None:
         if not source.equals(target):
             raise CannotLower("its input and output must have the same quantisation")
         high = int(min(high, quantised(6.0, source)))
+    # The (multiplier, shift) for inputs above and below zero. For int8, this int16 layer only
+    # carries the numbers from which the table is made.
     above, below = (quantize_multiplier(ratio(source, target, slope)) for slope in (1, abs(alpha)))
     layer = ReluS16Layer(size, above, below, alpha < 0, low if leaky else target.zero_point, high)
     if context.wide:
@@ -102,6 +105,7 @@ def _is_near_power_of_two(scale: float, power: int) -> bool:
 
 def _table_input_rescaling(kind: str, scale: float) -> tuple[int, int]:
     """Return multiplier and right shift from `scale` to that of TFLite's table, 2^-12 / 3."""
+    # A scale of 2^-12, and for tanh also 2^-11, needs only an exact factor of 3 or 6.
     for left in (0, 1) if kind == "tanh" else (0,):
         if _is_near_power_of_two(scale, left - 12):
             return 3 << left, 0
@@ -197,6 +201,7 @@ def softmax_s8(rows: int, size: int, beta: float, scale: float) -> SoftmaxLayer:
     multiplier, shift = quantize_multiplier(
         min(beta * scale * (1 << 26), 2.0**31 - 1), max_shift=31
     )
+    # The last argument is the most negative difference that fits the 5 integer bits.
     return SoftmaxLayer(rows, size, multiplier, shift, -input_radius(5, shift))
 
 

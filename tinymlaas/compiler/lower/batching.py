@@ -26,23 +26,25 @@ def lower_space_batch_operator(context: Context) -> None:
     margins = context.const_ints(2, "margins")
     if len(margins) != 2 * len(blocks) or min(blocks) < 1 or min(margins) < 0:
         raise CannotLower(f"blocks {list(blocks)} with margins {list(margins)} are invalid")
+    # `margins` are the padding or crops: before and after, for each spatial axis.
     images, *sides, depth = space.shape
     sides = [sum(lengths) for lengths in zip(margins[::2], sides, margins[1::2], strict=True)]
-    parts = [side // block for side, block in zip(sides, blocks, strict=True)]
-    divisible = list(map(mul, parts, blocks)) == sides
-    context.check_shapes(divisible and batch.shape == (images * prod(blocks), *parts, depth))
+    block_counts = [side // block for side, block in zip(sides, blocks, strict=True)]
+    divisible = list(map(mul, block_counts, blocks)) == sides
+    context.check_shapes(divisible and batch.shape == (images * prod(blocks), *block_counts, depth))
     padded = (images, *sides, depth)
     image_stride, *side_strides, _ = padded_strides = contiguous(padded)
     # These loops visit the padded images in the order of the batched tensor's elements.
-    counts = (*blocks, images, *parts, depth)
+    counts = (*blocks, images, *block_counts, depth)
     strides = (*side_strides, image_stride, *map(mul, side_strides, blocks), 1)
+    # Where the first element of `space` lies in the padded images.
     start = sum(map(mul, side_strides, margins[::2]))
     space_strides = contiguous(space.shape)
     (source, *_) = context.operator.inputs
     (target,) = context.operator.outputs
-    between = source if to_batch else target
+    padded_tensor = source if to_batch else target
     if any(margins):
-        between = context.new_tensor(space.name, padded, dtype)
+        padded_tensor = context.new_tensor(space.name, padded, dtype)
 
     def move(old: Tensor, new: Tensor, size: int, region: Region, fill: int | None = None) -> None:
         # Without margins, the pad or crop has nothing to do.
@@ -50,19 +52,21 @@ def lower_space_batch_operator(context: Context) -> None:
             context.add(MoveLayer(size, dtype.itemsize, (region,), fill), (old,), (new,))
 
     if to_batch:
+        # Pad with the zero point, as an unsigned bit pattern, and then reorder into the batch.
         zero = batch.affine.zero_point % (1 << 8 * dtype.itemsize) if batch.affine else 0
         move(
             source,
-            between,
+            padded_tensor,
             prod(padded),
             Region(0, space.shape, space_strides, padded_strides, 0, start),
             zero,
         )
-        move(between, target, prod(padded), Region(0, counts, strides, contiguous(counts)))
+        move(padded_tensor, target, prod(padded), Region(0, counts, strides, contiguous(counts)))
     else:
-        move(source, between, prod(padded), Region(0, counts, contiguous(counts), strides))
+        # Reorder the batch into padded images, and then crop them.
+        move(source, padded_tensor, prod(padded), Region(0, counts, contiguous(counts), strides))
         move(
-            between,
+            padded_tensor,
             target,
             prod(space.shape),
             Region(0, space.shape, padded_strides, space_strides, start),

@@ -25,6 +25,7 @@ from tinymlaas.models.arrays import Array
 LAYER = "LAYER"
 """An operator that a rewrite inside the compiler has lowered already, to its option ``layer``."""
 _LIST_TYPES = (DType.INT32, DType.INT64)
+# The names of TFLite's fused activations, by their number in the schema.
 _FUSED_NAMES = {code: name for name, code in ACTIVATION.items()} | {
     FUSED_TANH: "TANH",
     5: "SIGN_BIT",
@@ -60,6 +61,7 @@ class Context:
         outputs: Iterable[Tensor] | None = None,
     ) -> None:
         """Append a step, by default from the operator's first input to all its outputs."""
+        # `place` is the operator's index in the model's file.
         origin = f"{self.operator_label} {self.operator.origin.place}"
         read = self.tensor_ids(self.operator.inputs[:1] if inputs is None else inputs)
         written = self.tensor_ids(self.operator.outputs if outputs is None else outputs)
@@ -100,6 +102,7 @@ class Context:
         """Reject an operator with an empty tensor, unless that is an input list of axes
         or sizes.
         """
+        # Only inputs after the first can be such lists.
         lists = set(self.operator.inputs[1:]) - set(self.operator.outputs)
         for tensor in (*self.operator.inputs, *self.operator.outputs):
             if 0 not in tensor.shape:
@@ -160,6 +163,7 @@ class Context:
     def bounds(self) -> Bounds:
         """Return the bounds of the operator's fused activation; finite ones if it saturates."""
         low, high = self._activation_bounds()
+        # A saturating operator clamps to the largest finite floats instead of overflowing.
         least, largest = self.operator.option(SATURATES) or UNBOUNDED
         return max(low, least), min(high, largest)
 
@@ -174,14 +178,20 @@ class Context:
         """Return the bounds of the operator's fused activation as quantised output integers."""
         dtype = require_type(self.output(), *RANGES)
         bounds = np.array(self.bounds())
-        steps = quantised(bounds, require_affine(self.output(), dtype))
-        if self.options.fused_activation_function and abs(steps[bounds < inf]).max() >= 2**31:
+        quantised_bounds = quantised(bounds, require_affine(self.output(), dtype))
+        if (
+            self.options.fused_activation_function
+            and abs(quantised_bounds[bounds < inf]).max() >= 2**31
+        ):
             raise CannotLower("its output scale is too small for its fused activation")
-        low, high = map(int, np.clip(steps, *RANGES[dtype]))
+        low, high = map(int, np.clip(quantised_bounds, *RANGES[dtype]))
         return low, high
 
     def bias(self, position: int, channels: int, *dtypes: DType, of: str = "channels") -> Array:
-        """Return the bias at input `position`; if there is none, zeros of the first type."""
+        """Return the bias at input `position`; if there is none, zeros of the first type.
+
+        `of` is the word for the `channels` in an error message.
+        """
         if not self.has_input(position):
             return np.zeros(channels, dtypes[0].value)
         bias = self.constant(position, "bias", *dtypes)

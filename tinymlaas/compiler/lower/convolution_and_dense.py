@@ -22,6 +22,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
 MAX_INT64_SHIFT = 7  # to the left, where accumulators have 64 bits
+# Times a multiplier of 15 bits, a larger accumulator might not fit int64.
 _MAX_ACCUMULATOR = 1 << 47
 _INT32_BIAS = 2  # INT32 in the schema's TensorType; an operator without bias has it as an option
 # Stride, dilation and padding.
@@ -37,14 +38,14 @@ def conv_shapes_and_weights(context: Context) -> tuple[Shape4, Shape4, Array, in
     target = as_nhwc(context.output())
     weights = _weights(context, 4)
     channels = f"{source[3]} → {target[3]} channels"
-    first, _, _, last = weights.shape
+    first_axis_size, _, _, last_axis_size = weights.shape
     if context.operator.name == "CONV_2D":
-        groups, rest = divmod(source[3], last)
-        if rest or first % groups or first != target[3]:
+        groups, rest = divmod(source[3], last_axis_size)
+        if rest or first_axis_size % groups or first_axis_size != target[3]:
             raise CannotLower(f"weights {weights.shape} do not match {channels}")
         return source, target, weights, 0
     multiplier = context.options.depth_multiplier
-    if first != 1 or not last == target[3] == source[3] * multiplier:
+    if first_axis_size != 1 or not last_axis_size == target[3] == source[3] * multiplier:
         raise CannotLower(
             f"weights {weights.shape} and depth multiplier {multiplier} do not match {channels}"
         )
@@ -54,16 +55,16 @@ def conv_shapes_and_weights(context: Context) -> tuple[Shape4, Shape4, Array, in
 def conv(context: Context) -> None:
     """Lower CONV_2D, in groups if weights read a part of the channels, and DEPTHWISE_CONV_2D."""
     source, target, weights, axis = conv_shapes_and_weights(context)
-    steps = stride_dilation_padding(context, source, target, weights.shape[1:3])
+    geometry = stride_dilation_padding(context, source, target, weights.shape[1:3])
     if context.wide:
         int16_kind = layers.DepthwiseS16Layer if axis else layers.ConvS16Layer
         context.add(
-            int16_kind(source, target, weights, _scaling_s16(context, weights, axis), *steps)
+            int16_kind(source, target, weights, _scaling_s16(context, weights, axis), *geometry)
         )
     else:
         kind = layers.DepthwiseLayer if axis else layers.ConvLayer
         bias, quant = _scaling_s8(context, target[3], axis)
-        context.add(kind(source, target, weights, bias, quant, *steps))
+        context.add(kind(source, target, weights, bias, quant, *geometry))
 
 
 def dense_rows_and_weights(context: Context) -> tuple[int, Array]:
@@ -85,6 +86,7 @@ def dense(context: Context) -> None:
     rows, weights = dense_rows_and_weights(context)
     channels, depth = weights.shape
     if context.wide:
+        # There is no int16 dense layer, so each row becomes a pixel of a 1×1 convolution.
         shapes = (1, rows, 1, depth), (1, rows, 1, channels)
         scaling = _scaling_s16(context, weights)
         context.add(layers.ConvS16Layer(*shapes, weights[:, None, None], scaling))
@@ -130,6 +132,7 @@ def transpose_conv(context: Context) -> None:
 
 
 def _weights(context: Context, rank: int) -> Array:
+    """Return the constant weights, of `rank` axes: int8, or also float32 if the output is."""
     real = (DType.FLOAT32,) if context.output().element_type is DType.FLOAT32 else ()
     weights = context.constant(1, "weights", DType.INT8, *real)
     if weights.ndim != rank:
@@ -167,6 +170,7 @@ def _scaling_s16(context: Context, weights: Array, axis: int = 0) -> ScalingS16:
     multipliers, shifts = np.broadcast_to(factors, (2, channels))
     bias = context.bias(2, channels, *kinds).astype(np.int64)
     if not has_32_bit_sums:
+        # No sum exceeds |bias| + Σ|weight| × 2^15, since an input is at most 2^15.
         rows = np.moveaxis(weights, axis, 0).reshape(channels, -1).astype(float)
         if (abs(bias.astype(float)) + abs(rows).sum(axis=1) * 2**15 >= _MAX_ACCUMULATOR).any():
             raise CannotLower(

@@ -1,4 +1,8 @@
-"""Operators that only move data: RESHAPE, SLICE, SPLIT, PAD, TRANSPOSE, CONCATENATION and so on."""
+"""Operators that only move data: RESHAPE, SLICE, SPLIT, PAD, TRANSPOSE, CONCATENATION and so on.
+
+Most become a `MoveLayer` of strided copies. Each copy is a `Region(input, counts, source strides,
+target strides, source offset, target offset)`, counted in elements.
+"""
 
 from __future__ import annotations
 
@@ -47,8 +51,10 @@ def reshape(context: Context) -> None:
 def add_copy(
     context: Context, counts: Shape, strides: Shape, start: int = 0, data: int = 0, output: int = 0
 ) -> None:
-    """Add a step that copies a strided part of the operator's input `data` to its
-    output `output`.
+    """Add a step that copies a strided part of an input of the operator to an output.
+
+    `data` and `output` are their positions. Loops of `counts` and `strides` read the part from
+    element `start` on.
     """
     operator = context.operator
     target = context.output(output)
@@ -106,6 +112,7 @@ def _slice_range(
         if not 0 <= start < size or step < 0:
             raise CannotLower(f"index {begin} with stride {step} selects no element of {size}")
         return range(start, start + 1)
+    # With the option `offset`, the end is counted from the start.
     end += start if options.offset else 0
     return range(size)[first : None if options.end_mask & bit else end : step]
 
@@ -148,16 +155,22 @@ def pad(context: Context) -> None:
     """Lower PAD (with the zero point) and PADV2 (with a constant)."""
     context.check_arity(3 if context.operator.name == "PADV2" else 2)
     itemsize = common_itemsize(context.input(), context.output())
-    inner = context.input().shape
-    outer = context.output().shape
-    flat = context.const_ints(1, "paddings")
-    if len(flat) != 2 * len(inner) or min(flat, default=0) < 0:
-        raise CannotLower(f"paddings {list(flat)} for {len(inner)} dimensions are invalid")
-    context.check_shapes(tuple(map(sum, zip(flat[::2], inner, flat[1::2], strict=True))) == outer)
-    offset = sum(map(mul, contiguous(outer), flat[::2]))
-    region = Region(0, inner, contiguous(inner), contiguous(outer), 0, offset)
-    fill = _pad_value(context, itemsize) if any(flat) else None
-    context.add(MoveLayer(prod(outer), itemsize, (region,), fill))
+    input_shape = context.input().shape
+    output_shape = context.output().shape
+    paddings = context.const_ints(1, "paddings")
+    # The paddings alternate: before and after, for each axis.
+    if len(paddings) != 2 * len(input_shape) or min(paddings, default=0) < 0:
+        raise CannotLower(
+            f"paddings {list(paddings)} for {len(input_shape)} dimensions are invalid"
+        )
+    context.check_shapes(
+        tuple(map(sum, zip(paddings[::2], input_shape, paddings[1::2], strict=True)))
+        == output_shape
+    )
+    offset = sum(map(mul, contiguous(output_shape), paddings[::2]))
+    region = Region(0, input_shape, contiguous(input_shape), contiguous(output_shape), 0, offset)
+    fill = _pad_value(context, itemsize) if any(paddings) else None
+    context.add(MoveLayer(prod(output_shape), itemsize, (region,), fill))
 
 
 def _pad_value(context: Context, itemsize: int) -> int:

@@ -19,6 +19,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine
 from tinymlaas.graph.divisions import division_factor
 
+# The bits by which TFLite shifts both inputs to the left before it rescales them, for precision.
 _LEFT_SHIFTS = {"add": (20, 15), "sub": (20, 15), "squared_difference": (7, 0)}  # int8, int16
 _MAX_DIVISION_SHIFT = 21  # beyond it, TFLite would shift by a negative number of bits
 
@@ -46,20 +47,23 @@ def binary(context: Context) -> None:
     strides = operand_strides(context)
     shape = context.output().shape
     kind = context.operator.name.lower()
-    (first, target) = context.input_output_quantisation()
+    (first_affine, output_affine) = context.input_output_quantisation()
     prelu = kind == "prelu"
-    other = context.input(1)
-    second = require_affine(other, DType.INT8) if prelu else context.quantisation(other)
+    second_input = context.input(1)
+    second_affine = (
+        require_affine(second_input, DType.INT8) if prelu else context.quantisation(second_input)
+    )
     dtypes = context.dtype, DType.INT8 if prelu else context.dtype
     if kind in ("minimum", "maximum"):
-        if not (first.equals(second) and first.equals(target)):
+        if not (first_affine.equals(second_affine) and first_affine.equals(output_affine)):
             raise CannotLower("its tensors must have the same quantisation")
         context.add(ElementwiseLayer(kind, shape, strides, dtypes=dtypes), context.operator.inputs)
         return
+    # `context.wide` is true for int16, and as an index selects the second number.
     left_shift = _LEFT_SHIFTS.get(kind, (0, 0))[context.wide]
-    reals = _multipliers(kind, first, second, target, left_shift)
-    multipliers, shifts = zip(*map(quantize_multiplier, reals), strict=True)
-    input_zero_points = (first.zero_point, second.zero_point)
+    real_factors = _multipliers(kind, first_affine, second_affine, output_affine, left_shift)
+    multipliers, shifts = zip(*map(quantize_multiplier, real_factors), strict=True)
+    input_zero_points = (first_affine.zero_point, second_affine.zero_point)
     clamp = RANGES[context.dtype] if prelu or kind == "squared_difference" else context.int_bounds()
     low, high = clamp
     layer: Layer = ElementwiseLayer(
@@ -67,7 +71,7 @@ def binary(context: Context) -> None:
         shape,
         strides,
         input_zero_points=input_zero_points,
-        output_zero_point=target.zero_point,
+        output_zero_point=output_affine.zero_point,
         multipliers=multipliers,
         shifts=shifts,
         left_shift=left_shift,
@@ -75,11 +79,12 @@ def binary(context: Context) -> None:
         activation_max=high,
         dtypes=dtypes,
     )
-    if kind == "add" and not context.wide and context.input().shape == other.shape:
+    # An int8 sum without broadcasting has a layer of its own.
+    if kind == "add" and not context.wide and context.input().shape == second_input.shape:
         layer = AddLayer(
             prod(shape),
             input_zero_points=input_zero_points,
-            output_zero_point=target.zero_point,
+            output_zero_point=output_affine.zero_point,
             multipliers=multipliers,
             shifts=shifts,
             left_shift=left_shift,
@@ -122,6 +127,7 @@ def _multipliers(
         return [ratio(first, target, second.scale)]
     if kind == "prelu":
         return [ratio(first, target), ratio(first, target, second.scale)]
+    # As in TFLite, both inputs go to twice the larger scale, and the result to the output's.
     twice_max_scale = 2 * float(max(first.scale, second.scale))
     output_multiplier = twice_max_scale / ((1 << shift) * float(target.scale))
     if kind == "squared_difference":

@@ -37,6 +37,7 @@ from tinymlaas.contract.tensors import DType
 
 
 def _conv(context: Context) -> None:
+    """Lower CONV_2D or DEPTHWISE_CONV_2D."""
     source, target, weights, axis = convolution_and_dense.conv_shapes_and_weights(context)
     # `axis` is that of the weights' output channels: 3 in a depthwise layer, and otherwise 0.
     grouped = not axis and weights.shape[3] != source[3]
@@ -57,12 +58,14 @@ def _conv(context: Context) -> None:
         stride,
         dilation,
         padding,
+        # Multiply a sum by the channel's scale and then by the input's, not by their product.
         in_turn=per_channel,
     )
     _add_weighted(context, layer, axis=axis, asymmetric=per_channel or bool(axis))
 
 
 def _dense(context: Context) -> None:
+    """Lower FULLY_CONNECTED: as a 1×1 convolution, or with computed weights as a product."""
     if context.input(1).data is None:
         matmul.dense_as_matmul_f32(context)
         return
@@ -80,14 +83,16 @@ def _dense(context: Context) -> None:
 
 
 def _add_weighted(context: Context, layer: ConvolutionF32, *, axis: int, asymmetric: bool) -> None:
-    """Add a float layer with weights; if those are int8, first add a step that quantises
-    its input.
+    """Add a float layer with weights; if those are int8, first a step that quantises its input.
+
+    `axis` is that of the weights' output channels. With `asymmetric`, the input gets a zero point.
     """
     if layer.weights.dtype != np.int8:
         context.add(layer)
         return
     rows = layer.input_shape[0]
     channels = layer.output_shape[3]
+    # The layer may come from ONNX's DynamicQuantizeLinear, whose weights can have zero points.
     as_onnx = bool(context.options.dynamic_quantize_linear)
     affine = context.input(1).affine
     scales = convolution_and_dense.weight_scales(context, channels, axis, symmetric=not as_onnx)
@@ -95,6 +100,7 @@ def _add_weighted(context: Context, layer: ConvolutionF32, *, axis: int, asymmet
         has_zero_points = affine.zero_points.any() or context.options.has_zero_points
         zero_points = affine.zero_points if has_zero_points else None
         layer = replace(layer, in_turn=False, zero_points=zero_points)
+    # The quantised input less its zero point, and the scale of each row.
     quantised_input = (
         context.new_tensor("steps", layer.input_shape, DType.INT16),
         context.new_tensor("scales", (rows,), DType.FLOAT32),

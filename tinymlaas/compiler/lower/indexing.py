@@ -26,6 +26,7 @@ def lower_min_max_reduction(context: Context) -> None:
     dtype = require_type(context.input(), DType.INT8, DType.INT16, *_POSITIONS, DType.FLOAT32)
     index = None
     if name.startswith("ARG"):
+        # Called only as a check: there must be exactly one axis.
         context.constant_integer(1, "axis")
         index = require_type(context.output(), *_POSITIONS)
     else:
@@ -34,6 +35,7 @@ def lower_min_max_reduction(context: Context) -> None:
     if context.bounds() == UNBOUNDED:
         context.add(layer)
         return
+    # The layer cannot clamp, so the operator's bounds take a further step.
     extreme = context.new_tensor("extreme", context.output().shape, dtype)
     context.add(layer, outputs=[extreme])
     clamp = ActivationF32Layer("clamp", prod(extreme.shape), bounds=context.bounds())
@@ -93,7 +95,10 @@ def scatter_nd(context: Context) -> None:
 
 
 def _add_gather(context: Context, counts: tuple[int, int, int], sizes: Shape, block: int) -> None:
-    """Add a `GatherLayer`; `counts` are its batch size, outer size and number of indices."""
+    """Add a `GatherLayer`; `counts` are its batch size, outer size and number of indices.
+
+    `sizes` are the lengths of the indexed axes. Each index selects `block` adjacent elements.
+    """
     itemsize = common_itemsize(context.input(), context.output())
     index_tensor = context.input(1)
     index = require_type(index_tensor, DType.INT16, *_POSITIONS)

@@ -17,6 +17,7 @@ from tinymlaas.graph.while_loops import Unconvertible, while_to_loop
 def loop(context: Context, lower: Callable[[Graph], Program]) -> None:
     """Lower WHILE or LOOP. `lower` makes the program of its body."""
     operator = context.operator
+    # Results of a WHILE that are only copies of other tensors, each with its source.
     copies: dict[Tensor, Tensor] = {}
     try:
         if operator.name == "WHILE":
@@ -28,7 +29,9 @@ def loop(context: Context, lower: Callable[[Graph], Program]) -> None:
         raise CannotLower(f"in its body, {error}") from None
     if any(value.persistent for value in program.values.values()):
         raise CannotLower("its body must not keep variables")
+    # The numbers of iterations, of tensors carried from one to the next, and of input sequences.
     turns, states, rows = map(operator.option, ("turns", "states", "rows"))
     context.add(LoopLayer(turns, program, states, rows), operator.inputs, operator.outputs)
     for target, source in copies.items():
+        # A reshape serves as a plain copy.
         context.add(ReshapeLayer(target.nbytes), [source], [target])

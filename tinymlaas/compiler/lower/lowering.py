@@ -68,6 +68,7 @@ def _build_program(
     extra_lowerings: Mapping[str, Lowering],
     on_refusal: Callable[[Origin], None] = lambda _: None,
 ) -> Program:
+    """Lower each operator in turn; see `lower`. `on_refusal` is told of each that is refused."""
     graph = graph.with_tensors({x: replace(x) for x in graph.tensors()})  # folding gives them data
     numbering = TensorNumbering(graph)
     variables = Variables.from_graph(graph)
@@ -77,6 +78,7 @@ def _build_program(
     reasons: list[str] = []
     for operator in graph.operators:
         context = Context(graph, operator, numbering, variables)
+        # The operator's index in the model's file.
         place = operator.origin.place
         reason = (foreign or {}).get(place) or _lower_operator(context, extra_lowerings)
         if reason is None:
@@ -118,6 +120,7 @@ def _lower_operator(context: Context, extra_lowerings: Mapping[str, Lowering]) -
 
 
 def _lower_composite(context: Context, extra_lowerings: Mapping[str, Lowering]) -> None:
+    """Lower a composite operator by lowering the simpler operators that it expands to."""
     steps: list[Step] = []
     for operator in expand_composite(context.operator):
         part = replace(context, operator=operator, steps=[])
@@ -134,6 +137,8 @@ def _add_prebuilt_layer(context: Context) -> None:
 def _lowerings_for_dtype(context: Context) -> Mapping[str, Lowering]:
     """Return the lowering functions specific to the operator's element type, such as float32."""
     operator = context.operator
+    # The data is input 0, unless an operator with weights has it elsewhere. That input and the
+    # first output must both have the type.
     layout = traits(context.operator.name).weights
     source = layout.source if layout else 0
     first_types = [
@@ -143,7 +148,9 @@ def _lowerings_for_dtype(context: Context) -> Mapping[str, Lowering]:
 
 
 def _delegated_operator_step(context: Context, reason: str) -> Step:
+    """Return a placeholder step for an operator that another compiler is to compute."""
     operator = context.operator
+    # FOREIGN is an operator that the model's reader has already marked so.
     if operator.name == "FOREIGN":
         context.add(DelegatedLayer(operator.origin.place, **operator.options), operator.inputs)
     else:
@@ -199,6 +206,7 @@ def _fold_constant_steps(context: Context) -> list[Step]:
 def _build_program_values(
     boundary: set[int], steps: list[Step], numbering: TensorNumbering, variables: Variables
 ) -> dict[int, Value]:
+    """Return a value for each tensor of the `steps` and of `boundary`, the inputs and outputs."""
     values: dict[int, Value] = {}
     reasons: list[str] = []
     for number in sorted(boundary.union(*(step.inputs + step.outputs for step in steps))):

@@ -1,4 +1,8 @@
-"""BATCH_MATMUL of int8, int16 and float32, and FULLY_CONNECTED with computed weights."""
+"""BATCH_MATMUL of int8, int16 and float32, and FULLY_CONNECTED with computed weights.
+
+A `MatMulLayer` multiplies [rows, depth] by the transpose of [columns, depth]. An operand is
+`turned` if it has its depth first. `outer` are the batch axes, and `context.wide` means int16.
+"""
 
 from __future__ import annotations
 
@@ -74,6 +78,7 @@ def dense_as_matmul_f32(context: Context) -> None:
 
 
 def _build_dense_product(context: Context, kind: type[MatMulLayer], dtype: DType) -> MatMulLayer:
+    """Return the matrix product, of class `kind`, of a FULLY_CONNECTED without its bias."""
     context.check_arity((2, 3))
     weights = context.input(1)
     if weights.element_type is not dtype or context.options.weights_format:
@@ -81,10 +86,12 @@ def _build_dense_product(context: Context, kind: type[MatMulLayer], dtype: DType
     columns, depth = weights.shape
     rows, rest = divmod(prod(context.input().shape), depth)
     context.check_shapes(not rest and prod(context.output().shape) == rows * columns)
+    # There are no batch axes and so no strides over them, and neither operand is turned.
     return kind((), ((), ()), rows, columns, depth, (False, False), dtype)
 
 
 def _with_scales(context: Context, layer: MatMulLayer) -> MatMulLayer:
+    """Return `layer` with the operator's zero points and its requantisation factor."""
     left, right, result = map(context.quantisation, (*map(context.input, (0, 1)), context.output()))
     real = ratio(left, result, right.scale)
     factor = quantize_multiplier(real, MAX_INT64_SHIFT if context.wide else MAX_SHIFT)
@@ -93,6 +100,7 @@ def _with_scales(context: Context, layer: MatMulLayer) -> MatMulLayer:
 
 
 def _build_matmul_layer(context: Context, kind: type[MatMulLayer], dtype: DType) -> MatMulLayer:
+    """Return the layer, of class `kind`, for the shapes and options of a BATCH_MATMUL."""
     context.check_arity(2)
     left_shape = context.input(0).shape
     right_shape = context.input(1).shape
@@ -101,8 +109,8 @@ def _build_matmul_layer(context: Context, kind: type[MatMulLayer], dtype: DType)
     turned = bool(context.options.adj_x), not context.options.adj_y
     # `[:-3:-1]` is the last two dimensions, swapped.
     rows, depth = left_shape[:-3:-1] if turned[0] else left_shape[-2:]
-    columns, width = right_shape[:-3:-1] if turned[1] else right_shape[-2:]
+    columns, right_depth = right_shape[:-3:-1] if turned[1] else right_shape[-2:]
     outer = np.broadcast_shapes(left_shape[:-2], right_shape[:-2])
-    context.check_shapes(depth == width and context.output().shape == (*outer, rows, columns))
+    context.check_shapes(depth == right_depth and context.output().shape == (*outer, rows, columns))
     strides = broadcast_strides(left_shape[:-2], outer), broadcast_strides(right_shape[:-2], outer)
     return kind(outer, strides, rows, columns, depth, turned, dtype)

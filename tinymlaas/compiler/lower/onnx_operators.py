@@ -16,7 +16,9 @@ def onnx_names_for(operators: Collection[str]) -> set[str]:
     return {name for name, row in READERS.items() if row.operator in operators}
 
 
+# The operators that only move data, and those that the reader folds away.
 _MOVES = {*FOLDED, *onnx_names_for(MOVES)}
+# The operators on 8 bits also include those that become lookup tables, and ONNX's QLinear ones.
 _QUANTISED = {
     *(*FOLDED, *TABULATED, *QLINEAR),
     *onnx_names_for((*OPERATORS[DType.INT8], *own_operators.OF_INT8)),
@@ -55,6 +57,7 @@ def onnx_operators(dtype: DType) -> set[str]:
     if dtype is DType.FLOAT16:
         return set()
     supported_names = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
+    # `FURTHER` operators are those that have only our C kernels, and none in Arm's library.
     supported_names |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
     if dtype in (DType.FLOAT32, DType.INT8, DType.UINT8):  # dequantised, if there is no other way
         further = onnx_names_for((*FURTHER[DType.FLOAT32], *own_operators.FURTHER))

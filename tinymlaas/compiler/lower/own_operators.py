@@ -39,6 +39,7 @@ _FRACTION = 1 << 10  # the bilinear kernel's weight that stands for 1
 
 
 def _reject_foreign_operator(context: Context) -> None:
+    """Refuse an operator that the reader could not translate, with the reader's reason."""
     raise CannotLower(context.options.reason)
 
 
@@ -51,6 +52,7 @@ def _lower_as_reshape(context: Context) -> None:
 
 
 def _lower_float_activation(context: Context) -> None:
+    """Lower CLIP, HARD_SIGMOID or SCALED_ELU to a function with its parameters and bounds."""
     require_type(context.input(), DType.FLOAT32)
     size = prod(context.input().shape)
     options = context.options
@@ -74,6 +76,7 @@ def _lower_padded_average_pool(context: Context) -> None:
     _, dilation, padding = steps = stride_dilation_padding(context, source, target, size)
     # The tuple `size` is repeated to match the padding: top, left, bottom, right.
     sides = zip(padding, options.counted, size * 2, strict=True)
+    # `counted` is how much of each side's padding counts in the average. All of it must.
     uncounted = any(pad > counted_pad or pad >= window for pad, counted_pad, window in sides)
     if not options.average or uncounted or max(dilation) > 1:
         raise CannotLower("dilations and windows beyond the padding are not supported")
@@ -90,6 +93,7 @@ def _lower_resize(context: Context) -> None:
     if max(*source[1:3], *target[1:3]) > np.iinfo(np.int16).max:
         raise CannotLower(f"{source} and {target} have more than 32,767 rows or columns")
     rows, columns = map(_interpolation_neighbours, context.options.matrices)
+    # Column 2 is the upper neighbour's weight. If all are 0, the lower one is simply copied.
     if rows[:, 2].any() or columns[:, 2].any():
         context.add(BilinearLayer(source, rows, columns))
     else:
@@ -115,6 +119,7 @@ def _interpolation_neighbours(matrix: Array) -> Array:
 
 
 def _recurrent(context: Context) -> None:
+    """Lower one direction of ONNX's LSTM or GRU, whose input is [steps, batch, depth]."""
     options = context.options
     (steps, batch, _) = context.input().shape
     # Inputs 1 to 4 are constants. Any further ones are the initial states.
@@ -185,6 +190,7 @@ def _scatter(context: Context) -> None:
         rest = rest[::count]
     if not np.array_equal(rest[0] + strided_indices(counts, strides), targets):
         raise CannotLower("its indices must be those of a slice")
+    # Input 1, the update, is read in order, and written to the slice that starts at `rest[0]`.
     region = Region(1, tuple(counts), contiguous(counts), tuple(strides), 0, int(rest[0]))
     x = context.input()
     context.add(ScatterLayer(prod(x.shape), x.dtype.itemsize, region), context.operator.inputs)
@@ -212,6 +218,7 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     "TOP_K": _top_k,
     "TREES": _lower_tree_ensemble,
 }
+# For the lists of supported operators: those above that take int8, floats, or any type.
 OF_INT8 = ("RESAMPLE", "SCATTER")
 OF_FLOATS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
 OF_ANY_TYPE = ("SCATTER", "TOP_K")

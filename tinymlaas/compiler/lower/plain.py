@@ -18,6 +18,7 @@ from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, 
 from tinymlaas.compiler.strides import Shape, broadcast_strides
 from tinymlaas.contract.tensors import DType
 
+# The integer types that are not quantised.
 WHOLE = (DType.INT32, DType.INT64)
 ARITHMETIC = ("ADD", "DIV", "FLOOR_DIV", "FLOOR_MOD", "MAXIMUM", "MINIMUM", "MUL", "SUB")
 COMPARISONS = ("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL", "NOT_EQUAL")
@@ -56,6 +57,7 @@ def comparison(context: Context) -> None:
     dtype = require_type(context.input(), DType.INT8, *WHOLE, DType.BOOL, DType.FLOAT32)
     _require_input_types(context, dtype)
     require_type(context.output(), DType.BOOL)
+    # Each quantised operand's zero point, and its scale as (multiplier, shift).
     rescaling: list[tuple[int, Factor]] = []
     if dtype is DType.INT8 and any(x.affine for x in context.operator.inputs):
         for affine in (require_affine(x, dtype) for x in context.operator.inputs):
@@ -71,10 +73,10 @@ def lower_select(context: Context) -> None:
     A one-dimensional condition of SELECT picks whole slices along the first axis.
     """
     context.check_arity(3)
-    condition, *options = context.operator.inputs
+    condition, *alternatives = context.operator.inputs
     require_type(condition, DType.BOOL)
     require_type(context.output(), *CAST_TYPES)
-    common_itemsize(context.output(), *options)
+    common_itemsize(context.output(), *alternatives)
     shapes = [x.shape for x in context.operator.inputs]
     if context.operator.name == "SELECT" and len(condition.shape) == 1:
         shapes[0] += (1,) * (len(context.output().shape) - 1)

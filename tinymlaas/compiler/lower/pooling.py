@@ -30,6 +30,7 @@ def pool(context: Context) -> None:
     """Lower AVERAGE_POOL_2D and MAX_POOL_2D."""
     geometry = pool_geometry(context)
     (source, target) = context.input_output_quantisation()
+    # `wide` means that the pool computes int16, and not int8.
     if context.wide and abs(source.scale - target.scale) > _SAME_SCALE:
         raise CannotLower("its input and output must have the same quantisation")
     layer = PoolLayer(*geometry, *context.int_bounds())

@@ -27,6 +27,7 @@ def mirror_pad(context: Context) -> None:
     dtype = require_type(x, DType.FLOAT32, *INTEGERS)
     itemsize = common_itemsize(x, target)
     flat = context.const_ints(1, "paddings")
+    # In the other mode, REFLECT, the one element at the border is not repeated.
     skipped = int(context.options.mode != _SYMMETRIC)
     pads = list(zip(flat[::2], flat[1::2], strict=True))
     if len(pads) != len(x.shape) or any(
@@ -38,6 +39,7 @@ def mirror_pad(context: Context) -> None:
     context.check_shapes(padded == target.shape)
 
     def part(tensor: Tensor, axis: int, indices: range) -> Tensor:
+        """Add a step that copies `indices` of `tensor` along `axis`; return its result."""
         ranges = [
             indices if dimension == axis else range(size)
             for dimension, size in enumerate(tensor.shape)
@@ -52,6 +54,7 @@ def mirror_pad(context: Context) -> None:
     if not axes:
         context.add(ReshapeLayer(x.nbytes))
     for axis in axes:
+        # Pad one axis at a time. `x` is the tensor as it is padded so far.
         (before, after) = pads[axis]
         inner = range(x.shape[axis])
         parts = [x]
@@ -80,6 +83,7 @@ def fill(context: Context) -> None:
     """Lower FILL, which repeats its second input; only the output's static shape matters."""
     context.check_arity(2)
     context.check_shapes(prod(context.input(1).shape) == 1)
+    # A stride of 0 reads the same element again and again.
     add_copy(context, (prod(context.output().shape),), (0,), data=1)
 
 

@@ -1,4 +1,7 @@
-"""SVDF and UNIDIRECTIONAL_SEQUENCE_LSTM: layers that keep a state between runs."""
+"""SVDF and UNIDIRECTIONAL_SEQUENCE_LSTM: layers that keep a state between runs.
+
+`context.wide` means that the activations are int16, and not int8. TFLM is TensorFlow Lite Micro.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +40,14 @@ _MAX_CELL_SCALE_EXPONENT = 2  # 2^15 × 3 × 2^(12 + power), the argument of the
 
 def svdf(context: Context) -> None:
     """Lower SVDF with int8 or int16 state."""
+    # The inputs are the data, the feature weights, the time weights, the bias and the state.
     context.check_arity(5)
     options = context.options
     source = require_affine(context.input(), DType.INT8)
     target = require_affine(context.output(), DType.INT8)
     features = context.constant(1, "feature weights", DType.INT8)
     times = context.constant(2, "time weights", DType.INT8, DType.INT16)
-    memory = require_affine(context.input(4), DType.INT8, DType.INT16)
+    state_affine = require_affine(context.input(4), DType.INT8, DType.INT16)
     if features.ndim != 2 or times.ndim != 2 or not context.input().shape:
         raise CannotLower(f"weights of shape {features.shape} and {times.shape} are not supported")
     filters, depth = features.shape
@@ -60,9 +64,9 @@ def svdf(context: Context) -> None:
     if options.fused_activation_function == ACTIVATION["RELU"] and target.zero_point != -128:
         raise CannotLower("RELU needs an output zero point of -128")
     bias = context.bias(3, units, DType.INT32, of="units")
-    zeros = source.zero_point, memory.zero_point, target.zero_point
-    factors = _requant(context, source, 1, memory), _requant(context, memory, 2, target)
-    layer = SvdfLayer(batch, options.rank, features, times, bias, zeros, *factors)
+    zero_points = source.zero_point, state_affine.zero_point, target.zero_point
+    factors = _requant(context, source, 1, state_affine), _requant(context, state_affine, 2, target)
+    layer = SvdfLayer(batch, options.rank, features, times, bias, zero_points, *factors)
     state_tensor = mark_state(context, 4, DType.INT8, DType.INT16)
     context.add(layer, outputs=(*context.operator.outputs, state_tensor))
 
@@ -106,11 +110,15 @@ def _add_lstm(
         context.add(layer, [x, *old_states], [y, *new_states])
         return
     dtype = require_type(x, *DType)
-    steps = context.new_tensor(x.name, permute_axes(x.shape, _SWAP_BATCH_AND_TIME), dtype)
-    results = context.new_tensor(y.name, permute_axes(y.shape, _SWAP_BATCH_AND_TIME), dtype)
-    context.add(_swap_batch_and_time(x), [x], [steps])
-    context.add(layer, [steps, *old_states], [results, *new_states])
-    context.add(_swap_batch_and_time(results), [results], [y])
+    time_major_input = context.new_tensor(
+        x.name, permute_axes(x.shape, _SWAP_BATCH_AND_TIME), dtype
+    )
+    time_major_output = context.new_tensor(
+        y.name, permute_axes(y.shape, _SWAP_BATCH_AND_TIME), dtype
+    )
+    context.add(_swap_batch_and_time(x), [x], [time_major_input])
+    context.add(layer, [time_major_input, *old_states], [time_major_output, *new_states])
+    context.add(_swap_batch_and_time(time_major_output), [time_major_output], [y])
 
 
 def _swap_batch_and_time(x: Tensor) -> MoveLayer:
@@ -135,6 +143,7 @@ def lstm_f32(context: Context) -> None:
     if shapes != [(4 * size, depth), (4 * size, size), (4 * size,), (batch, size), (batch, size)]:
         raise CannotLower(f"weights, biases and states of shapes {shapes} do not match")
     context.check_shapes(context.output().shape == (*outer, size))
+    # TFLite has one bias for each gate, so the recurrent bias is zero.
     arrays = (weights, recurrent), (bias, np.zeros_like(bias))
     layer = RecurrentF32Layer("lstm", steps, batch, *arrays, clip=context.options.cell_clip)
     state_tensors = [mark_state(context, position, DType.FLOAT32) for position in (_HIDDEN, _CELL)]
@@ -170,6 +179,7 @@ def lstm(context: Context) -> None:
         quantize_multiplier(_UNIT * _UNIT / float(cell.scale)),
         quantize_multiplier(_UNIT * _UNIT / float(hidden.scale)),
         hidden.zero_point,
+        # The exponent of the cell's scale, and then the cell's limit in steps of that scale.
         power - 1,
         int(np.clip(options.cell_clip / float(cell.scale), -32768, 32767)),
         context.dtype,
@@ -178,6 +188,7 @@ def lstm(context: Context) -> None:
         mark_state(context, _HIDDEN, context.dtype),
         mark_state(context, _CELL, DType.INT16),
     )
+    # This kernel updates its states in place, so they are only outputs of the step.
     _add_lstm(context, layer, old_states=(), new_states=state_tensors)
 
 

@@ -22,6 +22,10 @@ _FRACTION = 1 << 10  # stands for 1: bilinear positions and weights have 10 frac
 
 
 def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
+    """Check a resize of `dtype` elements, and return its input and output shapes.
+
+    `places` is the integer type in which the layer's tables store row and column indices.
+    """
     context.check_arity(2)
     source = as_nhwc(context.input())
     target = as_nhwc(context.output())
@@ -42,6 +46,7 @@ def nearest(context: Context) -> None:
     source_indices = (
         nearest_indices(source[axis], target[axis], context.options) for axis in (1, 2)
     )
+    # The layer copies bytes, so wider elements count as more channels.
     in_bytes = (*source[:3], source[3] * dtype.itemsize)
     context.add(
         ResizeNearestLayer(in_bytes, *(indices.astype(np.uint16) for indices in source_indices))
@@ -75,6 +80,7 @@ def _bilinear_indices(size: int, output: int, options: OperatorOptions) -> NDArr
     """Return (lower, upper, weight of upper in 1/1024) for each output position."""
     aligned = options.align_corners and output > 1
     span, steps = (size - 1, output - 1) if aligned else (size, output)
+    # The input distance between two outputs, rounded, and the first position, both in 1/1024.
     scale = (_FRACTION * span + steps // 2) // steps
     first = scale // 2 - _FRACTION // 2 if options.half_pixel_centers else 0
     scaled = first + np.arange(output) * scale

@@ -24,6 +24,7 @@ def top_k(context: Context) -> None:
     context.check_shapes(0 < top_count <= length and shapes == {(*rows, top_count)})
     dtype = require_type(context.output(), require_type(source, *ORDERED))
     index = require_type(context.output(1), DType.INT32, DType.INT16)
+    # True selects the largest elements.
     context.add(TopKLayer(prod(rows), length, top_count, True, dtype, index))
 
 
@@ -36,6 +37,8 @@ def detection_postprocess(context: Context) -> None:
     max_detections = int(options.max_detections)
     classes = int(options.num_classes)
     boxes = anchors[0]
+    # The shapes are [1, boxes, at least 4], [1, boxes, classes] and [boxes, 4]. The scores may
+    # have one more column, for the background.
     fitting = encodings[:-1] == scores[:-1] == (1, boxes) and encodings[2] >= 4
     if not fitting or anchors != (boxes, 4) or classes < 1 or scores[2] - classes not in (0, 1):
         raise CannotLower(f"{encodings}, {scores} and {anchors} are no boxes of {classes} classes")
@@ -43,10 +46,12 @@ def detection_postprocess(context: Context) -> None:
         raise CannotLower(
             "only one class for each box is supported: set max_classes_per_detection=1"
         )
+    # The outputs are the boxes, their classes, their scores and their number.
     sizes = [prod(context.output(n).shape) for n in range(4)]
     context.check_shapes(sizes == [4 * max_detections, max_detections, max_detections, 1])
     for position in range(4):
         require_type(context.output(position), DType.FLOAT32)
+    # Regular non-maximum suppression works class by class. The other kind takes each box's best.
     regular = options.use_regular_nms
     if not regular and any({*operator.outputs} & {*o.inputs} for o in context.graph.operators):
         raise CannotLower(
@@ -89,5 +94,5 @@ def _detector_input(tensor: Tensor) -> DetectorInput:
     dtype = require_type(tensor, DType.FLOAT32, DType.INT8, DType.UINT8)
     if dtype is DType.FLOAT32:
         return DetectorInput(dtype)
-    steps = require_affine(tensor, dtype)
-    return DetectorInput(dtype, float(steps.scale), steps.zero_point)
+    affine = require_affine(tensor, dtype)
+    return DetectorInput(dtype, float(affine.scale), affine.zero_point)

@@ -44,7 +44,9 @@ def assign_variable(context: Context) -> None:
             f"{source.shape} of {source.type_name} is assigned to a variable of shape "
             f"{variable.shape}"
         )
-    variable.source = source.source  # an inference leaves the last tensor that it has assigned
+    # `.source` names the tensor of the user's file that a tensor is compared with. After an
+    # inference, a variable holds the last tensor that was assigned to it.
+    variable.source = source.source
     context.add(ReshapeLayer(variable.nbytes), [source], [variable])
 
 

@@ -111,6 +111,7 @@ BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
 }
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
 
+# Groups of further operators, by the types that they take. `FURTHER` is put together from them.
 _OF_ANY = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
 _OF_NUMBERS = (*_OF_ANY, *BATCHING, "MIRROR_PAD", "TOPK_V2")
 _OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", *plain.CHOICES)
@@ -144,6 +145,7 @@ FURTHER: dict[DType, tuple[str, ...]] = {
     ),
 }
 """The operators that have C kernels only, by the type of their first input that is no constant."""
+# The operators that only move data.
 MOVES = tuple(sorted(name for name in _COMMON if traits(name).moves))
 _CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
 # Operators without int16: but for ABS and RSQRT, TFLM has no kernel for them either.

@@ -37,6 +37,7 @@ class _Axis:
     @property
     def phases(self) -> list[range]:
         """The groups of phases that have equally many taps."""
+        # The first `longer` phases have one tap more than the others.
         longer = self.window % self.stride if self.window > self.stride else 0
         return [group for group in (range(longer), range(longer, self.stride)) if group]
 
@@ -70,6 +71,7 @@ def transpose_conv(context: Context) -> None:
     require_type(context.input(1), DType.FLOAT32)
     if min(padding[:2]) < 0:
         raise CannotLower("negative padding is not supported in a float32 transposed convolution")
+    # The share of channel pairs with any weight, times the share of taps with any.
     if weights.any(axis=(1, 2)).mean() * weights.any(axis=(0, 3)).mean() < MIN_NONZERO_WEIGHTS:
         raise CannotLower(
             "most taps or pairs of channels have only zero weights, as with groups or dilations; "
@@ -102,6 +104,7 @@ def transpose_conv(context: Context) -> None:
         parts.append(context.new_tensor("phases", shape, DType.FLOAT32))
         layer = ConvF32Layer(source, shape, phase_weights, biases, context.bounds(), padding=pads)
         context.add(layer, outputs=parts[-1:])
+        # This strided copy interleaves the phases into the rows and columns of the full output.
         counts = images, y.steps, x.steps, len(rows), len(columns) * channels
         reads = tuple(prod(counts[axis + 1 :]) for axis in range(len(counts)))
         writes = image_elements, y.stride * row_elements, x.stride * channels, row_elements, 1
@@ -112,6 +115,7 @@ def transpose_conv(context: Context) -> None:
         if full_shape == target
         else context.new_tensor("full", full_shape, DType.FLOAT32)
     )
+    # One step runs all those copies, on floats of 4 bytes. Another cuts off the padding, if any.
     context.add(MoveLayer(prod(full_shape), 4, tuple(regions)), parts, [uncropped])
     if full_shape != target:
         offset = (y.cut - y.first * y.stride) * row_elements + (

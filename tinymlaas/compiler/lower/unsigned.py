@@ -98,6 +98,7 @@ def _uses_uint8(operator: Operator) -> bool:
 
 
 def _lut_operator(operator: Operator, source: Tensor, target: Tensor, steps: Array) -> Operator:
+    """Return a lookup table in place of `operator`; `steps` are its 256 results, unclamped."""
     layer = LutLayer(prod(source.shape), steps.clip(-128, 127).astype(np.int8))
     return Operator(LAYER, [source], [target], {"layer": layer}, operator.origin)
 
@@ -108,6 +109,7 @@ class _Int8GraphBuilder:
     def __init__(self, graph: Graph) -> None:
         self.operators: list[Operator] = []
         self._twins: dict[Tensor, Tensor] = {}
+        # Yields unused tensor numbers.
         self._numbers = count(max(x.number or 0 for x in graph.tensors()) + 1)
 
     def add_operator(self, operator: Operator) -> None:
@@ -142,6 +144,7 @@ class _Int8GraphBuilder:
         elif operator.name == "CONCATENATION":
             new = replace(new, inputs=[self._requantise_concat_input(new, x) for x in inputs])
         self.operators.append(new)
+        # The twin stands for the file's tensor from now on. The uint8 tensor is converted from it.
         for x, twin in zip(operator.outputs, outputs, strict=True):
             twin.source = x.source
             x.source = None
@@ -160,6 +163,7 @@ class _Int8GraphBuilder:
         return self._twins[x]
 
     def _int8_input(self, operator: Operator, x: Tensor) -> Tensor:
+        """Return the twin of input `x`, made at its first use; `x` itself unless it is uint8."""
         if x not in self._twins and _is_quantised_uint8(x):
             twin = self._create_int8_twin(x)
             if x.data is None:
@@ -190,10 +194,14 @@ class _Int8GraphBuilder:
         if weights is None or weights.data is None or not _is_quantised_uint8(weights):
             return new
         scale, zero = _scale_and_zero(weights)
-        steps = weights.data.astype(np.int32) - zero
-        data = steps.clip(-_MAX_INT8_WEIGHT, _MAX_INT8_WEIGHT).astype(np.int8)
-        inputs = [new.inputs[0], self._int8_like(weights, data, Affine.of(scale)), *new.inputs[2:]]
-        if (data == steps).all():
+        centred_weights = weights.data.astype(np.int32) - zero
+        clipped_weights = centred_weights.clip(-_MAX_INT8_WEIGHT, _MAX_INT8_WEIGHT).astype(np.int8)
+        inputs = [
+            new.inputs[0],
+            self._int8_like(weights, clipped_weights, Affine.of(scale)),
+            *new.inputs[2:],
+        ]
+        if (clipped_weights == centred_weights).all():
             return replace(new, inputs=inputs)
         options = new.options | {"operator": new.name}
         return replace(new, name=WIDE, inputs=[*inputs, new.inputs[1]], options=options)
@@ -225,6 +233,7 @@ def lower_nine_bit_weights(context: Context) -> None:
     assert true_weights.data is not None  # noqa: S101
     offset = -context.quantisation(true_weights).zero_point
     depthwise = isinstance(layer, DepthwiseLayer)
+    # Describe the layer as a convolution whose weights have the output channels first.
     if isinstance(layer, DenseLayer):
         weights = true_weights.data[:, None, None]
         (channels, depth) = true_weights.data.shape

@@ -30,6 +30,7 @@ def stride_dilation_padding(
 
 
 def _padding(size: int, output: int, window: int, stride: int, dilation: int, scheme: int) -> Pair:
+    """Return the padding before and after one axis, for TFLite's `scheme` SAME or VALID."""
     if min(size, window, stride, dilation) < 1:
         raise CannotLower(
             f"size {size}, window {window}, stride {stride} and dilation {dilation} "

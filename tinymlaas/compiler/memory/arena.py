@@ -5,7 +5,11 @@ The arena is the one block of RAM that a module has, and a *value* is a tensor o
 Values share a buffer where that saves a copy: a reshape and its input, an element-wise or
 pointwise result and an operand that nothing reads afterwards, a concatenation and its parts, a
 tensor and its slices.
-An output never shares bytes with an input, unless the option ``separate-io`` is off.
+An output never shares bytes with an input, unless the option ``separate-io`` is off (`overlap`).
+
+`codes` are the kernels of the steps. A `Part` of a buffer is (bytes, first step, last step). A
+`MoveLayer` consists of strided copies, its *regions*. A `StripsLayer` is a chain of layers that run
+a few rows at a time; it may write `room` bytes, which can be more than its result.
 """
 
 from __future__ import annotations
@@ -87,6 +91,7 @@ class _BufferGroups:
     """Groups the tensors that share an arena buffer; each lies at an offset in its group's root."""
 
     def __init__(self, program: Program, codes: Sequence[KernelCode], *, overlap: bool) -> None:
+        """Find the lifetime and alignment of each tensor. At first no two share a buffer."""
         self.program = program
         self.inputs = frozenset(() if overlap else program.inputs)  # these always stay roots
         self.outputs = frozenset(() if overlap else program.outputs)
@@ -293,6 +298,7 @@ def _group_shared_buffers(
         elif switches.is_on("in-place") and code.in_place:
             # A result on an input would have to be copied afterwards.
             barred = groups.inputs if target in results else ()
+            # `preserved` are the positions of the inputs that the kernel must not overwrite.
             _compute_in_place(groups, step, index, code.preserved, barred)
     return groups, frozenset(elided)
 
@@ -362,6 +368,8 @@ def _alias_slice(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
 
 def _alias_concat_inputs(groups: _BufferGroups, step: Step, layer: MoveLayer) -> bool:
     """Compute every input at its place in the concatenation, if that is possible for all."""
+    # Each input must be copied whole and once, and must not lie in another buffer already. Nor may
+    # it be the model's input (live from step -1), become misaligned, or be written beyond its end.
     input_offsets: dict[int, int] = {}
     for region in layer.regions:
         source = step.inputs[region.source]
@@ -382,7 +390,7 @@ def _alias_concat_inputs(groups: _BufferGroups, step: Step, layer: MoveLayer) ->
 def _place_dedicated_tensors(program: Program, size: int) -> tuple[dict[int, int], int]:
     """Place the unshared values from offset `size` on; return their offsets and the new size.
 
-    Values marked `last` follow the other persistent ones.
+    Values marked `last`, a camera frame and its pointer, follow the other persistent ones.
     """
     offsets: dict[int, int] = {}
     for number, value in sorted(

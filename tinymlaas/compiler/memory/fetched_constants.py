@@ -9,25 +9,31 @@ import numpy as np
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, parameter_names
 from tinymlaas.compiler.layers.steps import Program, Step
 
-_WORD = 8  # the widest element; for less a call costs more than it saves
+# The bytes of the widest element, to which copies are aligned. A constant of at most this size is
+# not copied, since the call would cost more than it saves.
+_WORD = 8
 
 
 def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
     """Return an AVR kernel that first copies its constants from flash to scratch RAM."""
     # Maps the left side of a C assignment to the constant whose copy it will point to.
+    # A `far` constant is read from flash directly. One that a helper function names cannot become
+    # a local pointer.
     copies = {
         f"const {c.ctype} *const {c.name}": c
         for c in code.constants
         if not c.far and c.data.nbytes > _WORD and c.name not in code.body.helpers
     }
-    operands = []
+    copied_positions = []
+    # Constant inputs are copied too. `parameter_names(...)[0]` are the C names of the inputs.
     for position, name in enumerate(parameter_names(len(step.inputs), 0)[0]):
         data = program.values[step.inputs[position]].data
         if data is not None and data.nbytes > _WORD:
             copies[name] = Constant(
                 f"{code.function}_{name}", np.frombuffer(data.tobytes(), np.int8)
             )
-            operands.append(position)
+            copied_positions.append(position)
+    # The copies lie behind the kernel's own scratch.
     lines = ""
     size = code.scratch_bytes
     for pointer, c in copies.items():
@@ -41,5 +47,6 @@ def with_ram_copy(program: Program, step: Step, code: KernelCode) -> KernelCode:
         constants=(*(c for c in code.constants if c not in copies.values()), *flash_constants),
         scratch_bytes=size,
         library=(*code.library, *(["nn_fetch.h"] if copies else [])),
-        fetched=tuple(operands),
+        # The caller passes null for these inputs.
+        fetched=tuple(copied_positions),
     )

@@ -7,6 +7,10 @@ it may use all bytes that are free anyway.
 For latency, large layers then get fast kernels, which may enlarge the arena by a tenth, or a
 small one by the least that they need. Layers whose weights outgrow the cache of a serial flash then
 get longer tiles, in up to a quarter of the RAM that the board still has free.
+
+The *arena* is the module's one block of RAM, and *scratch* is a kernel's working memory in it.
+`codes` holds a kernel for each step, and `live[i]` the bytes of the tensors that are live at step
+i. A *tap* is one weight of an output channel.
 """
 
 from __future__ import annotations
@@ -36,8 +40,10 @@ from tinymlaas.compiler.memory.arena import live_bytes, plan_arena
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import MemoryKind
 
+# Bytes of scratch that are tried in turn if no kernel fits the bytes that are free.
 _SCRATCH_BUDGETS = (64, 128, 256, 512, 1024, 2048, 4096)
 _GROWTH = 0.1  # of the arena, for scratch and the deeper stack together
+# The stack that fast kernels add.
 _FAST_STACK_BYTES = 128
 _GROWTH_STEPS = (256, 512, 1024, 2048)  # extra arena bytes to try if `_GROWTH` is too little
 _ALIGNMENT_SLACK = 64  # bytes that a layout may lose between buffers
@@ -99,10 +105,12 @@ class KernelChooser:
             return codes
         size = plan_arena(self.program, codes, self.switches).size
         live = live_bytes(self.program, codes, self.switches)
+        # The arena should stay within `limit`. A kernel's needs may take it to `hard_limit`.
         limit = self._enlarged_arena_limit(size, _GROWTH * size - _FAST_STACK_BYTES)
         hard_limit = self._enlarged_arena_limit(size, _GROWTH_STEPS[-1])
 
         def first_fitting(i: int, rooms: Sequence[int]) -> KernelCode:
+            """Return step `i`'s fast kernel for the first arena size in `rooms` that has one."""
             name = codes[i].function
             winograd = self.switches.winograd
             budgets = (
@@ -177,6 +185,7 @@ class KernelChooser:
         free = self._count_free_ram_bytes(size)
 
         def lengthen(i: int, old: KernelCode, limit: int) -> KernelCode:
+            """Return step `i`'s kernel with long tiles in an arena of `limit` bytes, or `old`."""
             room = limit - live[i] - _ALIGNMENT_SLACK
             budget = ScratchBudget(free_bytes=room, max_bytes=room, long_tiles=True)
             new = fast_kernel(uncached_layers[i], old.function, self.context.with_budget(budget))
@@ -215,6 +224,7 @@ class KernelChooser:
         """Return `codes` with those of the `fast` kernels that keep the arena within `limit`."""
         if self._fits_arena(tried := _replace(codes, fast), limit):
             return tried
+        # Bisect: try each half on its own, down to single kernels.
         half = len(fast) // 2
         for part in (fast[:half], fast[half:]) if half else ():
             codes = self._add_fast_kernels_that_fit(codes, part, limit)

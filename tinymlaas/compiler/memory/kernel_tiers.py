@@ -1,4 +1,9 @@
-"""Lists the kernels of a layer that trade speed for scratch, for a schedule to choose from."""
+"""Lists the kernels of a layer that trade speed for scratch, for a schedule to choose from.
+
+From fast to slow, the families are: kernels for a vector unit, *fast* scalar kernels, *specialised*
+ones (written for one layer, in little code), and *generic* ones. A *tile* is the pixels that a
+kernel computes at a time; larger tiles take more scratch RAM. `function` names the C function.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +58,7 @@ class KernelTier:
 
     code: KernelCode
     slowness: float
+    # Whether `fast_kernel` wrote it, and so can write it again with larger tiles.
     fast: bool = False
 
 
@@ -85,6 +91,7 @@ class KernelTiers:
             )
             if not (strip and has_many_pixels and any(tier.fast for tier in options)):
                 options += self._specialised_tiers(layer, function)
+        # A strip always gets a scalar kernel to fall back on.
         if strip and not any(tier.slowness >= 1 for tier in options):
             code = generic_kernel(layer, function, context)
             options.append(KernelTier(code, _GENERIC if options else 1))
@@ -137,6 +144,7 @@ class KernelTiers:
                 yield KernelTier(least, _CRAMPED_VECTOR_UNIT, fast=True)
 
     def _fast_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
+        """Yield those that exist of the SIMD, Winograd, fast and cramped kernels."""
         scalar = self.context.without_vector_unit()
 
         def within(max_scratch: int, *, winograd: bool = False) -> KernelCode | None:
@@ -155,6 +163,7 @@ class KernelTiers:
         if (first := within(UNLIMITED_BYTES)) is None:
             return
         other = within(UNLIMITED_BYTES, winograd=True) if self.context.switches.winograd else None
+        # With the same shared C, the kernel did not use Winograd's method after all.
         if other and other.snippets != first.snippets:
             yield KernelTier(other, _WINOGRAD, fast=True)
         yield KernelTier(first, 1, fast=True)
@@ -162,6 +171,7 @@ class KernelTiers:
             yield KernelTier(least, _CRAMPED, fast=True)
 
     def _specialised_tiers(self, layer: Layer, function: str) -> Iterator[KernelTier]:
+        """Yield specialised kernels with ever less scratch, until that is small enough."""
         slowness = _SPECIALISED
         smallest_scratch = UNLIMITED_BYTES
         for code in specialised_kernels(layer, function, self.context):

@@ -1,6 +1,9 @@
 """Verifies an arena layout by simulating the program: no tensor is overwritten while needed.
 
 It knows nothing of the planner's lifetimes and groups, only when each byte was last written.
+
+Tensors are named by their numbers. An *elided* step is a copy that has no code, since its result is
+in place already. A kernel that works `in_place` may write over any input but its `preserved` ones.
 """
 
 from __future__ import annotations
@@ -114,6 +117,7 @@ class _SimulatedArena:
         """Simulate a kernel, and check that its outputs and scratch overwrite nothing that it
         reads.
         """
+        # With `anywhere`, the kernel copes with any overlap, so its inputs are not checked.
         main_output = step.outputs[:1]
         other_writes = step.outputs[1:]
         for number in filter(self._is_non_constant, (*step.inputs, *step.outputs)):
@@ -128,6 +132,7 @@ class _SimulatedArena:
             self._spans[_SCRATCH] = scratch, scratch + code.scratch_bytes
             other_writes = (*other_writes, _SCRATCH)
         operands = () if anywhere else step.inputs
+        # Scratch and further outputs must not overlap any input.
         self.record_writes(other_writes, step.origin)
         self.check_reads(operands, step.origin)
         if isinstance(step.layer, StripsLayer):
@@ -135,6 +140,7 @@ class _SimulatedArena:
             self._spans[_ROOM] = (start, start + step.layer.room)
             main_output = (_ROOM, *main_output)
         self.record_writes(main_output, step.origin)
+        # The main output may overlap only an input that the kernel can overwrite in place.
         intact_inputs = [
             number
             for position, number in enumerate(operands)
@@ -167,6 +173,7 @@ class _SimulatedArena:
         sources = [self._byte_range(number)[0] for number in step.inputs]
         is_in_place = isinstance(layer, ReshapeLayer) and sources == [target]
         if isinstance(layer, MoveLayer) and layer.fill is None:
+            # Each strided copy must start at the same address, and step alike, on both sides.
             is_in_place = all(
                 target - sources[r.source] == (r.source_offset - r.target_offset) * layer.itemsize
                 and all(

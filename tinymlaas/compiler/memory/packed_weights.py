@@ -1,4 +1,4 @@
-"""Chooses the layers whose weights are stored packed, and how many channels are unpacked at once.
+"""Chooses the layers whose weights are Huffman-packed, and how many channels are unpacked at once.
 
 A layer is unpacked whole where the arena has room for that at its step, and else in the largest
 parts that fit. The arena may grow by as many bytes as this saves of flash, unless the objective is
@@ -64,6 +64,7 @@ class _PackParams:
 
 
 # For cores with 16-bit pointers, and for all others.
+# The arguments are `widest`, `alignment`, `block`, `filters`, `stack`, `reader` and `loop`.
 _SMALL = _PackParams(6, 2, 1, 4, 256, 950, 300)
 _LARGE = _PackParams(8, 16, 4, 8, 1024, 400, 130)
 
@@ -104,6 +105,7 @@ class _LayerPacking:
         layer = self.program.steps[self.index].layer
         kernel = self.unpacked.kernel
         needs = {0: self._live_bytes(kernel) + self.unpacked.scratch_bytes(self.code)}
+        # A `Divisible` layer can be computed in parts of its output channels.
         if isinstance(layer, Divisible) and self.saved_flash_bytes > self.core.loop:
             live = self._live_bytes(
                 KernelCode(kernel.function, kernel.body)
@@ -127,6 +129,7 @@ class _LayerPacking:
         least = self.core.filters if count_output_pixels(layer) > 1 else block
         max_channels = -(-channels // 2)
         while max_channels >= least:
+            # The multiples of `block` above half of `max_channels`, up to that rounded up.
             sizes = range(
                 max(max_channels // 2 // block + 1, 1) * block, max_channels + block, block
             )
@@ -186,10 +189,12 @@ def with_packed_weights(
         index for index, step in enumerate(program.steps) if _has_low_entropy_weights(step.layer)
     )
     packings = (_LayerPacking(program, codes, index, target, switches) for index in candidates)
+    # The smallest arena in which each layer can be unpacked.
     min_arena = {
         layer: min(layer.arena_needs.values()) for layer in packings if layer.saved_flash_bytes > 0
     }
     size = plan_arena(program, codes, switches).size
+    # `room` is the most that the arena may grow to, by the job's limit and the board's RAM.
     regions = [r.length - _params(target).stack for r in target.memory if r.kind is MemoryKind.RAM]
     limit = switches.ram - _params(target).stack // 2 if switches.ram else 1 << 30
     room = size if switches.least_ram else max(size, min(limit, max(regions, default=limit)))
@@ -200,6 +205,7 @@ def with_packed_weights(
         loops = sum(layer.core.loop for layer in within if layer.arena_needs[0] > bound)
         return sum(layer.saved_flash_bytes for layer in within) - loops - (bound - size)
 
+    # Choose the arena size with the largest gain. That must pay for the decoder's code.
     needs = (need for layer in min_arena for need in (min_arena[layer], layer.arena_needs[0]))
     bound = max(sorted({size, *(need for need in needs if size < need <= room)}), key=gain)
     while gain(bound) > _params(target).reader:

@@ -25,6 +25,8 @@ _ALIGNMENT = 16
 
 def list_movable(code: KernelCode) -> list[Constant]:
     """Return the constants of a kernel that can become its inputs."""
+    # A `far` constant stays in an AVR's flash. One that a helper function names cannot become a
+    # local pointer of the kernel's main function.
     return [
         c
         for c in code.constants
@@ -36,6 +38,7 @@ def list_movable(code: KernelCode) -> list[Constant]:
 def take_as_input(code: KernelCode, constant: Constant) -> KernelCode:
     """Return a kernel that reads `constant` through a further, last input."""
     inputs = code.body.inputs + 1
+    # The C name of the last input, which is the new one.
     pointer = parameter_names(inputs, 0)[0][-1]
     line = f"  const {constant.ctype} *const {constant.name} = (const void *){pointer};\n"
     return replace(
@@ -56,6 +59,7 @@ def _rank_movable(program: Program, codes: Sequence[KernelCode]) -> list[tuple[i
 
 
 def _count_turns(layer: Layer) -> int:
+    """Return how many times a layer goes through its weights in one inference."""
     if isinstance(layer, RecurrentF32Layer | LstmLayer):
         return layer.steps * layer.batch
     return layer.turns if isinstance(layer, LoopLayer) else 1
@@ -81,14 +85,19 @@ def copy_constants_to_arena(
     """Return the program with as many constants in the arena as fit `room` bytes."""
     values = dict(program.values)
     steps = list(program.steps)
-    changed = list(codes)
+    new_codes = list(codes)
+    # Aligning the first copy may waste this much.
     room -= _ALIGNMENT
-    for number, (index, c) in enumerate(_rank_movable(program, codes), max(values, default=0) + 1):
-        if (size := round_up(c.data.nbytes, _ALIGNMENT)) > room:
+    for number, (index, constant) in enumerate(
+        _rank_movable(program, codes), max(values, default=0) + 1
+    ):
+        if (size := round_up(constant.data.nbytes, _ALIGNMENT)) > room:
             continue
         room -= size
-        content = np.frombuffer(c.data.tobytes(), np.int8)
-        values[number] = Value(c.name, content.shape, DType.INT8, initial=content, resident=True)
+        content = np.frombuffer(constant.data.tobytes(), np.int8)
+        values[number] = Value(
+            constant.name, content.shape, DType.INT8, initial=content, resident=True
+        )
         steps[index] = replace(steps[index], inputs=(*steps[index].inputs, number))
-        changed[index] = take_as_input(changed[index], c)
-    return replace(program, values=values, steps=tuple(steps)), changed
+        new_codes[index] = take_as_input(new_codes[index], constant)
+    return replace(program, values=values, steps=tuple(steps)), new_codes

@@ -45,6 +45,7 @@ from tinymlaas.targets.cores import family_of, record_of
 Form = tuple[Program, Sequence[KernelCode]]
 _ROWS = (1, 2, 4, 8, 16, 32)  # the strip heights that are tried
 _MAX_CHAIN_STEPS = 40  # steps in a chain
+# Between two strips, the rows that a buffer still needs slide to its start.
 _COPY_CYCLES_PER_BYTE = 0.7  # cycles for each byte that slides
 _MAX_FIT_ATTEMPTS = 4  # free bytes may not lie side by side
 
@@ -85,7 +86,9 @@ class _ScheduledUnit:
     calls: Sequence[_KernelCall]
     least: int
     moving: float = 0
+    # The buffers and timing of a chain; None for a whole step.
     table: StripSchedule | None = None
+    # Whether a chain writes its result over its input.
     in_place: bool = False
 
     def cycles(self, budget: int) -> float:
@@ -114,15 +117,19 @@ class MemoryScheduler:
         self._kernel_tiers = KernelTiers(self._context)
         steps = program.steps
         without_in_place = replace(switches, off=switches.off | {"in-place"})
+        # For each step, the bytes of the tensors that are already live when it starts.
         self._carried = carried_bytes(program, codes, without_in_place)
         live = zip(
             *(live_bytes(program, codes, variant) for variant in (switches, without_in_place)),
             strict=True,
         )
+        # Each step as a run of its own.
         self._whole = [
             self._unfused_unit(index, in_place, separate)
             for index, (in_place, separate) in enumerate(live)
         ]
+        # For each step, the rows of its inputs that a row of its result reads; None if it cannot
+        # run in strips.
         self._windows = [
             None if switches.stepwise else row_windows(program, s, updatable=switches.updatable)
             for s in steps
@@ -137,6 +144,7 @@ class MemoryScheduler:
         self._needed: dict[int, int] = {}  # the last step that reads a value or a reshape of it
         for number, last in self._last.items():
             self._needed[self._root(number)] = max(last, self._needed.get(self._root(number), 0))
+        # The results of `_strip_kernels`, by step index and strip height.
         self._strips: dict[tuple[int, int], tuple[Layer, list[KernelTier], float]] = {}
 
     def fastest_schedule(self, room: int) -> Form | None:
@@ -153,6 +161,7 @@ class MemoryScheduler:
                 (c.bytes_needed(c.fastest(budget)) for run in schedule for c in run.calls),
                 default=0,
             )
+            # Gaps in the layout made the arena too large, so try again with that much less.
             budget = min(budget, peak) - (size - room)
         return None
 
@@ -164,6 +173,7 @@ class MemoryScheduler:
             sum(values[n].nbytes for n in {*side} if not values[n].last)
             for side in (program.inputs, program.outputs)
         ]
+        # No arena is smaller than the model's inputs and outputs.
         floor = max(io_bytes) if self._switches.overlap else sum(io_bytes)
         runs = self._candidate_units(floor, max(run.least for run in self._whole))
         # `peaks[n]` is the least RAM in which the first n steps can run.
@@ -202,6 +212,7 @@ class MemoryScheduler:
     def _build_step(
         self, run: _ScheduledUnit, budget: int, *, widen: bool
     ) -> tuple[Step, KernelCode]:
+        """Return the step and kernel of `run`. With `widen`, tiles grow to fill `budget` bytes."""
         kernels = {}
         for call in run.calls:
             tier = call.fastest(budget)
@@ -286,6 +297,7 @@ class MemoryScheduler:
             step = steps[start]
             if self._windows[start] is None:
                 return
+            # Only the last step's result may be read after the chain, or be a sum over pixels.
             stays_in_chain = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
             if start < end and (not stays_in_chain or is_channel_sum(self._program, step)):
                 return
@@ -314,6 +326,8 @@ class MemoryScheduler:
         )
         other_live_bytes = self._carried[start] - (program.values[source].nbytes if in_place else 0)
         for rows in [*sizes]:
+            # The table has a stage for each tensor. A stage buffers `held` rows of `line` bytes.
+            # Its `scratch` is the offset at which the buffers end.
             table = plan_strip_schedule(program, windows, source, rows)
             row_buffer_bytes = max(stage.scratch for stage in table.stages) if table else 0
             if table is None or rows > table.stages[-1].height or row_buffer_bytes > max_bytes:
@@ -336,6 +350,7 @@ class MemoryScheduler:
                     * max(0, stage.held - rows)
                     * stage.line
                 )
+                # The chain's input has no kernel, nor has a last stage that only sums.
                 if stage.index is None:
                     continue
                 if table.total and stage.index == end:

@@ -39,6 +39,7 @@ def reserve_copies(program: Program, layout: Layout) -> tuple[tuple[TensorDebugC
     for index, step in enumerate(program.steps):
         for number in step.outputs:
             value = program.values[number]
+            # `source` is the tensor of the user's file that the value corresponds to.
             if value.source and number in layout.values:
                 offset = -(-size // _ALIGNMENT) * _ALIGNMENT
                 debug_copies.append(TensorDebugCopy(index, number, offset, value.source))
@@ -67,11 +68,14 @@ def describe_debug_copies(
 def _producer_label(program: Program, debug_copy: TensorDebugCopy) -> str:
     """Return a label that names the (possibly fused) operators which compute a tapped tensor."""
     step = program.steps[debug_copy.step]
+    # A step's `origin` is an operator's name and index, such as "CONV_2D 3". The label leaves the
+    # indices out. For a chain of layers it names the first and the last.
     first = ""
     if isinstance(step.layer, StripsLayer):
         *before, step = step.layer.steps
         first = f"{before[0].origin} to " if before else ""
     origins = [step.origin, f"{debug_copy.source.operator} {debug_copy.source.index}"]
+    # If a table's input is no tensor of the model, the step before belongs to the label too.
     if isinstance(step.layer, LutLayer) and not program.values[step.inputs[0]].source:
         origins.insert(0, (program.find_producer(step.inputs[0]) or step).origin)
     return first + "+".join(origin.rpartition(" ")[0] for origin in dict.fromkeys(origins))

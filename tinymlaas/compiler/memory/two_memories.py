@@ -58,6 +58,7 @@ def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tu
     program = needed.program
     buffers = needed.buffers
     traffic = _traffic_per_buffer(needed, codes)
+    # `needed.values[n]` is (buffer index, offset) of tensor n. These buffers stay in the arena.
     pinned = {
         needed.values[n][0] for n in (*program.inputs, *program.outputs) if n in needed.values
     }
@@ -116,7 +117,10 @@ def _fill_fast_ram(buffers: Sequence[Buffer], order: Sequence[int], room: int) -
 
 
 def _merge(needed: Buffers, slow: Mapping[int, int], size: int, fast: Mapping[int, int]) -> Layout:
-    """Return one layout in which the offsets of the fast RAM follow those of the arena."""
+    """Return one layout in which the offsets of the fast RAM follow those of the arena.
+
+    `slow` and `fast` map buffer indices to offsets in each memory. The slow ones take `size` bytes.
+    """
     arena_bytes = needed.arena_bytes(size)
     start = round_up(arena_bytes, _ALIGNMENT)
     offsets = {**slow, **{n: start + offset for n, offset in fast.items()}}

@@ -38,6 +38,7 @@ def find_visible_tensors(
     if external or layout.arena_bytes > MAX_SHOWN_BYTES:
         return ()
     offsets = {**layout.values, **layout.persistent}
+    # For each byte, the index of the last step that may write it.
     last_writer = np.full(layout.size, -1, np.int32)
     for index, start, size in _list_writes(program, codes, layout):
         last_writer[start : start + size] = index
@@ -51,10 +52,12 @@ def find_visible_tensors(
     for number, index in sorted(writers.items(), key=lambda pair: pair[1]):
         value = program.values[number]
         offset = offsets.get(number)
+        # A value without a `source` corresponds to no tensor of the user's model.
         if value.source is None or value.dtype not in _INTEGERS or offset is None:
             continue
         if offset + value.nbytes > layout.arena_bytes:  # it is in the fast RAM
             continue
+        # A byte is intact if no later step writes it, and an element if all its bytes are.
         intact = last_writer[offset : offset + value.nbytes] <= index
         start, end = _find_longest_run(intact.reshape(-1, value.dtype.itemsize).min(axis=1))
         span = offset + start * value.dtype.itemsize, (end - start) * value.dtype.itemsize
@@ -76,6 +79,7 @@ def _list_writes(
             continue
         if code.scratch_bytes:
             yield index, layout.scratch[index], code.scratch_bytes
+        # A chain that runs in strips of rows may write `room` bytes, beyond its result's end.
         if isinstance(step.layer, StripsLayer):
             yield index, offsets[step.outputs[0]], step.layer.room
         for number in step.outputs:
@@ -84,6 +88,7 @@ def _list_writes(
 
 def _find_longest_run(flags: Array) -> tuple[int, int]:
     """Return the start and end of the longest run of true `flags`; (0, 0) if there is none."""
+    # The flags change where a run starts and where it ends, so each row is (start, end).
     edges = np.flatnonzero(np.diff(flags, prepend=False, append=False)).reshape(-1, 2)
     if not edges.size:
         return 0, 0

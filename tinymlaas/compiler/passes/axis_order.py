@@ -3,6 +3,10 @@
 Such layers give the same numbers in any order of their elements. So they work on the tensor as it
 was before the transposition, which is put off until another layer needs it. There it often meets
 its inverse. A group of connected layers is rewritten only if less is moved afterwards.
+
+Tensors are walked by nested loops, given as `counts` and element `strides`, outermost first.
+`merge` joins the loops that form one run, and returns the new counts and strides. A transposition
+is a `MoveLayer` with one strided copy, its *region*.
 """
 
 from __future__ import annotations
@@ -49,6 +53,7 @@ class _View:
 
     def locate(self, stride: int) -> int:
         """Return the stride in the base for one in the tensor, which stays within one loop."""
+        # `edge` is a loop's stride in the tensor, and `step` its stride in the base.
         for edge, step in zip(contiguous(self.counts), self.strides, strict=True):
             if edge <= stride:
                 return stride // edge * step
@@ -91,6 +96,7 @@ def _find_groups(program: Program) -> Iterator[list[Step]]:
         joined = {id(groups[n]): groups[n] for n in step.inputs if n in groups}
         if not joined and not isinstance(step.layer, MoveLayer):
             continue
+        # As in union-find, the smaller groups are merged into the largest.
         group, *smaller_groups = sorted(joined.values(), key=len, reverse=True) or [[]]
         for member in (step, *(other_step for other in smaller_groups for other_step in other)):
             group.append(member)
@@ -101,6 +107,7 @@ def _find_groups(program: Program) -> Iterator[list[Step]]:
 
 
 def _takes_any_order(program: Program, step: Step) -> bool:
+    """Return whether `step` is a transposition, or a step that one can be moved past."""
     values = [program.values[number] for number in (*step.inputs, *step.outputs)]
     if len(values) < 2 or any(value.persistent or not value.nbytes for value in values):
         return False
@@ -113,6 +120,7 @@ def _takes_any_order(program: Program, step: Step) -> bool:
 
 
 def _is_transposition(layer: MoveLayer, source: Value) -> bool:
+    """Return whether `layer` copies each element of the non-constant `source` exactly once."""
     if len(layer.regions) != 1 or layer.fill is not None or source.data is not None:
         return False
     (region,) = layer.regions
@@ -160,6 +168,7 @@ def _split_loops(
     """
     loops = list[tuple[int, int, int]]()  # each is a part of `axis`: (axis, count, step)
     for axis, count in enumerate(counts):
+        # Cut the axis wherever it passes from one loop of a view to the next.
         cuts = {1, count}
         for strides, view in operands:
             for edge in contiguous(view.counts) if view else ():
@@ -186,6 +195,7 @@ def _pack_strides(counts: Shape, used: Sequence[int]) -> Shape:
 
 
 def _sort_loops(strides: Shape) -> Shape:
+    """Return the indices of the loops, from the largest stride to the smallest."""
     return tuple(sorted(range(len(strides)), key=lambda axis: -strides[axis]))
 
 
@@ -196,6 +206,7 @@ class _GroupRewriter:
         self.added = dict[int, Value]()
         self._values = program.values
         self._first = first
+        # By tensor number, the results whose transposition has been put off.
         self._views = dict[int, _View]()
 
     def rewrite(self, step: Step) -> list[Step]:
@@ -235,6 +246,7 @@ class _GroupRewriter:
         """Compute an element-wise step in the order in which a whole operand is stored."""
         views = [self._views.get(number) for number in step.inputs]
         counts, strides = _split_loops(shape, list(zip(operand_strides, views, strict=True)))
+        # The first transposed operand that is not broadcast decides the order.
         full_operands = (
             (view, view_strides)
             for view, view_strides in zip(views, strides, strict=True)
@@ -251,12 +263,14 @@ class _GroupRewriter:
         packed = [_pack_strides(loops, view_strides) for view_strides in strides]
         layer = step.layer
         if isinstance(layer, _Binary):
+            # The innermost loop must not become too short.
             run = merge(loops, *packed)[0][-1]
             if run < min(_MIN_RUN, merge(shape, *operand_strides)[0][-1]):
                 raise _NeedsOwnOrder
             layer = replace(layer, shape=loops, strides=(packed[0], packed[1]))
         steps = list[Step]()
         inputs = list[int]()
+        # Bring each operand into that order, by a copy if necessary.
         for number, view, loop_strides in zip(step.inputs, views, strides, strict=True):
             read = [
                 (count, stride) for count, stride in zip(loops, loop_strides, strict=True) if stride
@@ -292,6 +306,7 @@ class _GroupRewriter:
         shape = permute_axes(counts, order)
         result = self._add_like(step.outputs[0], shape)
         layer = replace(layer, kept=kept_axes, reduced=tuple(reduced))
+        # The strides that find the result's original axes in the reordered result.
         written = tuple(contiguous(shape)[order.index(axis)] for axis in range(len(order)))
         counts, (written,) = merge(counts, written)
         computed = replace(step, layer=layer, inputs=(view.base,), outputs=(result,))
@@ -310,6 +325,7 @@ class _GroupRewriter:
         return number
 
     def _copy(self, view: _View, target: int) -> Step:
+        """Return the step that stores the elements of `view` in tensor `target`."""
         value = self._value(target)
         step = replace(view.cause, inputs=(view.base,), outputs=(target,))
         if view.is_in_order:
@@ -318,6 +334,7 @@ class _GroupRewriter:
         return replace(step, layer=MoveLayer(prod(view.counts), value.dtype.itemsize, (region,)))
 
     def _add_like(self, number: int, shape: Shape) -> int:
+        """Add a tensor of `shape` with the name and type of tensor `number`; return its number."""
         old = self._value(number)
         new = self._first + len(self.added)
         self.added[new] = Value(old.name, shape, old.dtype)

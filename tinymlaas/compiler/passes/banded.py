@@ -2,6 +2,9 @@
 
 An output channel's band is its weights from the first to the last that is not zero. If the bands
 are narrow, as in a filter bank, only they need to be stored and multiplied.
+
+`Vectors` describes the input vectors that the matrix multiplies: nested loops find the start of
+each, and of its results. A vector has `depth` elements, called *taps*.
 """
 
 from __future__ import annotations
@@ -93,10 +96,12 @@ def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | Non
         return None
     constant_side = constant_positions[0]
     variable_side = 1 - constant_side
+    # Pairs such as this one are indexed by the side: 0 is the left operand, and 1 the right.
     sizes = (layer.rows, layer.columns)
     data = np.asarray(program.values[step.inputs[constant_side]].data)
     if data.size != sizes[constant_side] * layer.depth:
         return None
+    # Arrange the constant as [channel, tap]. A `turned` operand is stored with its taps first.
     matrix = (
         data.reshape(layer.depth, -1).T
         if layer.turned[constant_side]
@@ -107,6 +112,7 @@ def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | Non
         matrix = matrix.astype(np.int8) if np.abs(matrix).max() <= 127 else matrix
     if not (bands := _find_bands(matrix)):
         return None
+    # Loop over the batch axes (`outer`), and then over the vectors of the variable operand.
     vector_stride, tap_stride = layer.steps(variable_side)
     result_strides = (layer.columns, 1)
     *outer_targets, _, _ = strides.contiguous((*layer.outer, *sizes))
@@ -123,8 +129,10 @@ def _from_matmul(program: Program, step: Step, layer: MatMulLayer) -> Step | Non
     )
     step = replace(step, inputs=(step.inputs[variable_side],))
     if isinstance(layer, MatMulF32Layer):
+        # Pairwise summation limits rounding errors, which only long sums need.
         pairwise = layer.pairwise and int(bands.counts.max()) > SHORT_SUM
         return replace(step, layer=BandedF32Layer(_merge_loops(vectors), bands, pairwise=pairwise))
+    # The third zero point is the output's, and `factor` is (multiplier, shift).
     quant = Requantisation(
         input_zero_point=layer.zero_points[variable_side],
         output_zero_point=layer.zero_points[2],

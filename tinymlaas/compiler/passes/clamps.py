@@ -57,6 +57,7 @@ def _rewrite_step_pairs(program: Program, rule: _Rule) -> Program:
 
 
 def _fuse_clamp(first: Layer, second: Layer) -> tuple[Layer, Layer] | None:
+    """Move the clamp `second` into `first`, and leave a reshape of its 4-byte floats behind."""
     if not (isinstance(second, ActivationF32Layer) and second.kind == "clamp"):
         return None
     if not isinstance(first, _Bounded) or first.bounds != UNBOUNDED:
@@ -65,11 +66,13 @@ def _fuse_clamp(first: Layer, second: Layer) -> tuple[Layer, Layer] | None:
 
 
 def _move_clamp_after_pool(first: Layer, pool: Layer) -> tuple[Layer, Layer] | None:
+    """Move the bounds of the convolution `first` to the max pool that reads it."""
     if not (isinstance(pool, PoolF32Layer) and pool.kind == "max" and pool.bounds == UNBOUNDED):
         return None
     if not isinstance(first, ConvolutionF32) or first.bounds == UNBOUNDED:
         return None
     # A window that lies wholly in the padding would give another result once the clamp is moved.
+    # `window * 2` repeats (height, width) to match the padding: top, left, bottom, right.
     may_be_empty = any(pad >= size for pad, size in zip(pool.padding, pool.window * 2, strict=True))
     if may_be_empty or prod(pool.output_shape) >= prod(pool.input_shape):
         return None

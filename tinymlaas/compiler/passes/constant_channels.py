@@ -91,11 +91,16 @@ def can_trace_channels(program: Program, step: Step) -> bool:
 
 
 def _propagate(layer: Layer, depth: int, source: Channels, *other_sources: Channels) -> Channels:
+    """Return the constant channels of a layer's result, given those of its inputs.
+
+    The result has `depth` channels. `source` describes the first input.
+    """
     is_constant = source.known
     value = source.value
     match layer:
         case ConvLayer() | DenseLayer():
             fold = foldable_channel_mask(layer, source)
+            # An output is constant if all its non-zero weights read channels that can be folded.
             is_constant = np.asarray(~((layer.weights != 0) & ~fold).reshape(depth, -1).any(axis=1))
             value = requantise(fold_channels_into_bias(layer, source, fold), layer.quant)
         case DepthwiseLayer():
@@ -107,6 +112,7 @@ def _propagate(layer: Layer, depth: int, source: Channels, *other_sources: Chann
             is_constant = np.repeat(is_constant, depth_multiplier) | ~layer.weights.any(
                 axis=(0, 1, 2)
             )
+            # The result must also be the same however much of the window lies in the padding.
             is_constant = is_constant & (border_outputs == border_outputs[0]).all(axis=0)
             value = border_outputs[0]
         case AddLayer():

@@ -39,6 +39,7 @@ def find_source(program: Program, step: Step, positions: Array) -> tuple[int, Ar
     """
     layer = step.layer
     if isinstance(layer, ScatterLayer):
+        # A scatter copies all of input 0, and then writes its region over that.
         full_copy = Region(0, (layer.size,), (1,), (1,))
         layer = MoveLayer(layer.size, layer.itemsize, (full_copy, layer.region))
     if not isinstance(layer, MoveLayer):
@@ -47,6 +48,7 @@ def find_source(program: Program, step: Step, positions: Array) -> tuple[int, Ar
     starts = np.cumsum([0, *(prod(program.values[n].shape) for n in step.inputs)])
     numbered = np.split(np.arange(starts[-1], dtype=np.int32), starts[1:-1])
     origins = np.asarray(evaluate(replace(layer, itemsize=4), numbered))[positions]
+    # The inputs that hold the lowest and the highest of these numbers.
     first, last = np.searchsorted(starts, [origins.min(), origins.max()], side="right") - 1
     return (step.inputs[first], origins - starts[first]) if first == last else None
 
@@ -56,6 +58,7 @@ class CopyTracer:
 
     def __init__(self, program: Program) -> None:
         self._program = program
+        # The copying steps, by the number of the tensor that they write.
         self.copies = {step.outputs[0]: step for step in program.steps if is_copy(program, step)}
 
     def trace(self, number: int, positions: Array) -> Iterator[tuple[int, Array]]:

@@ -85,6 +85,7 @@ def _round_channels_up_to_four(program: Program, need: dict[int, Mask]) -> bool:
         depth = len(mask)
         count = int(mask.sum())
         shortfall = -count % _WORD
+        # Filling up would bring all channels back, and at most an eighth of them were dead.
         hardly_any_dropped = count + shortfall == depth and shortfall <= max(1, depth // 8)
         if (
             shortfall
@@ -117,29 +118,30 @@ def _mark_inputs(
     Layers that work channel by channel need the same channels of both, so marks go both ways.
     """
     layer = step.layer
-    keep = need[step.outputs[0]]
+    output_mask = need[step.outputs[0]]
     if not can_trace_channels(program, step):
         for number in (*step.inputs, *step.outputs):
             need[number][:] = True
         return
-    source = need[step.inputs[0]]
+    input_mask = need[step.inputs[0]]
     match layer:
         case ConvLayer() | DenseLayer():
-            read = layer.weights[keep].reshape(-1, len(source)).any(axis=0)
-            source |= read & ~foldable_channel_mask(layer, constant_channels[step.inputs[0]])
-            if program.values[step.inputs[0]].data is not None and not source.any():
-                source[0] = True  # a constant too needs at least one element
+            read = layer.weights[output_mask].reshape(-1, len(input_mask)).any(axis=0)
+            input_mask |= read & ~foldable_channel_mask(layer, constant_channels[step.inputs[0]])
+            if program.values[step.inputs[0]].data is not None and not input_mask.any():
+                input_mask[0] = True  # a constant too needs at least one element
         case DepthwiseLayer():
-            source |= keep.reshape(len(source), -1).any(axis=1)
-            keep[:] = np.repeat(source, len(keep) // len(source))
+            input_mask |= output_mask.reshape(len(input_mask), -1).any(axis=1)
+            output_mask[:] = np.repeat(input_mask, len(output_mask) // len(input_mask))
         case _:
             # After a reshape a channel has several positions. Either all of them stay or none.
             for number in step.inputs:
-                need[number] |= keep.reshape(-1, len(source)).any(axis=0)
-                keep |= np.resize(need[number], len(keep))
+                need[number] |= output_mask.reshape(-1, len(input_mask)).any(axis=0)
+                output_mask |= np.resize(need[number], len(output_mask))
 
 
 def _prune_tensor_channels(value: Value, keep: Mask) -> Value:
+    """Return `value` with only those channels, along its last axis, that `keep` marks."""
     if keep.all() or not value.shape:
         return value
     data = None if value.data is None else np.ascontiguousarray(value.data[..., keep])
@@ -151,35 +153,43 @@ def _prune_tensor_channels(value: Value, keep: Mask) -> Value:
 def _prune_layer(
     step: Step, constant_channels: dict[int, Channels], keep: dict[int, Mask]
 ) -> Layer:
+    """Return the layer of `step` for only the channels that `keep` marks in each tensor."""
     layer = step.layer
-    out = keep[step.outputs[0]]
-    source = keep[step.inputs[0]] if step.inputs else out
-    if out.all() and source.all():
+    output_mask = keep[step.outputs[0]]
+    input_mask = keep[step.inputs[0]] if step.inputs else output_mask
+    if output_mask.all() and input_mask.all():
         return layer
-    count = int(out.sum())
+    count = int(output_mask.sum())
     if isinstance(layer, ConvLayer | DepthwiseLayer | PoolLayer):
-        layer = replace(layer, input_shape=(*layer.input_shape[:3], int(source.sum())))
+        layer = replace(layer, input_shape=(*layer.input_shape[:3], int(input_mask.sum())))
         layer = replace(layer, output_shape=(*layer.output_shape[:3], count))
     match layer:
         case ConvLayer() | DenseLayer():
             channels = constant_channels[step.inputs[0]]
-            bias = fold_channels_into_bias(layer, channels, channels.known & ~source)[out]
-            weights = np.ascontiguousarray(layer.weights[out][..., source])
-            layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
+            bias = fold_channels_into_bias(layer, channels, channels.known & ~input_mask)[
+                output_mask
+            ]
+            weights = np.ascontiguousarray(layer.weights[output_mask][..., input_mask])
+            layer = replace(
+                layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, output_mask)
+            )
         case DepthwiseLayer():
-            weights = np.ascontiguousarray(layer.weights[..., out])
-            bias = layer.bias[out]
-            layer = replace(layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, out))
+            weights = np.ascontiguousarray(layer.weights[..., output_mask])
+            bias = layer.bias[output_mask]
+            layer = replace(
+                layer, weights=weights, bias=bias, quant=_prune_quant(layer.quant, output_mask)
+            )
         case ReduceLayer():
+            # Each axis is (count, stride). Its stride shrinks with the number of channels.
             kept_axes, reduced = (
-                tuple((n, stride // len(out) * count) for n, stride in dimensions)
+                tuple((n, stride // len(output_mask) * count) for n, stride in dimensions)
                 for dimensions in (layer.kept[:-1], layer.reduced)
             )
             layer = replace(layer, kept=(*kept_axes, (count, 1)), reduced=reduced)
         case AddLayer() | LutLayer():
-            layer = replace(layer, size=layer.size // len(out) * count)
+            layer = replace(layer, size=layer.size // len(output_mask) * count)
         case ReshapeLayer():
-            layer = replace(layer, nbytes=layer.nbytes // len(out) * count)
+            layer = replace(layer, nbytes=layer.nbytes // len(output_mask) * count)
     return layer
 
 

@@ -19,25 +19,32 @@ def prepend_feature_extraction(program: Program, front_end: AnyFrontEnd | None) 
         return program
     if isinstance(front_end, ImageFrontEnd):
         return _prepend_camera_step(program, front_end)
+    # The step reads the raw input, and writes the network's first input and its own state buffers.
+    # Those start as zeros, and so are `uniform`: one repeated byte.
     layer = FrontEndLayer(front_end)
     spec = front_end.input
-    first = max(program.values) + 1
-    added = [Value(spec.name, spec.shape, spec.dtype)]
-    added += [
+    raw_input_id = max(program.values) + 1
+    new_values = [Value(spec.name, spec.shape, spec.dtype)]
+    new_values += [
         Value(name, (size,), dtype, initial=np.zeros(size, dtype.value), uniform=True)
         for name, size, dtype in layer.state_buffers
     ]
-    written = (program.inputs[0], *range(first + 1, first + len(added)))
-    step = Step(layer, (first,), written, f"features {front_end.features.kind}")
+    output_ids = (program.inputs[0], *range(raw_input_id + 1, raw_input_id + len(new_values)))
+    step = Step(layer, (raw_input_id,), output_ids, f"features {front_end.features.kind}")
     return Program(
-        {**program.values, **dict(enumerate(added, first))},
+        {**program.values, **dict(enumerate(new_values, raw_input_id))},
         (step, *program.steps),
-        (first, *program.inputs[1:]),
+        (raw_input_id, *program.inputs[1:]),
         program.outputs,
     )
 
 
 def _prepend_camera_step(program: Program, front_end: ImageFrontEnd) -> Program:
+    """Prepend the step that converts a camera frame into the network's first input.
+
+    The frame and a pointer to an external one lie at the arena's end (`last`), so firmware with its
+    own frame buffer can leave the frame out. The pointer persists but is no state (`resident`).
+    """
     spec = front_end.input
     null = np.zeros(FRAME_POINTER_BYTES, np.uint8)
     pointer = max(program.values) + 1

@@ -33,9 +33,11 @@ from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 
+# Integer layers that hold their activation bounds themselves. `_WEIGHTED` have them in `quant`.
 _RANGED = (AddLayer, ElementwiseLayer, PoolLayer)
 _UNCLAMPED = ("minimum", "maximum")  # their C has no clamp
 _WEIGHTED = (Convolution, DenseLayer, TransposeConvLayer)
+# Float layers that clamp their result to `bounds`.
 _Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
 
 
@@ -78,6 +80,7 @@ def fuse_activations_keeping_tables(program: Program) -> Program:
         ):
             continue
         (between,) = step.inputs
+        # This tensor may get clamped, so it must no longer be compared with the model's.
         values[between] = replace(values[between], source=None)
         first = steps[writers[between]]
         if clamped := _fuse_lookup_table(first.layer, step.layer):
@@ -112,12 +115,14 @@ def _fuse_step_pairs(program: Program, join: Callable[[Layer, Layer], Layer | No
 
 
 def _fuse_float_pair(first: Layer, second: Layer) -> Layer | None:
+    """Return one float layer for `first` and a clamp or residual sum after it, or None."""
     if not isinstance(first, _Bounded) or first.bounds != UNBOUNDED:
         return None
     match first, second:
         case _, ActivationF32Layer(kind="clamp", bounds=bounds):
             return replace(first, bounds=bounds)
         case ConvF32Layer(residual=False, scales=None) as conv, BinaryF32Layer(kind="add") as add:
+            # Equal strides mean that neither operand is broadcast.
             if add.strides[0] == add.strides[1]:
                 return replace(conv, bounds=add.bounds, residual=True)
     return None
@@ -128,6 +133,7 @@ def _fuse_lookup_table(first: Layer, second: Layer) -> Layer | None:
     if not isinstance(second, LutLayer):
         return None
     if isinstance(first, LutLayer):
+        # A table has 256 entries, and that for x is at index x + 128.
         return replace(first, table=second.table[first.table.astype(np.int64) + 128])
     if isinstance(first, _WEIGHTED) and (quant := _fold_table_into_bounds(first.quant, second)):
         return replace(first, quant=quant)
@@ -160,6 +166,7 @@ def scalar_ops_to_lookup_tables(program: Program, *, by_value: bool = True) -> P
 
 
 def _scalar_op_to_lookup_table(program: Program, by_value: bool, step: Step) -> Step | None:
+    """Return `step` as a table of its results for all 256 inputs; None if it cannot be one."""
     layer = step.layer
     target = program.values[step.outputs[0]]
     if not isinstance(layer, AddLayer | ElementwiseLayer) or target.dtype is not DType.INT8:

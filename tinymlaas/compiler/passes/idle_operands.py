@@ -30,6 +30,7 @@ def drop_idle_operands(program: Program) -> Program:
     }
 
     def tabulate(step: Step) -> Step:
+        """Return `step` as a table of its first operand, if the second changes no result."""
         layer = step.layer
         if not isinstance(layer, AddLayer | ElementwiseLayer) or layer.kind not in _KINDS:
             return step

@@ -97,6 +97,7 @@ class _Matcher:
         self.steps = set[Step]()
         self._values = program.values
         self._writers = writers
+        # The number of rows, and the elements of each; 0 until a step has shown them.
         self._rows = 0
         self._size = 0
 
@@ -115,6 +116,7 @@ class _Matcher:
         return layer, source
 
     def _match_int8(self, product: Step) -> _Found:
+        """Match (x − mean) × factor, where the factor is a table of the row's variance."""
         centred, factor = self._split_by_rows(product, "mul")
         difference = self._find_writer(centred)
         x, mean = self._split_by_rows(difference, "sub")
@@ -147,6 +149,11 @@ class _Matcher:
         raise _NoMatch
 
     def _match_keras_int8(self, last: Step) -> _Found:
+        """Match Keras' form: x × factor + (offset − mean × factor).
+
+        Here factor = gain / √(variance + ε). The offset may be missing, and the minus sign may be
+        part of a table of the mean.
+        """
         if _name_kind(last) not in ("add", "sub"):
             raise _NoMatch
         scaled, shifted = last.inputs
@@ -159,6 +166,7 @@ class _Matcher:
         self._rows = prod(self._values[inverse].shape)
         self._size = gains.size
         factor_layer = self._order_operands(outer_product, inverse, "mul", spans=(_ROW, _COLUMN))
+        # The second term is mean × factor, perhaps with a step that brings in the offsets.
         mean_product = self._find_writer(shifted)
         shifting = offsets = None
         if _name_kind(mean_product) != "mul":
@@ -174,6 +182,7 @@ class _Matcher:
             raise _NoMatch
         signed_mean = mean_product.inputs[mean_product.inputs[0] == factor]
         mean, signed_means = self._tabulate(signed_mean)
+        # The variance must be the mean of the squared differences between x and its mean.
         variance, inverses = self._tabulate(inverse)
         mean_step = self._find_row_sum(mean)
         variance_step = self._find_row_sum(variance)
@@ -239,7 +248,10 @@ class _Matcher:
         return layer
 
     def _tabulate(self, number: int, source_number: int | None = None) -> tuple[int, Array]:
-        """Return the int8 tensor of which `number` is a function, and the table of that."""
+        """Return the int8 tensor of which `number` is a function, and that function as a table.
+
+        The walk back through element-wise steps stops at tensor `source_number` at the latest.
+        """
         table: Array = EVERY_INT8.astype(np.int8)
         while number != source_number and (step := self._writers.get(number)):
             computed = {n for n in step.inputs if self._values[n].data is None}
@@ -252,6 +264,7 @@ class _Matcher:
         return number, table
 
     def _tabulate_step(self, step: Step) -> Array | None:
+        """Return the result of `step` for each int8 input; None if no table can express it."""
         layer = step.layer
         if any(self._values[n].dtype is not DType.INT8 for n in (*step.inputs, *step.outputs)):
             return None
@@ -267,6 +280,7 @@ class _Matcher:
         return None
 
     def _match_floats(self, last: Step) -> _Found:
+        """Match the module's formula in floats, from the outside in; gain and offset may lack."""
         step, offsets = self._take_columns(last, "add")
         step, gains = self._take_columns(step, "mul")
         divides = isinstance(step.layer, BinaryF32Layer) and step.layer.kind == "div"
@@ -337,6 +351,7 @@ class _Matcher:
         return step.inputs[0]
 
     def _split_constant(self, step: Step, kind: str) -> tuple[int, Array]:
+        """Return the computed operand of a step of this `kind`, and its constant one, flattened."""
         if _name_kind(step) == kind:
             for computed, other in _both_orders(step.inputs):
                 if (data := self._values[other].data) is not None:
@@ -359,6 +374,7 @@ class _Matcher:
         raise _NoMatch
 
     def _find_row_sum(self, number: int) -> Step:
+        """Return the step that writes tensor `number`, which must reduce each row to one number."""
         step = self._find_writer(number)
         if not isinstance(layer := step.layer, ReduceLayer | ReduceF32Layer):
             raise _NoMatch
@@ -371,6 +387,7 @@ class _Matcher:
         return step
 
     def _find_writer(self, number: int) -> Step:
+        """Return the step that writes tensor `number`, and add it to the match."""
         if (step := self._writers.get(number)) is None:
             raise _NoMatch
         self.steps.add(step)

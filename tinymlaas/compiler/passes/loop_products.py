@@ -46,6 +46,7 @@ def _split_recurrent(
     step: Step, layer: RecurrentF32Layer, values: dict[int, Value], is_worth: IsWorthMoving
 ) -> list[Step]:
     """Return a dense layer and the rest of an LSTM or GRU, or only `step`; see `_split_loop`."""
+    # Weights and biases are pairs: those for the input, and those for the state.
     weights = layer.weights[0]
     rows, depth = weights.shape
     product = ConvF32Layer(
@@ -59,6 +60,7 @@ def _split_recurrent(
         return [step]
     number = max(values) + 1
     values[number] = Value("products", (layer.steps, layer.batch, rows), DType.FLOAT32)
+    # With input weights of no columns, the recurrent layer takes the products as its input.
     rest = replace(
         layer,
         weights=(weights[:, :0], layer.weights[1]),
@@ -75,6 +77,7 @@ def _split_loop(
 ) -> list[Step]:
     """Return the steps that leave the loop, and then the loop. Add their results to `values`."""
     body = drop_unread(loop.body)
+    # A loop's inputs are its states, then its sequences, and then those that no turn changes.
     first_fixed = loop.states + loop.rows
     pairs = list(zip(body.inputs, step.inputs, strict=True))
     sequences = dict(pairs[loop.states : first_fixed])  # of a value in the body, for all turns
@@ -90,6 +93,7 @@ def _split_loop(
         before.append(
             replace(step, layer=layer, inputs=(sequences[inner.inputs[0]],), outputs=(number,))
         )
+    # The loop keeps the other steps, and only the sequences that it still reads.
     staying = tuple(body_step for body_step in body.steps if body_step not in moving)
     read = {*body.outputs, *(number for body_step in staying for number in body_step.inputs)}
     rows = [pair for pair in sequences.items() if pair[0] in read]
@@ -112,6 +116,7 @@ def _find_moving_steps(
         if has_one_row and (layer := _repeat(step.layer, loop.turns)):
             movable[step] = layer
             row_tensors.update(step.outputs)
+    # Of the steps that could move, take the worthwhile products and what they depend on.
     needed = set[int]()
     moving = set[Step]()
     for step in reversed(movable):

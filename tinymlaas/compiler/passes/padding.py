@@ -64,12 +64,14 @@ class _Pad:
 def fuse_padding(program: Program, *, by_value: bool = True) -> Program:
     """Fold each PAD into the padding of the layers that read it, if their results stay equal.
 
-    For a max pool of int8 that depends on a zero point, so it needs `by_value`.
+    Without `by_value`, the steps must not depend on trained values. An int8 max pool then keeps
+    its PAD, since whether that can merge depends on a zero point.
     """
     return drop_unread(program.rewrite_steps(partial(_fuse_pad_into_step, program, by_value)))
 
 
 def _fuse_pad_into_step(program: Program, by_value: bool, step: Step) -> Step | None:
+    """Return `step` with the PAD before it merged in; None if there is none that can merge."""
     layer = step.layer.pool if isinstance(step.layer, PoolS16Layer) else step.layer
     if not isinstance(layer, _Convolution | _Pool):
         return None
@@ -100,8 +102,10 @@ def _find_producing_pad(program: Program, number: int, outer: Shape4) -> _Pad | 
     if value.shape != outer or (region.counts[0], region.counts[3]) != (outer[0], outer[3]):
         return None
     batch, height, width, depth = region.counts
+    # The PAD copies the image into a larger one of shape `outer`; the offset tells where.
     top, left = divmod(region.target_offset // depth, outer[2])
     sides = top, left, outer[1] - height - top, outer[2] - width - left
+    # The layer stores its fill as an unsigned bit pattern.
     fill = np.array(step.layer.fill, f"u{step.layer.itemsize}").view(value.dtype.value).item()
     return _Pad(step.inputs[0], (batch, height, width, depth), sides, fill)
 

@@ -34,5 +34,6 @@ def _simplify_convolution(step: Step) -> Step | None:
             kind = DepthwiseLayer
         case _:
             return None
+    # Depthwise weights are [1, height, width, channels], and plain ones the other way round.
     turned = np.ascontiguousarray(layer.weights.swapaxes(0, 3))
     return replace(step, layer=kind(**vars(layer) | {"weights": turned}))

@@ -1,6 +1,9 @@
 """Updates a model's state in place, instead of computing it elsewhere and copying it back.
 
 This matters for the key and value caches of attention, which are most of such a model's RAM.
+
+A state is a `persistent` tensor, and a `ReshapeLayer` that writes one is a copy. A `HistoryLayer`
+shifts `fresh` new bytes into each of its `rows` of `length` bytes, in place.
 """
 
 from __future__ import annotations
@@ -104,6 +107,7 @@ class _StateUpdate:
         cut = _find_producer(self.program, self.step.inputs[0])
         if cut is None or not self._reads_state(self.program.steps[cut], inputs=1):
             return None
+        # Run both copies on element positions, to see whether together they are a shift.
         entry = self.step.inputs[1]
         kept_positions = _origins(self.program.steps[cut], self._element_indices(self.state))
         history = self._match_history(
@@ -137,6 +141,7 @@ class _StateUpdate:
         join = program.steps[join_index]
         if not self._reads_state(join, inputs=2) or join.inputs[1] in self.old:
             return None
+        # Run both copies on element positions. The concatenation must append to each row.
         concat_views = _views(program, join.outputs[0])
         parts = (self._element_indices(self.state), ~self._element_indices(join.inputs[1]))
         positions = _origins(join, *parts)
@@ -148,6 +153,7 @@ class _StateUpdate:
         appended = np.hstack([part.reshape(rows, -1) for part in parts]).ravel()
         if not np.array_equal(positions, appended) or not concat_views.isdisjoint(program.outputs):
             return None
+        # Each row grows by one entry at its start, which the first shift drops.
         initial = np.asarray(value.initial).reshape(rows, -1)
         initial = np.pad(initial, [(0, 0), (history.fresh // value.dtype.itemsize, 0)], "edge")
         source = program.values[join.outputs[0]].source
@@ -166,6 +172,7 @@ class _StateUpdate:
         return self._insert_update(self.writer, self.step, self.new)
 
     def _works_in_place(self) -> bool:
+        """Return whether the writer's kernel may write over the state while it reads it."""
         layer = self.step.layer
         if isinstance(layer, ScatterLayer | ScatterNdLayer):
             return self.old.isdisjoint(self.step.inputs[1:])
@@ -183,6 +190,8 @@ class _StateUpdate:
         For each element of the next state, `origins` has its position in the present state, or the
         complement (``~``) of its position in the value `entry`, all of which must be kept.
         """
+        # In a shift by n elements, the first comes from position n. The first negative origin
+        # marks where a row's new elements begin.
         fresh = int(origins[0])
         kept_count = int(np.argmax(origins < 0))
         if fresh <= 0 or origins.size % (kept_count + fresh):

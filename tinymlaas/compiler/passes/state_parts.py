@@ -59,6 +59,7 @@ def _find_store(program: Program, state: int) -> Step | None:
     if len(writers) != 1 or any(state in step.inputs for step in program.steps[writers[0] :]):
         return None
     store = program.steps[writers[0]]
+    # A reshape is a plain copy, and a lookup table is a copy that rescales.
     is_plain = isinstance(store.layer, ReshapeLayer | LutLayer)
     return store if is_plain and not program.values[store.inputs[0]].persistent else None
 
@@ -91,6 +92,7 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
         if view is None or np.ptp(owners[positions]):  # it overlaps another part
             return None
         part.views[number] = view
+    # A single part in the state's own order would gain nothing.
     is_same_order = len(parts) == 1 and (np.diff(positions_in_part[owners == 0]) > 0).all()
     return None if is_same_order or state.nbytes < _MIN_MEAN_PART_BYTES * len(parts) else parts
 
@@ -101,6 +103,7 @@ def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, 
     Tensors that only serve to slice the state or to assemble the next state are left out.
     """
     state = store.outputs[0]
+    # The state, and the tensors that are copied from it, directly or not.
     copied = {state}
     for number, step in tracer.copies.items():
         if not copied.isdisjoint(step.inputs):
@@ -109,6 +112,8 @@ def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, 
     for step in program.steps:
         for number in step.outputs:
             sources[number] += step.inputs
+    # Walk back from the outputs and the other states. A view ends the walk if it has no element
+    # twice; the walk then goes on from the tensor with those elements' next content.
     other_states = (n for n, value in program.values.items() if value.persistent and n != state)
     pending = [*program.outputs, *other_states]
     visited: set[int] = set()
@@ -144,17 +149,19 @@ def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program
     steps = [step for step in program.steps if step is not store]
     for part in parts:
         state = max(values) + 1
-        following = state + 1
+        next_content = state + 1
         values[state] = part.value
-        values[following] = replace(part.value, initial=None, uniform=False)
+        values[next_content] = replace(part.value, initial=None, uniform=False)
         for index, step in enumerate(steps):
             if (view := part.views.get(step.outputs[0])) is not None:
                 steps[index] = replace(step, layer=view, inputs=(state,))
         copy: Layer = ReshapeLayer(part.value.nbytes)
         if isinstance(store.layer, LutLayer):
             copy = replace(store.layer, size=part.value.nbytes)
-        steps.append(replace(store, layer=part.update, inputs=(part.source,), outputs=(following,)))
-        steps.append(replace(store, layer=copy, inputs=(following,), outputs=(state,)))
+        steps.append(
+            replace(store, layer=part.update, inputs=(part.source,), outputs=(next_content,))
+        )
+        steps.append(replace(store, layer=copy, inputs=(next_content,), outputs=(state,)))
     needed = drop_unread(replace(program, values=values, steps=tuple(steps))).steps
     # The last steps are the updates, two for each part. Move each pair to just after the last step
     # that computes its source or uses one of its views.

@@ -60,6 +60,7 @@ _HIDING = (
 )
 # Which steps these passes leave depends on trained values. An updatable module must have the same
 # steps for any weights, so it runs these replacements.
+# (An updatable module is one that can take retrained weights without new code.)
 _BY_VALUE: dict[object, Callable[[Program], Program]] = {
     scalar_ops_to_lookup_tables: partial(scalar_ops_to_lookup_tables, by_value=False),
     fuse_padding: partial(fuse_padding, by_value=False),
@@ -80,6 +81,7 @@ def optimise(program: Program, switches: Switches) -> Program:
         if switches.updatable and apply in _NOT_IF_UPDATABLE:
             continue
         if switches.is_on(option) and not (switches.stepwise and apply in _HIDING):
+            # Kernels are fastest with groups of four channels, so a few dead ones may stay.
             keeps_whole_words = apply is drop_dead_channels and switches.for_speed
             if switches.updatable and apply in _BY_VALUE:
                 program = _BY_VALUE[apply](program)

@@ -58,6 +58,7 @@ def _find_function(
         return None
     sources = set[int]()
     operands = list[Array]()
+    # An operand is a table of a tensor as large as the result, or a constant of one value.
     for number, value in zip(step.inputs, values, strict=False):
         if value.data is None and value.nbytes == values[-1].nbytes:
             source, table = function_of.get(number, (number, EVERY_INT8))
@@ -68,6 +69,7 @@ def _find_function(
     if len(sources) != 1:
         return None
     if isinstance(layer, LutLayer):
+        # A table's entry for x is at index x + 128.
         return sources.pop(), layer.table[operands[0] + 128]
     if isinstance(layer, ReshapeLayer):
         return sources.pop(), operands[0]

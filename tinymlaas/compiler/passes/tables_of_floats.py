@@ -28,6 +28,7 @@ def tabulate_floats(program: Program) -> Program:
 
 
 def _as_lookup_table(program: Program, step: Step) -> Step | None:
+    """Return one table for the sequence that ends in the QUANTIZE `step`; None if there is none."""
     last = step.layer
     if not isinstance(last, QuantizeLayer) or last.target is not DType.INT8:
         return None
@@ -40,6 +41,7 @@ def _as_lookup_table(program: Program, step: Step) -> Step | None:
         return None
     if first.layer.source is not DType.INT8 or program.values[first.inputs[0]].persistent:
         return None
+    # Run the sequence on all 256 inputs.
     values = EVERY_INT8.astype(np.int8)
     for chain_step in (first, *between):
         values = np.asarray(evaluate(chain_step.layer, [values]))

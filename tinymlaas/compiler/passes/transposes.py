@@ -30,12 +30,14 @@ def fold_transposes(
         layer = step.layer
         if not isinstance(layer, kind):
             continue
+        # Look back through reshapes for the copy that transposes the input.
         move = writers.get(step.inputs[0])
         while move and isinstance(move.layer, ReshapeLayer):
             move = None if values[move.inputs[0]].persistent else writers.get(move.inputs[0])
         order = _row_permutation(program, move, layer.weights.shape[-1]) if move else None
         if move is None or order is None:
             continue
+        # The layer now reads the untransposed elements, so its weights get the inverse permutation.
         flat = max(values) + 1
         values[flat] = replace(values[step.inputs[0]], source=None)
         weights: Array = np.ascontiguousarray(layer.weights[..., np.argsort(order)])
@@ -47,12 +49,16 @@ def fold_transposes(
 
 
 def _row_permutation(program: Program, step: Step, depth: int) -> Array | None:
-    """Return the permutation that a copy `step` applies to every row alike; None if it does not."""
+    """Return the permutation that a copy `step` applies to every row alike; None if it does not.
+
+    A row has `depth` elements.
+    """
     move = step.layer
     if not isinstance(move, MoveLayer) or move.fill is not None or len(step.inputs) != 1:
         return None
     if prod(program.values[step.inputs[0]].shape) != move.size:
         return None
+    # Run the copy on 8-byte element positions, to see where each output element comes from.
     source_positions = np.asarray(
         evaluate(replace(move, itemsize=8), [np.arange(move.size, dtype=np.int64)])
     )

@@ -71,6 +71,7 @@ def _fuse_base(program: Program, trees: Step) -> Program:
 
 
 def _add_class_table(program: Program, chooser: Step, layer: MinMaxLayer) -> Program:
+    """Append a table of the labels 0, 1, 2, … to the step `chooser`, if that is an ArgMax."""
     classes = program.values[chooser.inputs[0]].nbytes // DType.FLOAT32.itemsize
     if layer != _choice_among(classes):
         return program
@@ -111,15 +112,22 @@ def _replace_power_of_two(program: Program, power: Step) -> Program:
 
 def _choice_among(classes: int) -> MinMaxLayer:
     """Return the ArgMax over one row of so many float scores."""
+    # The arguments are the kept and the reduced axes as (count, stride), `largest`, and the types.
     return MinMaxLayer(((1, classes),), ((classes, 1),), True, DType.FLOAT32, DType.INT64)
 
 
 def _lookup_among(classes: int) -> GatherLayer:
     """Return the layer that reads one int64 label from a table of so many."""
+    # One position selects one element of 8 bytes. A negative position counts from the end.
     return GatherLayer(1, 1, (classes,), 1, 1, 8, DType.INT64, True)
 
 
 def _fuse_label(program: Program, trees: Step, layer: TreesLayer) -> Program:
+    """Merge the ArgMax after the step `trees`, and any table of labels, into its `layer`.
+
+    The merged step has two outputs, the label and the scores. With two classes the trees give one
+    score, and the steps that make a pair of it are merged too.
+    """
     ensemble = layer.ensemble
     if ensemble.labels or ensemble.counts_absence or layer.rows > 1:
         return program

@@ -104,6 +104,7 @@ def _crop(
     `followers` are the copies and activations after it. The result is None if that gains too
     little, or if the kept elements lack regular strides.
     """
+    # Trace the kept elements back to their positions in the convolution's output.
     result = followers[-1].outputs[0]
     positions = list_positions(program.values[result])
     for follower in reversed(followers):
@@ -125,6 +126,7 @@ def _crop(
     cuts_input = smaller.input_shape != layer.input_shape
     if share == 1 or (cuts_input and share > _MAX_USED_SHARE) or 0 in smaller.input_shape:
         return None
+    # One copy must pick the same elements from the smaller output.
     coordinates = (image, row - rows.outputs.start, column - columns.outputs.start, channel)
     computed = replace(program.values[step.outputs[0]], shape=smaller.output_shape)
     selection = make_selection(computed, np.ravel_multi_index(coordinates, smaller.output_shape))
@@ -134,11 +136,13 @@ def _crop(
     added: list[Step] = []
 
     def add(like: Step, new: Layer, shape: Shape, of: int) -> None:
+        """Append step `like` with layer `new`; its result has the name and type of tensor `of`."""
         number = max(values) + 1
         values[number] = Value(values[of].name, shape, values[of].dtype)
         inputs = added[-1].outputs if added else step.inputs
         added.append(replace(like, layer=new, inputs=inputs, outputs=(number,)))
 
+    # The new steps are a slice of the input, the convolution, its activations, and that copy.
     if cuts_input:
         ranges = [range(images), rows.inputs, columns.inputs, range(depth)]
         counts, strides, start = slice_layout(layer.input_shape, ranges)

@@ -25,6 +25,7 @@ def make_streaming(
 
     Its outputs must already have buffers of their own. The steps of a `placed` program stay as they
     are: they compute the whole window in each hop, from copies of the window and the state.
+    An `updatable` program must have the same steps for any trained weights.
     """
     variables = [number for number, value in program.values.items() if value.persistent]
     if placed:
@@ -37,9 +38,11 @@ def make_streaming(
         program = prepend_variable_resets(program, variables)
     program = append_state_feedback(program, stream, updatable=updatable)
     if not any(value.persistent for value in program.values.values()):
-        # Each hop brings all that is needed. A stream has its setup and reset all the same.
+        # Nothing has to be kept between hops. A dummy state gives the module the setup and reset
+        # functions that every stream has.
         nothing = Value("nothing", (1,), DType.INT8, initial=np.zeros(1, np.int8))
         program = replace(program, values={**program.values, max(program.values) + 1: nothing})
+    # The caller sees only the inputs (`given`) and outputs (`shown`) that are not state.
     inputs = tuple(program.inputs[position] for position in stream.given)
     return replace(program, inputs=inputs, outputs=tuple(program.outputs[n] for n in stream.shown))
 
@@ -50,6 +53,7 @@ def _add_input_copies(program: Program, stream: Stream) -> Program:
     A placed program reads its inputs at fixed addresses and may overwrite them, so they cannot
     hold anything from one hop to the next.
     """
+    # `stream.state` pairs the position of each state input with that of its output.
     copied_positions = set(dict(stream.state))
     if stream.window is not None and stream.overlaps:
         copied_positions.update(stream.window.inputs)

@@ -2,6 +2,9 @@
 
 The input is a *window* of a signal, which slides by one *hop* in each call. A layer streams if it
 can compute only the results for the new hop.
+
+A *front end* turns raw samples into *frames* of `request.frame` features each. The `free` inputs
+are those that are not state, by position. A plan's `cuts` are the shortened layers that stream.
 """
 
 from __future__ import annotations
@@ -52,21 +55,25 @@ def analyse_streaming(
     """
     if not free:
         raise UsageError("--stream: the model has no input to slide a window over")
-    main = max((inputs[position] for position in free), key=lambda spec: spec.size)
-    main = inputs[free[0]] if request.frame else main
+    main_input = max((inputs[position] for position in free), key=lambda spec: spec.size)
+    main_input = inputs[free[0]] if request.frame else main_input
     axis = request.axis
-    shape = main.shape
-    name = ascii(main.name)[:_MAX_NAME_CHARS]
+    shape = main_input.shape
+    name = ascii(main_input.name)[:_MAX_NAME_CHARS]
     subject = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
     if not shape or (axis or 0) >= len(shape):
         raise UsageError(f"--stream: {subject} has no axis {axis or 0} for time; they count from 0")
-    if main.dtype.itemsize > 1 and main.quantization and main.quantization.zero_point:
+    if (
+        main_input.dtype.itemsize > 1
+        and main_input.quantization
+        and main_input.quantization.zero_point
+    ):
         raise UsageError(
             f"--stream: {subject} is {DType.INT16} with a zero point other than 0, "
             "which cannot be streamed"
         )
 
-    stride = _features_per_flat_frame(main, request, subject)
+    stride = _features_per_flat_frame(main_input, request, subject)
 
     def window(time_axis: int, step: int) -> Window:
         same = [position for position in free if len(inputs[position].shape) == len(shape)]
@@ -82,10 +89,15 @@ def analyse_streaming(
         plan = StreamPlan(program, window(time_axis, 1), inputs)
         return plan.windowed or any(b.obstacle.is_window_mismatch for b in plan.blocked.values())
 
+    # Unless the user names the time axis, prefer one along which some layer's window moves.
     axis_hint = ""
-    possible = _frame_axes(main, request, subject, stride) if request.frame else range(len(shape))
+    candidate_axes = (
+        _frame_axes(main_input, request, subject, stride) if request.frame else range(len(shape))
+    )
     if axis is None:
-        axes = [candidate for candidate in possible if shape[candidate] > 1] or [possible[-1]]
+        axes = [candidate for candidate in candidate_axes if shape[candidate] > 1] or [
+            candidate_axes[-1]
+        ]
         axes = [candidate for candidate in axes if slid_along(candidate)] or axes
         axis_hint = "; --time-axis names another" if len(axes) > 1 else ""
         axis = _guess_time_axis(program, shape, axes)
@@ -96,6 +108,7 @@ def analyse_streaming(
             f"{subject}); the hop is counted in these steps, which are frames if the model takes "
             f"features{axis_hint}"
         )
+    # Plan the stream, and compare the multiply-accumulates of a hop with those of a window.
     chosen_window = window(axis, hop)
     plan = StreamPlan(program, chosen_window, inputs)
     window_macs = [macs_of(step.layer) for step in program.steps]
@@ -183,6 +196,8 @@ def _guess_time_axis(program: Program, shape: Sequence[int], axes: Sequence[int]
 
 def _suggest_hop_sizes(window: Window, planned: Callable[[int], StreamPlan]) -> list[int]:
     """Suggest the nearest smaller and larger hop sizes that every layer's stride divides."""
+    # `planned` gives the plan for a hop. A blocked layer's `factor` is by how much the hop must
+    # grow for its stride to divide it.
     smallest_hop = 1
     while smallest_hop < window.length:
         blocked = planned(smallest_hop).blocked.values()

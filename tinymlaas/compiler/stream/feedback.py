@@ -1,4 +1,8 @@
-"""Adds the steps that carry a model's state to the next call, or reset it to its initial value."""
+"""Adds the steps that carry a model's state to the next call, or reset it to its initial value.
+
+A `ReshapeLayer` keeps a tensor's bytes, so it serves as a plain copy here. An *updatable* module
+can take retrained weights, so its steps must not depend on trained values such as scales.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +27,18 @@ def append_state_feedback(program: Program, stream: Stream, *, updatable: bool =
     steps = list(program.steps)
     for input_position, output_position in stream.state:
         spec = stream.inputs[input_position]
-        number = program.inputs[input_position]
-        zero = spec.quantization.zero_point if spec.quantization else 0
-        initial = np.full(spec.size, zero, spec.dtype.value)
-        uniform = spec.dtype.itemsize == 1
-        values[number] = replace(values[number], initial=initial, uniform=uniform or not zero)
+        state_id = program.inputs[input_position]
+        zero_point = spec.quantization.zero_point if spec.quantization else 0
+        # The state starts as real zeros. It is `uniform` if that is one repeated byte.
+        initial = np.full(spec.size, zero_point, spec.dtype.value)
+        has_byte_elements = spec.dtype.itemsize == 1
+        values[state_id] = replace(
+            values[state_id], initial=initial, uniform=has_byte_elements or not zero_point
+        )
         # Scales that one training makes equal may differ after the next, unless data is only moved.
         may_differ = updatable and not _is_moved(program, program.outputs[output_position])
         layer = _state_copy_layer(stream.outputs[output_position], spec, may_differ=may_differ)
-        steps.append(Step(layer, (program.outputs[output_position],), (number,), "state"))
+        steps.append(Step(layer, (program.outputs[output_position],), (state_id,), "state"))
     return replace(program, values=values, steps=tuple(steps))
 
 
@@ -39,10 +46,10 @@ def prepend_variable_resets(program: Program, variables: Sequence[int]) -> Progr
     """Prepend steps that reset each of the model's `variables` to its initial value."""
     values = dict(program.values)
     steps = []
-    for constant, number in enumerate(variables, max(values) + 1):
-        value = values[number]
-        values[constant] = replace(value, data=value.initial, initial=None, source=None)
-        steps.append(Step(ReshapeLayer(value.nbytes), (constant,), (number,), "state"))
+    for initial_id, variable_id in enumerate(variables, max(values) + 1):
+        value = values[variable_id]
+        values[initial_id] = replace(value, data=value.initial, initial=None, source=None)
+        steps.append(Step(ReshapeLayer(value.nbytes), (initial_id,), (variable_id,), "state"))
     return replace(program, values=values, steps=(*steps, *program.steps))
 
 
@@ -58,9 +65,12 @@ def _state_copy_layer(source: TensorSpec, target: TensorSpec, *, may_differ: boo
     """Return the layer that copies a state output to its input, rescaling if their
     scales differ.
     """
+    # With `may_differ`, an int8 state gets a lookup table even if the scales are equal for now.
     old, new = source.quantization, target.quantization
     may_differ &= target.dtype is DType.INT8
     if old is None or new is None or (old == new and not may_differ):
         return ReshapeLayer(target.nbytes)
-    steps = (np.arange(-128, 128) - old.zero_point) * old.scale / new.scale
-    return LutLayer(target.size, (steps.round() + new.zero_point).clip(-128, 127).astype(np.int8))
+    rescaled = (np.arange(-128, 128) - old.zero_point) * old.scale / new.scale
+    return LutLayer(
+        target.size, (rescaled.round() + new.zero_point).clip(-128, 127).astype(np.int8)
+    )

@@ -2,6 +2,7 @@
 
 A streamed tensor's `line` is its `Timeline`: rows of `span` elements, each of which runs along
 time. The first `stale` elements of a row depend on padding, and so do not simply slide.
+In each call, or *hop*, a row slides by `shift` elements.
 """
 
 from __future__ import annotations
@@ -71,6 +72,7 @@ class LoopNest:
         dims: list[_Dimension] = list(zip(counts, *strides, strict=True))
         if not lines or any(stride < 0 for dim in dims for stride in dim):
             raise CannotStream
+        # After this split, each loop either stays within a row or goes from row to row.
         for n, line in lines.items():
             dims = [part for dim in dims for part in _split_loop_at_rows(dim, n, line.span)]
         first = next(iter(lines))
@@ -93,6 +95,7 @@ class LoopNest:
     def _result_timeline(self, shape: Shape) -> Timeline:
         """Return the result's time layout. All streamed operands must slide at the same rate."""
         time = self._dims[self._time]
+        # By how many iterations of the time loop each operand slides in a hop.
         rates = set[int]()
         stale = 0
         for n, operand in enumerate(self._operands, 1):
@@ -101,6 +104,7 @@ class LoopNest:
                     raise CannotStream
                 continue
             start = operand.offset % line.span
+            # The last element that the loops read must lie in the same row as the first.
             last = start + (time[0] - 1) * time[n] + self._max_offset_in_row(n, line.span)
             if not time[n] or last >= line.span:
                 raise CannotStream
@@ -109,6 +113,7 @@ class LoopNest:
         span = self._result_row_length(shape)
         if len(rates) > 1:
             raise CannotStream
+        # The time steps at a row's start that these loops do not write count as stale too.
         stale += span // self.unit - time[0]
         return Timeline(prod(shape) // span, span, rates.pop() * self.unit, stale * self.unit)
 
@@ -124,6 +129,7 @@ class LoopNest:
         count = self._dims[self._time][0]
         unit = self.unit
         offset = self._target.offset
+        # Try the length that the time loop writes, and then the sizes of the trailing axes.
         for span in (count * unit, *(prod(shape[axis:]) for axis in reversed(range(len(shape))))):
             is_divisible = span % unit == 0 and prod(shape) % span == 0
             reaches_end = offset % span // unit + count == span // unit
@@ -148,6 +154,7 @@ class LoopNest:
                 needs.append(None)
                 continue
             row, start = divmod(operand.offset, line.span)
+            # The row's elements from the first that the last `count` iterations read.
             need = line.span - start - (time[0] - count) * time[n]
             operands.append(Operand(None, self._operand_strides(n, line.span, need), row * need))
             needs.append(need)

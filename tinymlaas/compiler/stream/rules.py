@@ -3,6 +3,9 @@
 A tensor's `line` is its `Timeline`: rows of `span` elements that slide by `shift` in each call. The
 first `stale` elements of a row depend on padding. Each rule has a function `cut(fresh)`. It returns
 the layer for the last `fresh` elements of each row, and how much of each input that layer needs.
+
+A rule is built as `StreamRule(the result's timeline, unit, cut)`, where `fresh` is a multiple of
+`unit`. In all rules, `read` and `written` count the elements of one block or one step of time.
 """
 
 from __future__ import annotations
@@ -96,9 +99,12 @@ def _conv_or_pool_rule(layer: Any, lines: Lines, _: Value) -> StreamRule:
     line = _common_timeline(lines[:1])
     source = layer.input_shape
     target = layer.output_shape
+    # A layer with `scales` has inputs that are quantised at run time.
     if getattr(layer, "scales", None) is not None:
         raise CannotStream
     window = layer.weights.shape[1:3] if hasattr(layer, "weights") else layer.window
+    # Time is the axis whose preceding axes make up the timeline's rows. Without such an axis, only
+    # a pointwise layer can stream, pixel by pixel.
     axis = next((n for n in range(3) if prod(source[:n]) == line.rows and source[n] > 1), None)
     if axis is not None:
         rule = _window_rule_along_axis(layer, line, axis, window)
@@ -133,10 +139,12 @@ def _window_rule_along_axis(layer: Any, line: Timeline, axis: int, window: Shape
     extent = ((1, *window)[axis] - 1) * (1, *getattr(layer, "dilation", (1, 1)))[axis] + 1
     read = prod(source[axis + 1 :])
     written = prod(target[axis + 1 :])
+    # The newest window must not reach into the padding behind the input.
     if (target[axis] - 1) * stride - before + extent > source[axis]:
         raise CannotStream(Obstacle.PADDING)
     if target[axis] == 1:
         raise CannotStream
+    # The result's span, shift and stale part, in steps of time.
     steps = (target[axis], groups_shifted_per_hop(line, read * stride))
     stale = ceil_div(ceil_div(line.stale, read) + before, stride)
     # The newest part needs no padding in time. The order is top, left, bottom, right.
@@ -180,6 +188,7 @@ def _filter_bank_rule(layer: FilterBankLayer, lines: Lines, _: Value) -> StreamR
 
 def _fourier(layer: FourierLayer, lines: Lines, _: Value) -> StreamRule:
     """Return the streaming rule of a Fourier transform: an STFT by frames, and a DFT by rows."""
+    # `parts` is 1 for real and 2 for complex samples. Each bin of the result is a complex pair.
     (rows, length, parts) = layer.input_shape
     (_rows, frames, bins, _pair) = layer.output_shape
     line = _common_timeline(lines)
@@ -230,6 +239,7 @@ def _binary(layer: Any, lines: Lines, result: Value) -> StreamRule:
 
 
 def _reduce(layer: Any, lines: Lines, result: Value) -> StreamRule:
+    """Return the rule of a reduction, whose `kept` and `reduced` axes are (count, stride)."""
     counts, strides = zip(*layer.kept, *layer.reduced, strict=True)
     written = contiguous(counts[: len(layer.kept)]) + (0,) * len(layer.reduced)
     loops = LoopNest(counts, [Operand(lines[0], strides)], Operand(None, written), result.shape)
@@ -245,6 +255,7 @@ def _reduce(layer: Any, lines: Lines, result: Value) -> StreamRule:
 
 
 def _data_movement_rule(layer: layers.MoveLayer, lines: Lines, result: Value) -> StreamRule:
+    """Return the rule of a layer of strided copies (regions), which must all slide alike."""
     if layer.itemsize != result.dtype.itemsize or not layer.regions:
         raise CannotStream
     try:

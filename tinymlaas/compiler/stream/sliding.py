@@ -2,6 +2,10 @@
 
 A step that slides computes the end of its result from the ends of its inputs, and a history keeps
 what earlier hops have computed of these. All other steps run as before, on whole histories.
+
+A *hop* is the new data of one call. A tensor's `line` is its `Timeline`: `rows` of `span` elements,
+which slide by `shift` in each hop. The first `stale` elements of a row depend on padding. `Needs`
+say for each input of a step how many of the last elements of each row it reads.
 """
 
 from __future__ import annotations
@@ -47,12 +51,14 @@ class StreamPlan:
         """Plan for a `window` over the model's `inputs`. With `recompute_all`, no step slides."""
         self._program = program
         self._recompute_all = recompute_all
+        # The description and the timeline of each windowed input, by tensor number.
         self._specs = {program.inputs[position]: inputs[position] for position in window.inputs}
         self._starts = {n: _input_timeline(spec.shape, window) for n, spec in self._specs.items()}
         self._fresh: dict[int, int] = {}  # elements of each row that a hop computes
         self.cuts: dict[int, tuple[Layer, Needs]] = {}
         padded: set[int] = set()
         self._propagate_time_axis(padded)
+        # Whether some layer joins several steps of time, as a convolution does.
         self.windowed = any(rule.windowed for rule in self._slides.values())
         # Blocking one step changes what the others need, so repeat until no more are blocked.
         while newly_padded := self._propagate_needed_lengths():
@@ -65,6 +71,7 @@ class StreamPlan:
         """
         values = self._program.values
         self._lines = dict(self._starts)
+        # The rule of each step that can stream, by step index.
         self._slides: dict[int, StreamRule] = {}
         self.blocked: dict[int, CannotStream] = {}
         for index, step in enumerate(self._program.steps):
@@ -131,6 +138,7 @@ class StreamPlan:
         writer = _StreamingProgramBuilder(program, lines, self._fresh)
         for number, spec in self._specs.items():
             zero = spec.quantization.zero_point if spec.quantization else 0
+            # `idle` is the byte that the input is taken to have been full of before the first hop.
             writer.values[number] = replace(writer.values[number], idle=zero % 256)
         for index, step in enumerate(program.steps):
             full_spans: Needs = [lines[n].span if n in lines else None for n in step.inputs]
@@ -151,6 +159,7 @@ class _StreamingProgramBuilder:
         self._fresh = fresh
         # Maps (tensor, count) to the value that holds the last `count` elements of its rows.
         self._ends = {(number, count): number for number, count in fresh.items()}
+        # The highest tensor number in use.
         self._last = max(program.values)
         self.values = {
             **program.values,
@@ -181,11 +190,13 @@ class _StreamingProgramBuilder:
             size = value.dtype.itemsize
             layer: Layer
             if count > fresh:
+                # More is needed than a hop computes, so a persistent history collects it.
                 zeros = np.zeros(rows * count, value.dtype.value)
                 value = replace(value, initial=zeros, uniform=True)
                 layer = HistoryLayer(rows, count * size, fresh * size)
                 origin = "history"
             else:
+                # Less is needed: copy the last `count` of each row's `fresh` elements.
                 region = Region(0, (rows, count), (fresh, 1), (count, 1), fresh - count)
                 layer = MoveLayer(rows * count, size, (region,))
                 origin = "newest"

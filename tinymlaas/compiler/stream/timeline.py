@@ -20,6 +20,7 @@ class Timeline:
     row are an exception: padding has reached them, so they depend on where the window begins.
     """
 
+    # A hop is one call of the streaming module. All fields but `rows` count elements of a row.
     rows: int
     span: int
     shift: int

@@ -1,4 +1,8 @@
-"""Describes a program's architecture: all that an updatable module's code may depend on."""
+"""Describes a program's architecture: all that an updatable module's code may depend on.
+
+An *updatable* module can take retrained weights without new code. A layer's *trained* fields are
+those that a training may change; they are named by paths such as ``quant.shifts``.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +34,7 @@ def renumber(program: Program) -> Program:
             values[len(values)] = program.values[old]
         return numbers[old]
 
+    # Tensors marked `last` lie at the arena's end, in the order of their numbers.
     for old in sorted(n for n, value in program.values.items() if value.last):
         number(old)  # their order is that in the arena
     inputs = tuple(map(number, program.inputs))
@@ -54,6 +59,7 @@ def find_places(program: Program) -> dict[str, object]:
     """Map names such as ``l3`` and ``t5`` to the layers and tensors of a renumbered program."""
     places: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
     for place, owner, step in list_steps(program):
+        # A tensor in a loop's body gets the loop's prefix, as in `l3_t5`.
         places[place], prefix = step.layer, place[: place.rindex("l")]
         places |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
     return places
@@ -102,6 +108,7 @@ def _describe(value: Any, path: str, trained: tuple[str, ...]) -> Iterator[tuple
     any other array a hash of its content too. Trained scalars are left out.
     """
     is_trained = is_within(path, trained)
+    # A path with the suffix `ANY_SHAPE` is an array that may even change its shape.
     if path + ANY_SHAPE in trained and value is not None:
         yield path, "any"
     elif isinstance(value, Program):
@@ -115,6 +122,7 @@ def _describe(value: Any, path: str, trained: tuple[str, ...]) -> Iterator[tuple
         for trained_path in trained
     ):
         yield path, text
+    # A tuple or one of the layers' dataclasses is described part by part.
     elif parts := list(parts_of(value)):
         for name, part, is_default in parts:
             if not is_default:

@@ -70,6 +70,7 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
 
 
 def _check_architecture(layout: WeightsLayout, program: Program) -> None:
+    """Raise `OtherArchitecture` at the first difference between `program` and the module."""
     for expected, located in zip_longest(layout.layers, list_steps(program)):
         if located is None:
             raise OtherArchitecture(f"it ends before the module's {expected.kind} layer")
@@ -95,4 +96,5 @@ def _compare(name: str, actual: dict[str, str], expected: dict[str, str]) -> Non
 
 
 def _name_layer(place: str, step: Step) -> str:
+    """Name a layer for messages; the place ``l3_l1``, inside a loop, becomes "layer 3.1"."""
     return f"layer {place.replace('l', '').replace('_', '.')} ({step.origin})"

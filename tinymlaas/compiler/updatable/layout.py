@@ -1,6 +1,10 @@
 """Places the constants of an updatable module in one block, and records how they were made.
 
-The bytes between arrays are zero. Tensors' places, such as ``t5``, count in the order of first use.
+An *updatable* module can take retrained weights without new code. A *packer* is the function that
+makes a kernel's arrays from a layer or tensor, which its *place* names, such as ``l3`` or ``t5``.
+*Fixed* constants do not depend on the training, and stay out of the block.
+
+The bytes between arrays are zero. Tensors are numbered in the order of first use.
 """
 
 from __future__ import annotations
@@ -65,6 +69,7 @@ def lay_out_block(
         place = (match[1] + (f"_t{match[2]}" if match[2] else "")).lstrip("_")
         arrays = packed.setdefault((place, packing.packer, packing.parameters), {})
         if packing.key not in arrays:
+            # A `paired` constant is read two words at a time. A `lined` one begins a cache line.
             alignments = (
                 constant.alignment,
                 data.itemsize,

@@ -100,6 +100,7 @@ def add_own_objects(recipe: ImageRecipe, cache: Path | None) -> ImageRecipe:
 
 
 def _image_flags(recipe: ImageRecipe) -> tuple[str, ...]:
+    """Return the flags with which the image's sources are compiled and linked."""
     independent = cflags.INDEPENDENT if recipe.address is None else ()
     flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
     specs = toolchain_for(recipe.core).specs
@@ -107,6 +108,7 @@ def _image_flags(recipe: ImageRecipe) -> tuple[str, ...]:
 
 
 def _plan_own(recipe: ImageRecipe, source: str) -> Compilation:
+    """Describe how to compile `source`, one of our replacements for library functions."""
     flags = (flag for flag in _image_flags(recipe) if not flag.startswith("-I"))
     exact = () if source in _basic_sources(recipe.core) else cflags.EXACT_FLOATS
     files = {source: (_FOLDER / source).read_bytes()}
@@ -144,6 +146,7 @@ def link(recipe: ImageRecipe) -> LinkedImage:
 
 
 def _bound_stack(recipe: ImageRecipe, linked: LinkedImage, base: int) -> int | None:
+    """Return the most stack bytes of the image that was linked at `base`; None if not known."""
     if not can_bound_stack(recipe.core):
         return None
     code = base + min(map(min, linked.functions.values()), default=0)  # it follows the weights
@@ -210,6 +213,7 @@ def _align_code(objcopy: str, objects: Sequence[str]) -> None:
 def _link(
     recipe: ImageRecipe, flags: Sequence[str], objects: Sequence[str], base: int
 ) -> LinkedImage:
+    """Link `objects` at the address `base` into ``<base in hex>.elf``, and read the image."""
     toolchain = toolchain_for(recipe.core)
     program = f"{base:x}.elf"
     avr = family_of(recipe.core) is CoreFamily.AVR
@@ -252,6 +256,7 @@ def _explain_address_dependence(images: Sequence[LinkedImage], program: Path) ->
     first, second = (linked.content for linked in images)
     if len(first) != len(second):
         return "the module's code depends on its address"
+    # The offsets of the 4-byte words that differ. Bit 0 of a symbol's value only marks Thumb code.
     differing_words = {i & ~3 for i, (a, b) in enumerate(zip(first, second, strict=True)) if a != b}
     with program.open("rb") as stream:
         elf = ELFFile(stream)
