@@ -2,6 +2,10 @@
 
 Everything that reads a model, or runs what was made from it, runs in the sandbox and exchanges
 bytes only. The stages that read samples are imported on use, since few builds have them.
+
+A candidate is one way to compile a model: a compiler, its kernel library and options. The reference
+is the interpreter that the module's outputs are compared with. Golden vectors are the test inputs
+and outputs that the module stores. `members` are the files of its archive, by path.
 """
 
 from __future__ import annotations
@@ -111,7 +115,7 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import CalibratingCompiler, Compiler, CompilerOutput
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
-_MAX_NOTE_CHARS = 4000
+_MAX_NOTE_CHARS = 4000  # of each note from a compiler
 
 
 @dataclass(frozen=True)
@@ -167,17 +171,19 @@ class Stages:
         self._cache = cache
         self._progress = progress
         self._verification = VerificationStages(job, compiler, store, cache, self._announce, pool)
+        # The compiler's estimates for this module, and for the same model with other options.
         self.estimate: Estimate | None = None
         self.variants: tuple[VariantEstimate, ...] = ()
+        # Whether the model was quantised from a float one, and converted between ONNX and TFLite.
         self._from_float = self._converted = False
-        self._classes: tuple[str, ...] = ()
-        self._columns: tuple[InputColumn, ...] = ()
-        self._readings: Readings | None = None
-        self._user_tensor_names: dict[str, str] = {}
+        self._classes: tuple[str, ...] = ()  # the names of the model's classes
+        self._columns: tuple[InputColumn, ...] = ()  # of the table that the model takes, if any
+        self._readings: Readings | None = None  # how the first input holds a sensor's readings
+        self._user_tensor_names: dict[str, str] = {}  # the user's names, by the model's own
         self._scales: dict[str, Quantization] = {}  # of tensors whose summary has none
         self._model_members: dict[str, bytes] = {}  # empty unless the model is compressed
-        self._updatable: UpdatableParts | None = None
-        self._box_layout: BoxLayout | None = None
+        self._updatable: UpdatableParts | None = None  # if the module can take new weights later
+        self._box_layout: BoxLayout | None = None  # how an object detector's outputs hold boxes
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
 
     def prepare_reference(
@@ -217,6 +223,7 @@ class Stages:
         task = self._task
         data = files.static
         check_installed(task.target.core)
+        # Read what the model file says about itself, for the header and the module's record.
         self._from_float = was_quantised_from_float(data)
         if self._job.compressed_from is not None:
             self._model_members = {MODEL_PATH: files.source or data}
@@ -239,6 +246,7 @@ class Stages:
         # the classes 1, 2 and 3, NAME_CLASS_2 would be 1, while the module's label is 2.
         numbered = class_names.are_output_numbers(self._classes, task.summary.outputs)
         classes = self._job.classes if numbered else self._classes
+        # The output whose highest score is the class, and any decision rule that the model states.
         scored = find_classification_output(task.summary, len(classes))
         decision = class_names.read_decision(data)
         library = build_library(
@@ -251,6 +259,7 @@ class Stages:
             scored=scored,
         )
         check_static_data(library, compiled)
+        # Link the module, run it, and compare it with the reference.
         evidence = self._verification.run(files, output, library, unlinkable, self._classes)
         threshold = self._job.anomaly.known if self._job.anomaly else None
         if normal is not None:
@@ -300,6 +309,7 @@ class Stages:
     def _verify_box_decoder(
         self, files: ModelFiles, library: Library, compiled: Compiled
     ) -> tuple[str, ...]:
+        """Test the header's function that decodes a detector's boxes; return any note on that."""
         if self._box_layout is None:
             return ()
         self._announce("checking the decoder of boxes")
@@ -327,6 +337,7 @@ class Stages:
         library: Library,
         evidence: LinkAndRunOutcome,
     ) -> AnomalyThreshold:
+        """Return the anomaly threshold for the `normal` samples, from the module if it can run."""
         from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold
 
         task = self._task
@@ -335,6 +346,7 @@ class Stages:
         simulated = verification is not None and verification.level is not Level.HOST
 
         def run(samples: list[list[Array]]) -> Sequence[Sequence[Array]]:
+            """Return the module's outputs, from the simulator that has verified it."""
             if evidence.by_vendor and isinstance(runner, VendorRunner):
                 members = archive_members(library, task)
                 return run_on_chip(
@@ -421,6 +433,7 @@ class Stages:
     def _make_record(
         self, evidence: LinkAndRunOutcome, threshold: AnomalyThreshold | None
     ) -> ModuleRecord:
+        # Our ONNX reader bounds the sums of statically quantised layers, which the record notes.
         job = self._job
         read_by_us = self._converted or self._description.name in WITH_OUR_ONNX_READER
         is_static = any(use.name in STATIC_ROUNDING for use in job.task.summary.operators)
@@ -463,6 +476,7 @@ class Stages:
         is_plain_source = not compiled.objects and not any(
             "/" in source for source in compiled.sources
         )
+        # A `neutral` library suits both ABIs. `other` is set if the second needed no compiling.
         if target is None or library.neutral or not is_plain_source:
             return {}
         if library.other:
@@ -519,7 +533,8 @@ class Stages:
             output = CompilerOutput(
                 restore_tensor_names(output.compiled, original_summary), output.files
             )
-        # The visible tensors are those of a rewritten model, or the wrapper will move them.
+        # Visible tensors are intermediate results that stay in the arena, to be compared with the
+        # reference's. They are useless if the model was rewritten, or if a wrapper will move them.
         if wraps or data is not original_data:
             output = CompilerOutput(
                 output.compiled.model_copy(update={"visible": ()}), output.files
@@ -537,6 +552,7 @@ class Stages:
         return output
 
     def _call_compiler(self, task: CompileTask, data: bytes) -> CompilerOutput:
+        """Compile `task`, passing the calibration samples if the compiler has asked for any."""
         compiler = self._compiler
         if not self._calibration:
             return compiler.compile(task, data)

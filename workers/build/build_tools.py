@@ -24,10 +24,12 @@ class BuildTools:
     """What a worker builds with: compilers, the store, the signer, a cache of toolchain objects.
 
     Attributes:
-        builder: The builder's name in the provenance.
+        progress: Receives the name of each stage that a build reaches.
+        builder: The builder's name in the provenance, the signed record of a build.
         sign_first: Whether a module is signed before its outcome is stored. Whoever finds the
             outcome then also finds the signature.
-        pool: The pool under which reference outputs and accuracies are stored. A laptop has one.
+        pool: The group of workers under whose name reference outputs and accuracies are stored.
+            A laptop has only one.
         given: Files that are on the user's machine and not in the store, by digest.
         sample_answers: What the reference has recently computed for users' samples.
         run_if_idle: Lends an idle processor to a build. A farm's worker has none to lend.

@@ -1,4 +1,8 @@
-"""Builds one candidate from its task to the stored module."""
+"""Builds one candidate from its task to the stored module.
+
+A candidate is one way to compile a model: a compiler, its kernel library and options. Its outcome
+is its report and, if it has succeeded, the digest of its module.
+"""
 
 from __future__ import annotations
 
@@ -58,15 +62,16 @@ def plan_build(
     expected: tuple[str, str] | None,
     expected_module: str | None = None,
 ) -> CachedWork[Outcome]:
-    """Return the work that `build` does."""
+    """Return the work that `build` does: how to compute an outcome, and where it is cached."""
 
     def compute() -> Outcome:
         outcome = _try_build(job, tools, expected)
         if tools.sign_first and outcome.archive_digest is not None:
-            load_module(outcome, job, tools)
+            load_module(outcome, job, tools)  # this signs the module
         return outcome
 
     def keep(outcome: Outcome) -> bool:
+        """Return whether `outcome` may be stored."""
         is_expected = expected_module is None or outcome.archive_digest == expected_module
         return is_expected and outcome.report.status is not CandidateStatus.FAILED
 
@@ -81,7 +86,7 @@ def plan_build(
 
 
 def reuse_outcome(stored: Outcome) -> Outcome | None:
-    """Mark a stored outcome as cached. Return None if it was made without the sandbox in use."""
+    """Mark a stored outcome as cached; None if it was made without a sandbox, and we use one."""
     if stored.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
         return None
     return stored.model_copy(update={"report": stored.report.model_copy(update={"cached": True})})
@@ -126,6 +131,7 @@ def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
     digest = sha256(product.archive)
     tools.store.put(keys.module_archive(digest), product.archive)
     report = _make_report(job, product, digest).model_copy(update=_estimate_fields(stages.estimate))
+    # Such a compiler computes this integer model in floats.
     if compiler.describe().can.emulates(job.task.summary):
         report = report.model_copy(update={"emulated": True})
     return Outcome(report=report, archive_digest=digest, variants=stages.variants)
@@ -168,6 +174,7 @@ def _error_report(error: Rejection | Failure, job: CandidateJob) -> CandidateRep
 def _size_report(
     job: CandidateJob, error: DoesNotFit, estimate: Estimate | None
 ) -> CandidateReport:
+    """Return the report of a module that is too large, with the sizes that are known."""
     from tinymlaas.toolchain.footprint import ModuleDoesNotFit
     from tinymlaas.workers.build.compiling.vendor_chip import ChipTooSmall, find_chip
 
@@ -188,6 +195,7 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
 
 
 def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> CandidateReport:
+    """Return the report of a finished module, whose archive has this `digest`."""
     report = report_module(product.manifest, product.work, product.coverage, product.own_arithmetic)
     remarks = (Message(product.remark, "candidate-note"),) if product.remark else ()
     return report.model_copy(

@@ -1,4 +1,9 @@
-"""Adds a job's details, such as its limits, to the winning module, and signs that module."""
+"""Adds a job's details, such as its limits, to the winning module, and signs that module.
+
+The winner is the best of the job's builds. A pool is the group of workers that run one compiler.
+An image is the module as one binary for devices. `action` is the digest under which the outcome of
+this step is stored.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +48,7 @@ def plan_finishing(work: FinishTask, action: str, tools: BuildTools) -> CachedWo
         return outcome
 
     def reuse(stored: Outcome) -> Outcome | None:
+        """Return a stored outcome only if its module has a signature with our current key."""
         envelope = find_envelope(tools.store, stored.archive_digest or "", tools.signer.public_key)
         return None if envelope is None else reuse_outcome(stored)
 
@@ -58,6 +64,7 @@ def plan_finishing(work: FinishTask, action: str, tools: BuildTools) -> CachedWo
 
 
 def _pack_and_sign(work: FinishTask, action: str, tools: BuildTools) -> tuple[Outcome, StoredImage]:
+    """Add the job's facts to the module; store and sign it, and return it with its image."""
     job = work.job
     store = tools.store
     # Only an authentic outcome shows that this pool has built the module. Any other is built again.
@@ -87,7 +94,7 @@ def _pack_and_sign(work: FinishTask, action: str, tools: BuildTools) -> tuple[Ou
         sandbox=built.report.sandbox,
     )
     outcome = Outcome(report=report, archive_digest=digest)
-    load_module(outcome, job, tools, image)
+    load_module(outcome, job, tools, image)  # this signs the module
     return outcome, image
 
 

@@ -1,7 +1,8 @@
 """Keeps the reference's answers on a user's samples, for the next candidate of the same model.
 
-They stay in this process's memory. The store would keep them under the model's digest, where
-erasing the samples does not find them.
+The reference is the interpreter that runs the original model, and a candidate is one way to compile
+it. The answers stay in this process's memory. The store would keep them under the model's digest,
+where erasing the samples does not find them.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from tinymlaas.verify.reference.runners import ModelFiles
     from tinymlaas.workers.build.verification.reference_outputs import Reference
 
+# How much is kept, and for how long.
 _MAX_BYTES = 32 << 20
 _MAX_SECONDS = 600.0
 

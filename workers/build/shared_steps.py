@@ -1,7 +1,8 @@
 """Keeps the results of a build's steps in the store, for the builds of other boards.
 
-Each pool has its own, since its workers rely on them when they sign a module. They are stored under
-their model's digest, by which erasure finds them. Nothing refers to them, so any may be deleted.
+Each pool, the workers of one compiler, has its own, since they rely on them when they sign a
+module. The results are stored under their model's digest, so that erasing the model removes them.
+Nothing refers to them, so any may be deleted.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ class _StoredResults:
         self._store = store
         self._pool = pool
         self._model = model_digest
+        # Part of every key, so that other versions of our software or libraries share nothing.
         self._software = digest_of([service_digest(), build_package_versions()])
         self._new: dict[keys.Key, bytes] = {}
 

@@ -1,4 +1,7 @@
-"""Selects the samples for a compiler that quantises the model itself, and keeps them apart."""
+"""Selects the samples for a compiler that quantises the model itself.
+
+`find_unseen` finds the samples that it was not given, since only those can judge its module.
+"""
 
 from __future__ import annotations
 

@@ -43,6 +43,7 @@ def _rewrite_in_sandbox(
     rewrite: Callable[[bytes, ModelSummary], tuple[bytes, ModelSummary]],
     activity: str,
 ) -> tuple[CompileTask, bytes]:
+    """Apply `rewrite` to the bare network, and keep the task's features and stream around it."""
     original_summary = task.summary
     data, summary = sandbox.call(
         rewrite, model, original_summary.unstreamed(), step=WorkKind.REFERENCE, what=activity

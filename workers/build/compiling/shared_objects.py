@@ -1,6 +1,7 @@
 """Keeps the objects of a vendor's kernel library in the store, for the pool's other workers.
 
-Compiling TFLM takes minutes, which every new machine would otherwise spend again.
+Compiling TFLM takes minutes, which every new machine would otherwise spend again. A pool is the
+group of workers that run one compiler.
 """
 
 from __future__ import annotations
@@ -28,8 +29,9 @@ def share_kernel_objects(
 ) -> contextlib.AbstractContextManager[None]:
     """Return a context in which kernel objects are looked up in `store`, and added to it.
 
-    Only a vendor's tree is shared: another compiler's sources may hold a tenant's weights, which
-    erasure would not find here. A laptop has its own cache, and nobody to share with.
+    Only a vendor's source tree is shared. Another compiler's sources may hold a user's weights,
+    which would be missed here when that user's data is erased. A laptop has its own cache, and
+    nobody to share with.
     """
     is_shared = (
         pool != keys.LOCAL_POOL and isinstance(compiler, BuiltInCompiler) and compiler.trees()

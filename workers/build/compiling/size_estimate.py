@@ -1,4 +1,8 @@
-"""Asks a compiler for estimates of modules, and checks their size against the board's memory."""
+"""Asks a compiler for estimates of modules, and checks their size against the board's memory.
+
+A variant is the same task with other compiler options. An estimate has likely sizes, and lower
+bounds whose names end in `_at_least`.
+"""
 
 from __future__ import annotations
 
@@ -60,6 +64,7 @@ def estimate_each(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler
 
 
 def _estimate_or_rejection(task: CompileTask, model: bytes, compiler: Compiler) -> Hint:
+    """Return the estimate or the refusal; None if the compiler failed, and not this machine."""
     try:
         return compiler.estimate(task, model)
     except Rejection as error:

@@ -62,8 +62,13 @@ def split_off_weights(
 def describe_code(
     code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool, saturates: bool
 ) -> UpdatableCode:
-    """Return the part of an updatable module's record that later weights are checked against."""
+    """Return the part of an updatable module's record that later weights are checked against.
+
+    `has_test_sequence` says that its weights come with a self-test of consecutive calls.
+    `saturates` says that its floats stop at the largest finite one, as TFLite's do.
+    """
     summary = job.task.summary
+    # A model may name one class and a threshold for it, instead of taking the highest score.
     decision = class_names.read_decision(model)
     return UpdatableCode(
         code_id=code_id,

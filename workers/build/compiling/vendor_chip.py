@@ -46,7 +46,10 @@ def check_resources(compiled: Compiled) -> None:
 
 
 def find_chip(task: CompileTask, compiled: Compiled, vendor_run: Ran | None) -> Chip | None:
-    """Describe the vendor's chip for a module's manifest; None for an ordinary CPU target."""
+    """Describe the vendor's chip for a module's manifest; None for an ordinary CPU target.
+
+    `vendor_run` is the report of the vendor's simulator, if that has run the module.
+    """
     if vendor_run is None:
         name = task.target.vendor_chip
         return Chip(name=name, resources=compiled.resources) if name else None
@@ -76,6 +79,7 @@ def reported_footprint(
         raise CompilerCrashed(
             f"{compiled.compiler}: its 'run' step reports less RAM than the arena alone takes"
         )
+    # Describe the stated sizes as the sections of a linked program. The zeros are their addresses.
     sections = (
         Section(
             ".text", 0, 0, vendor_run.flash_bytes, writable=False, stored=True, executable=True

@@ -10,7 +10,7 @@ from tinymlaas.targets.cores import family_of
 from tinymlaas.workers.compilers.interface import CompilerOutput
 
 _FAMILIES = (CoreFamily.CORTEX_M, CoreFamily.RV32, CoreFamily.XTENSA)
-_HEADERS = ("_weights.h", "_npu_constants.h")
+_HEADERS = ("_weights.h", "_npu_constants.h")  # how the names of the headers with weights end
 _PLACED_DEFINITION = b"\nTINYMLAAS_WEIGHTS static const "
 _PLACEMENT = """\
 /* Have the linker put this section into memory that the processor can read directly.
@@ -61,6 +61,9 @@ def place_weights(output: CompilerOutput, task: CompileTask) -> CompilerOutput:
 
 
 def _keep_with_code(header: bytes) -> bytes:
+    """Give the arrays that the compiler has marked to stay with the code their own section.
+    Their lines do not begin with ``static const``, so `place_weights` does not move them.
+    """
     mark = WITH_CODE_MARK.encode()
     if mark not in header:
         return header

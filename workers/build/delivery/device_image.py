@@ -83,6 +83,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
     linked = link_image(archive, address, cache)
+    # First assemble the image without its self-test, whose expected outputs come from running it.
     axis_steps = graph_scales.list_axis_steps(archive)
     tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive), axis_steps)
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
@@ -121,6 +122,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         simulation = _simulate(without_self_test, manifest, [self_test_inputs, *samples], cache)
     # The first outputs are those for the self-test's inputs, and the rest for the golden samples.
     verify_golden(archive, golden, replace(simulation, outputs=simulation.outputs[1:]))
+    # This may simulate further seeds, if the first one's outputs would hide damage.
     selftest = make_self_test(
         manifest,
         simulation.outputs[0],
@@ -131,15 +133,17 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         function: [image.HEADER_BYTES + offset for offset in offsets]
         for function, offsets in linked.functions.items()
     }
+    # The header's code for what the outputs mean.
     meaning = image_meaning.infer_meaning_code(manifest, golden)
     finished = replace(
         without_self_test, content=without_self_test.content + selftest, meaning=meaning
     )
+    # If the stack could not be computed from the code, use what the simulation has measured.
     if linked.stack_bound is None:
         finished = replace(
             finished, stack_bytes=max(finished.stack_bytes, simulation.stack_bytes or 0)
         )
-    if address is None:  # the agent does not run on an AVR
+    if address is None:  # on an AVR there is no update agent to run a test sequence
         finished = add_test_sequence(finished, manifest, samples, simulation.outputs[1:])
     return UnsignedImage(finished, simulation, layer_entries(archive, functions))
 
@@ -179,6 +183,7 @@ def _add_runtime(recipe: ImageRecipe, archive: Archive, cache: Path | None) -> I
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:
+    """Raise UsageError unless `size` bytes fit at `address`, which only an AVR needs and takes."""
     if family_of(target.core) is not CoreFamily.AVR:
         if address is not None:
             raise UsageError(f"an image for {target.core} runs at any address: leave --address out")
@@ -199,8 +204,8 @@ def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
     """Return the link recipe for a module's device image: all its sources, with its own flags."""
     manifest = archive.manifest
     files = {
-        path: content_address
-        for path, content_address in archive.members.items()
+        path: content
+        for path, content in archive.members.items()
         if path.startswith(("src/", "include/"))
     }
     if any(path.endswith(".o") for path in files):
@@ -238,7 +243,8 @@ def _stub_library_sources(module_image: Image) -> dict[str, str]:
             name=module_image.name, setup=module_image.setup, run=module_image.run
         )
         return {"image.S": Path(__file__).with_name("image.S").read_text(), "calls.c": calls}
-    # The largest power of two that is not above the address.
+    # The assembly reaches the address by aligning to the largest power of two that is not above
+    # it, and skipping the rest.
     aligned = 1 << module_image.address.bit_length() - 1
     names = {
         "ALIGNED": aligned,

@@ -33,7 +33,7 @@ _FLOAT_TOLERANCE = 1e-5
 # rounding that falls the other way shows as a few steps.
 _OWN_BUILD_TOLERANCE = 1e-3
 _OWN_BUILD_STEPS_TOLERANCE = 1 / 32
-_MAX_CALLS = 32  # a device may run them without a pause
+_MAX_CALLS = 32  # of a stateful model's self-test; a device may run them without a pause
 # How many seeds each round of the search tries. A good seed leaves a classifier unsure of its
 # answer, and usually one of the first few does.
 _SEEDS_PER_ROUND = (16, 1000)
@@ -144,6 +144,7 @@ def _find_bound(values: Array, manifest: ModuleManifest, rounds_otherwise: bool)
 
     `rounds_otherwise` widens it, for code that the firmware's own C compiler builds.
     """
+    # An integer's tolerance is a share of all values of its type, and a float's of its range.
     if values.dtype != np.float32:
         return _OWN_BUILD_STEPS_TOLERANCE * 256.0**values.itemsize if rounds_otherwise else 0.0
     share = _FLOAT_TOLERANCE
@@ -178,8 +179,10 @@ def _count_affordable_seeds(manifest: ModuleManifest) -> int:
 
 
 def _encode(seed: int, outputs: Outputs, *, rounds_otherwise: bool) -> bytes:
+    """Encode one test: its seed, its relative tolerance, and the expected outputs."""
     tolerance = 0.0 if all(array.dtype.kind in "iub" for array in outputs) else _FLOAT_TOLERANCE
     if rounds_otherwise:
+        # Integers of 8 or 16 bits are quantised outputs.
         stepped = any(array.dtype.kind in "iu" and array.itemsize <= 2 for array in outputs)
         tolerance = _OWN_BUILD_STEPS_TOLERANCE if stepped else _OWN_BUILD_TOLERANCE
     return encode_selftest_table(seed, tolerance, [_to_bytes(output) for output in outputs])
@@ -205,6 +208,7 @@ def generate_self_test_inputs(seed: int, inputs: Sequence[TensorSpec]) -> list[A
 
 
 def _random_words_to_values(words: NDArray[np.uint32], dtype: DType) -> Any:
+    """Turn each random 32-bit word into one element of `dtype`, using its top bits."""
     match dtype:
         case DType.FLOAT32:  # from -1 to 1
             return np.ldexp((words.view(np.int32) >> 8).astype(np.float32), -23)

@@ -1,6 +1,7 @@
 """Makes and stores the device image of the module that a job delivers.
 
-A farm makes the image on a worker, as its clients may have no toolchain.
+An image is the module as one linked binary, which a device installs over the air. A farm makes it
+on a worker, as its clients may have no toolchain. `tools.pool` is then the name of the compiler.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ from tinymlaas.workers.build.verification.reference_outputs import reference_for
 Run = Callable[[list[list[Array]]], Sequence[Sequence[Array]]]
 """Returns a module's outputs for each sample."""
 
-_READ_BYTES = 64 << 20
+_READ_BYTES = 64 << 20  # the most that is read from the file, counted as float32 samples
 _MAX_SAMPLES_READ = 50_000
 _MAX_SAMPLES_SCORED = 5000
 _SCORED_PER_RUN = 10  # the module scores the highest tenth, which safely includes its highest 1%
@@ -60,6 +60,7 @@ def compute_threshold(
     """Compute an autoencoder module's anomaly threshold from the normal samples in `file`.
 
     `run` executes the module. Without it, the reference runtime's outputs are used.
+    `own_arithmetic` says that its chip rounds differently from the reference.
 
     Raises:
         Rejection: `file` has no normal samples for this model, or it has no finite outputs for one.
@@ -68,6 +69,7 @@ def compute_threshold(
     summary = task.summary
     output_index = find_reconstruction_output(task.summary)
     real_inputs, left_out = _normal_samples(model, file, sensor)
+    # How many samples the simulator has time for.
     max_simulated = budget.user_count(task)
     max_scored = max_simulated if own_arithmetic else _SCORED_PER_RUN * max_simulated
     count = min(len(real_inputs), max(max_scored, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
@@ -85,6 +87,7 @@ def compute_threshold(
         to_real_values(vectors.outputs[output_index], summary.outputs[output_index]), real_inputs
     )
     if run is not None:
+        # A tenth of the samples, and two more so that there are some even in a small file.
         rescored_count = (
             count if own_arithmetic else min(max_simulated, count // _SCORED_PER_RUN + 2)
         )
@@ -102,6 +105,7 @@ def compute_threshold(
         value=threshold,
         output=output_index,
         samples=count,
+        # The share of samples above the threshold, with its Wilson confidence interval.
         false_alarms=intervals.wilson(int((scores > threshold).sum()), count),
         left_out=left_out,
         by_module=run is not None,

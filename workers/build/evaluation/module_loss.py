@@ -2,7 +2,8 @@
 
 A "call" is one inference. A "run" is as many calls as one simulation has time for, which is
 `budget.user_count`. A stream's history is the calls that one of its outputs depends on; its size is
-None if all earlier calls count.
+None if all earlier calls count. The held-out set has the samples that compression has not used,
+with the original model's outputs for them; the name `checking` refers to it too.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ from tinymlaas.workers.build.compiling.calibration_samples import find_unseen
 from tinymlaas.workers.build.evaluation.task_loss import list_seen_samples
 
 _MAX_RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation
-_RUNS_AT_ONCE = 6
+_RUNS_AT_ONCE = 6  # the runs that one start of the simulator takes together
 _MIN_SAMPLES = 8  # at least this many are simulated, however long that takes
 _MAX_CROSS_CHECKED = 50  # samples on which the host build must match the simulator
 # Above this many runs, a host build is tried instead of the simulator. They take about half a
@@ -65,17 +66,21 @@ class _OutputInterpretation(Model):
 
     meanings: tuple[OutputMeaning, ...] = ()
     classes: tuple[str, ...] = ()
+    # In how many samples each reading is, if they are sliding windows.
     overlap: float = 1.0
+    # The kind of the right answers, if they are more than one class each, and their `Truth.frame`.
     truth: TruthKind | None = None
     frame: tuple[int, ...] = ()
+    # The original model's anomaly threshold.
     threshold: float | None = None
 
 
 def encode_original_outputs(checking: HeldOutSet) -> bytes:
     """Serialise the original model's outputs and the sample indices as an .npz file.
 
-    Older workers ignore the arrays `understanding`, `signal` and `groups`. Only those workers read
-    the measure, which is the second number of the array `facts`.
+    The array `facts` holds whether the samples are from ``--data``, the number of the loss's
+    measure, and the position of the labelled output. Only older workers read the measure. They
+    ignore the arrays `understanding`, `signal` and `groups`.
     """
     context = checking.context
     measure = list(Measure).index(checking.original_loss.measure)
@@ -159,7 +164,8 @@ def plan_loss(
 ) -> CachedWork[MeasuredLoss]:
     """Return the work of measuring a module's accuracy loss against the original model.
 
-    `module` is the digest of what `job` has built.
+    `module` is the digest of what `job` has built, and `service` the version of our software.
+    `measuring` names the stored outputs of the original, and has the limit on the loss (`most`).
 
     The first of `files` has the samples to judge by, and the last the calibration samples.
 
@@ -239,6 +245,7 @@ def _measure_loss(
     held_out = all_held_out
     outputs = None
     remarks = tuple[str, ...]()
+    # Use a host build if the simulator would take too long, or else as many samples as it manages.
     if (
         len(runner.calls_for(all_held_out.indices))
         > (_HOST_BUILD_ABOVE_SLOW_RUNS if slow else _HOST_BUILD_ABOVE_RUNS) * samples_per_run
@@ -286,6 +293,7 @@ def _measure_loss(
         )
         tools.store.put_if_absent(key, accuracy.model_dump_json().encode())
     error = _max_relative_error(loss, held_out.expected, real_outputs)
+    # This confirms to the scheduler that the module's features and stream were part of the run.
     played = manifest.stream is not None or manifest.front_end is not None
     return MeasuredLoss(loss=loss, max_error=error, remarks=remarks, played=played)
 

@@ -1,7 +1,8 @@
 """Compares a finished module with the reference on the user's own samples.
 
 This is no part of a build: a module is the same whatever samples came with its order, and holds
-none of them.
+none of them. The reference is the interpreter that runs the original model. A module's front end
+computes features from a signal, for the network behind it.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ from tinymlaas.workers.build.verification.reference_outputs import (
 from tinymlaas.workers.build.verification.undefined_answers import lacks_clamps
 from tinymlaas.workers.build.verification.weak_checks import flat_outputs, list_winning_classes
 
-_READ_BYTES = 64 << 20
+_READ_BYTES = 64 << 20  # the most that is read from one file
 _MAX_SAMPLES_READ = 50_000
 _HOLDS_FEATURES_REASON = (
     "{}, since that holds features and the module computes its own: give the recordings as --data "
@@ -63,8 +64,8 @@ def plan_sample_check(
 ) -> CachedWork[SampleCheck]:
     """Return the work of comparing a module with the reference on the user's samples.
 
-    `module` is the digest of what `job` has built. For an object detector, the work also stores a
-    picture for the report.
+    `module` is the digest of what `job` has built, and `service` the version of our software.
+    For an object detector, the work also stores a picture for the report.
 
     The work raises:
         Failure: the module crashed or computes wrong numbers, or a tool failed.
@@ -133,6 +134,7 @@ def compare_on_samples(
         )
     say("running in the simulator")
     cache = tools.toolchain_cache
+    # The intermediate tensors that stay in the module's arena, and can be compared too.
     view = ArenaView.from_members(archive.members)
     simulation = run_archive(
         archive,
@@ -169,6 +171,7 @@ def compare_on_samples(
     def trace(traced_samples: Sequence[Sample]) -> SampleWork | None:
         return run_archive(archive, traced_samples, cache, trace_all=True).sample_work
 
+    # Count the cycles on these samples too. Those of decision trees depend on the input.
     golden_work = read_cycle_counts(archive)
     tracer = trace if model.summary.trees else None
     pairs = zip(golden.outputs, reference.vectors.outputs, strict=True)
@@ -177,6 +180,7 @@ def compare_on_samples(
         inconclusive=comparison.inconclusive,
         numerics=comparison.numerics,
         rms_error=find_rms_error(reference, simulation.outputs, comparison.numerics),
+        # The outputs that hardly vary over the module's own test vectors and these samples.
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
         remarks=(*remarks, *filter(None, [reference.facts.remark, *comparison.remarks])),
         work=measure_sample_work(
@@ -197,6 +201,7 @@ def _holds_features(file: UserFile, archive: Archive) -> bool:
     tensors = get_io_tensors(archive)
     if tensors.front_end is None:
         return False
+    # Try to read one sample for the network's own inputs: the features, and any further ones.
     inputs = [tensors.front_end.feeds, *tensors.inputs[1:]]
     if (stream := archive.manifest.stream) is not None:
         inputs = [stream.inputs[position] for position in stream.given]
@@ -210,12 +215,15 @@ def _holds_features(file: UserFile, archive: Archive) -> bool:
 def _pick_samples(
     file: UserFile, archive: Archive, job: CandidateJob, model: ModelFiles, remarks: list[str]
 ) -> list[list[Array]]:
-    """Pick as many of a file's samples as the simulator has time for, in their order."""
+    """Pick as many of a file's samples as the simulator has time for, in their order.
+
+    If they are unusually few, a note is appended to `remarks`.
+    """
     summary = job.task.summary
     size = max(sum(spec.nbytes for spec in summary.inputs), 1)
     limit = max(min(_READ_BYTES // size, _MAX_SAMPLES_READ), 1)
     max_samples = count_user_samples(job.task)
-    if summary.streams:  # hops continue each other
+    if summary.streams:  # each sample continues the one before, so take the first ones
         samples = load_samples(archive.manifest, file, get_io_tensors(archive), max_samples).samples
         picked = samples[:max_samples]
         is_cut = len(samples) >= max_samples

@@ -12,7 +12,7 @@ from tinymlaas.workers.build.verification.reference_outputs import classify_samp
 
 # If at most this many samples are selected, up to half are chosen by the channels they activate.
 _MAX_PICKED_BY_ACTIVITY = 200
-_MAX_RANKED = 1000
+_MAX_RANKED = 1000  # the samples whose activations are examined for that
 _RECORDING_CHUNKS = 16  # taken from a recording that is too long to be run whole
 # This many times more samples are searched than selected, since a fast interpreter runs them.
 _SEARCH_FACTOR = 10
@@ -45,7 +45,8 @@ def select_samples(
     ]
     evenly_spread = _spread(len(chunks), max_count // chunk_length)
     searched = [sample for chunk in chunks for sample in chunk]
-    if files.summary.trees is not None:  # their samples also give the mean time
+    # Decision trees get only evenly spread samples, since these also give their mean time.
+    if files.summary.trees is not None:
         selected_chunks = []
     elif max_count <= _MAX_PICKED_BY_ACTIVITY and not files.summary.stateful:
         selected_chunks = _pick_by_activity(files, searched, max_count // 2)
@@ -58,6 +59,7 @@ def select_samples(
         selected_chunks = _find_rare_classes(
             evenly_spread, classes_by_chunk, with_previous=chunk_length > 1
         )[: len(evenly_spread)]
+    # Fill up with evenly spread chunks.
     rest = sorted(set(evenly_spread) - set(selected_chunks))
     selected_chunks += [
         rest[number] for number in _spread(len(rest), len(evenly_spread) - len(selected_chunks))
@@ -66,6 +68,7 @@ def select_samples(
 
 
 def _pick_by_activity(files: ModelFiles, samples: list[list[Array]], count: int) -> list[int]:
+    """Return the indices of up to `count` samples that together activate most of the model."""
     ranked = _spread(len(samples), _MAX_RANKED)
     return [ranked[n] for n in rank_samples(files, [samples[n] for n in ranked], count)]
 
@@ -84,7 +87,7 @@ def _find_rare_classes(
     `won[i]` has the classes predicted in chunk i. The `preferred_chunks` are tried first.
     `with_previous` adds the chunk before each, because the event may begin there.
     """
-    needed: dict[int, None] = {}
+    needed: dict[int, None] = {}  # an ordered set
     covered_classes: set[int] = set()
     for number in (*preferred_chunks, *range(len(won))) if won else ():
         if not won[number] <= covered_classes:

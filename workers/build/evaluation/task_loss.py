@@ -90,12 +90,14 @@ def _uses_test_samples(work: JudgeTask) -> bool:
 def _measure_task_loss(
     work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], tools: BuildTools
 ) -> SampleCheck:
+    """Run the model and the module on the user's samples, and compare their task's metrics."""
     archive = read_archive(tools.store.get(keys.module_archive(work.module)))
     manifest = archive.manifest
     tensors = get_io_tensors(archive)
     keeps_state = work.sequence or manifest.is_streaming
     loaded = load_samples(manifest, files[0], tensors)
     remarks = list[str]()
+    # Where samples are plain inputs of the network, leave out those used for calibration.
     if manifest.front_end is None and not manifest.is_streaming:
         rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), tensors.inputs)
         if _uses_test_samples(work) and (seen_count := len(loaded.samples) - len(rows)):
@@ -134,6 +136,7 @@ def _measure_task_loss(
     return SampleCheck(
         samples=len(module_outputs),
         numerics=numerics,
+        # The outputs that vary so little that a constant would pass.
         unvaried=flat_outputs(model.summary, model_outputs, exact=False),
         remarks=(*remarks, *judging.sample_size_warnings(loss, None)),
         loss=loss,

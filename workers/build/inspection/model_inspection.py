@@ -108,6 +108,7 @@ def _inspect(
         job["log"] = scratch / "log"
         inspected = sandbox.call(function, data, model.name, dict(shapes), signature, **job)
         _validate_inspection(inspected)
+        # A model that declares an input as its state is always compiled as a stream.
         if state_pairs.find_declared_pairs(inspected.summary.inputs, inspected.summary.outputs):
             stream = stream or StreamRequest()
         if stream is None:
@@ -132,6 +133,7 @@ def _inspect(
         summary=inspected.summary,
         notes=with_default_code(notes, "model-note"),
         signature=signature,
+        # These three flags are None, and not False, where they do not apply.
         packable=inspected.packable or None,
         binary=score is not None or None,
         converted=is_tensorflow_model(data) or None,
@@ -192,6 +194,7 @@ def read_graph_scales(summary: ModelSummary, model: bytes) -> dict[str, Quantiza
 
 
 def _validate_inspection(inspection: InspectedModel) -> None:
+    """Check what the sandbox has returned, since a malicious model may have controlled it."""
     check_size_limits(inspection.summary)
     if (inspection.summary.digest, inspection.summary.format) != (
         sha256(inspection.model),

@@ -1,4 +1,8 @@
-"""Works out the inputs and outputs of a model's streaming module. This runs in the sandbox."""
+"""Works out the inputs and outputs of a model's streaming module. This runs in the sandbox.
+
+Such a module takes a hop, a few new time steps, in each call, and keeps the model's input window
+itself. It also keeps the state: pairs of an input, and the output that becomes its next value.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +38,7 @@ def add_stream_summary(inspection: InspectedModel, request: StreamRequest) -> In
             inspection.model, inspection.format, Switches()
         ) or _stub_program(summary)
         analysis = analyse_streaming(program, summary.inputs, stream.given, request.hop, request)
+        # `share` is the part of the whole model's work that one hop needs.
         macs = round(summary.macs * analysis.share)
         stream = stream.model_copy(update={"window": analysis.window, "macs": macs})
         notes += analysis.notes
@@ -56,6 +61,7 @@ def _choose_state_pairs(
         return state_pairs.resolve_user_pairs(summary, names), [note]
     if request.state:
         return state_pairs.resolve_user_pairs(summary, request.state), []
+    # Without --state, only names suggest pairs. With --state auto, shapes do too.
     find = state_pairs.pair_by_name if request.state is None else state_pairs.detect_pairs
     notes = []
     if pairs := find(summary):
@@ -73,6 +79,7 @@ def _window_overlap_warnings(summary: ModelSummary, program: Program, stream: St
     notes = []
     if summary.stateful:
         names = {use.name for use in summary.operators} & STATEFUL_OPERATORS
+        # Sequence operators, such as an LSTM, take a whole window and can be reset for each.
         if stateful_names := sorted(name for name in names if "_SEQUENCE_" not in name):
             raise UsageError(
                 f"--stream: the model streams by itself (it has {stateful_names[0]}), and "

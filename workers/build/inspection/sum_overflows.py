@@ -56,6 +56,7 @@ def inspect_with_sums(
 
 
 def _warn_of_divisions(inspection: InspectedModel) -> list[str]:
+    """Return a note on the first faulty division, which may also be inside an IF or a WHILE."""
     if not any(use.name in ("DIV", "IF", "WHILE") for use in inspection.summary.operators):
         return []
     from tinymlaas.graph import from_tflite
@@ -69,6 +70,7 @@ def _warn_of_divisions(inspection: InspectedModel) -> list[str]:
 
 
 def _may_have_long_dynamic_sums(inspection: InspectedModel) -> bool:
+    """Return whether a dynamic-range layer could overflow, judging cheaply by the file's size."""
     # A file has at least one byte for each weight.
     if len(inspection.model) <= _MAX_SAFE_WEIGHTS:
         return False

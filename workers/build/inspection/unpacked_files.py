@@ -24,13 +24,17 @@ from tinymlaas.samples.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.storage import keys
 from tinymlaas.workers.build.build_tools import BuildTools
 
-_MODEL_ROLES = ("model", "student")
-_SCRATCH_BYTES = 1 << 30  # gives the sandbox an inode for each member; only used pages take memory
+_MODEL_ROLES = ("model", "student")  # a student is a smaller model to train in place of the first
+# The room for files in the sandbox. So much also gives it an inode for each member of a ZIP file.
+# Only the pages in use take memory.
+_SCRATCH_BYTES = 1 << 30
 _MAX_NOTES = 32
 
 
 @dataclass(frozen=True)
 class _Content:
+    """An upload as one file's bytes, with notes for the user and a summary of any recordings."""
+
     data: bytes
     notes: tuple[str, ...] = ()
     data_set: DataSetSummary | None = None
@@ -157,6 +161,7 @@ def _read_samples(folder: Path, task: UnpackTask) -> _Content:
 
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
+    """Read recordings for training, and pack them. `index` is the table that describes them."""
     from tinymlaas.samples.readers.folders.index_files import IndexFile
     from tinymlaas.samples.readers.training_sets import given_recordings
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions

@@ -36,7 +36,9 @@ def compress_model(
 ) -> CompressionOutcome:
     """Compress a model in the sandbox, or only run it, and store the files that this makes.
 
-    `files` are the model, the calibration samples, the samples to judge by, and the student.
+    `files` are the model, the calibration samples, the samples to judge by, and the student, which
+    is a model to train and compress in the original's place. Without a goal in `settings`, the
+    original is only run. `service` is the version of our software.
 
     Raises:
         Rejection: the samples do not match the model, or it cannot be compressed.
@@ -44,6 +46,8 @@ def compress_model(
     """
     store = tools.store
     model, calibration, data, student = files
+    # With features, a stream or state, samples are for the module and not for the bare model. So
+    # the compression needs the module's description.
     module = None
     if work.stream is not None or work.features is not None or may_declare_state(model.data or b""):
         original = ModelSource(model.digest, model.name, lambda: model.data or b"")
@@ -85,6 +89,7 @@ def compress_model(
         else:
             result = sandboxed.compress(request, log, tools.progress, seconds)
             tools.progress.end(sandboxed.WHO, "done")
+    # Store each compressed variant, and inspect it like any model that is to be compiled.
     forms = []
     stream = _matching_stream_request(module)
     for variant in result.forms:
@@ -92,6 +97,7 @@ def compress_model(
         source = ModelSource(sha256(variant.model), "compressed.tflite", variant.model.__bytes__)
         inspection = inspect_cached(source, {}, service, store, Silent(), stream=stream)
         forms.append(CompressedForm(form=variant.form, inspection=inspection))
+    # The original's outputs on the held-out samples, against which modules are measured later.
     checking = encode_original_outputs(result.checking)
     store.put(keys.blob_of(checking), checking)
     return CompressionOutcome(
@@ -99,6 +105,7 @@ def compress_model(
         forms=tuple(forms),
         notes=result.notes,
         played=module is not None,
+        # The variant that is only quantised, without the details of its layers.
         plain=result.plain and result.plain.model_copy(update={"layers": ()}),
     )
 

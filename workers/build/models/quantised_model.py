@@ -4,7 +4,8 @@
 
 A playback is a recording that is fed to a model with state, one call after another. `Judges` holds
 the evaluators that compare the quantised model with the float one, on the calibration samples and
-on the user's test data.
+on the user's test data. A model's `boundary` describes its inputs, outputs and classes. An
+updatable module can take new weights without a new build.
 """
 
 from __future__ import annotations
@@ -215,6 +216,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
         UnsupportedModel: a part of the model has no integer form here.
         UsageError: calibration or shapes do not match the model, or a library is missing.
     """
+    # Load the float model, and run it on the calibration samples.
     source = detect_format(request.model, request.model_name)
     converter = libraries.require_libraries(source)
     data, notes = choose_signature(request.model, source, request.signature)
@@ -246,6 +248,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
             list(sample_outputs) for sample_outputs in zip(*evaluator.original, strict=True)
         ]
         play = evaluator.play
+    # Prepare the evaluation on the user's test data, if there is any.
     data_evaluator, data_remarks = _data_evaluator(model, module, request, test_samples.columns)
     if data_evaluator and data_evaluator.context.truth and test_samples.answers is None:
         evaluator = replace(evaluator, meanings=data_evaluator.meanings)  # the truth shows the task
@@ -266,6 +269,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
         origins = rounded.origins
     else:
         tested, origins = _quantise_activations(model, request, calibration.samples.samples, judges)
+    # The rest builds the report.
     summary = tested.summary
     quantised_outputs = tested.outputs
     evaluation = tested.evaluation
@@ -274,6 +278,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
     is_anomaly = evaluation.outputs[test_samples.output].task is TaskName.ANOMALY
 
     def measure_accuracy(results: deviation.Outputs) -> float | None:
+        # The share of correct classes in `results`, which only a classifier has.
         if is_anomaly or labelled_meaning.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
             return None
         scores = test_samples.labelled_outputs(results)
@@ -360,6 +365,7 @@ def _quantise_weights(
 
 
 def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) -> EvaluatedModel:
+    """Run a model with rounded weights on the `judges`' samples, and evaluate its outputs."""
     runtime = rounded.open_runtime()
 
     def run_afresh(inputs: Sequence[Array]) -> list[Array]:
@@ -411,6 +417,7 @@ def _warn_of_unseen_drift(
 
 
 def _note_shortened(full_playback: Playback, evaluator: Evaluator, name: str) -> tuple[str, ...]:
+    """Return a note if `evaluator` plays only a part of the recording in the file `name`."""
     played = (evaluator.playback or full_playback).length
     if played == full_playback.length:
         return ()
@@ -431,6 +438,7 @@ def _read_calibration(
     boundary = model.boundary
     file = request.excerpt
     name = request.calibration_name
+    # The sandbox may have been given only pieces of a large file.
     is_whole = file.held >= file.size
 
     def read_recording(module: ModelSummary) -> Playback:
@@ -594,6 +602,7 @@ def _quantise_in_sandbox(
     seconds: float,
     progress: Progress,
 ) -> QuantisationOutcome:
+    """Pick the needed parts of the calibration file, quantise with them, and store the model."""
     with guardian.scratch_folder("quantise") as scratch:
         model_input = ModelInput(
             request.model,

@@ -29,11 +29,15 @@ from tinymlaas.verify.reference.runners import ModelFiles
 
 # Errors are shares of the answers' deviation; int8 weights usually cost 1 to 3%.
 _MAX_ERROR_OF_ALL_INT8 = 0.05  # a smaller one is not worth the flash of a layer in float
-_MAX_HARMLESS_ERROR = 0.07
-_MAX_CENTRED_ERROR_RATIO = 0.8  # a smaller gain may be chance
-_MAX_FLOAT_ERROR_RATIO = 0.25  # otherwise all layers share the error, and none has lost an input
+_MAX_HARMLESS_ERROR = 0.07  # above it, the user is warned
+# Correcting at the inputs' means must cut the error to this share. A smaller gain may be chance.
+_MAX_CENTRED_ERROR_RATIO = 0.8
+# Leaving layers in float must cut it to this share. Otherwise all layers share the error, and it
+# is not one layer that has rounded an input away.
+_MAX_FLOAT_ERROR_RATIO = 0.25
 _MAX_FLOAT_LAYERS = 3
 _MAX_TRIED_LAYERS = 6  # raw inputs meet in the first layers
+# Limits on the number of generated inputs.
 _MIN_INPUTS = 8
 _MAX_INPUTS = 100
 _MAX_OPERATIONS = 200_000_000  # for all inputs together
@@ -47,7 +51,9 @@ def round_and_check(
     """Return what `round_weights` makes of a `model`, unless that harms it and a remedy helps.
 
     The first remedy cancels the error at the inputs' inferred means. The second leaves layers in
-    float, except in an `updatable` module. The result warns of any harm that remains.
+    float, except in an `updatable` module, which must be able to take new weights. Both need
+    `input_factors`, which lets a layer scale each input before its rounded weights apply. The
+    result warns of any harm that remains.
 
     Raises:
         UnsupportedModel: no layer would gain from int8 weights.
@@ -137,11 +143,13 @@ def _move_to_means(sample: Sample, ranges: Mapping[int, InputRange]) -> list[Arr
 def _measure_notable_error(expected: Array, rounded_output: Array) -> float:
     """Return an output's RMS error as a share of its deviation.
 
-    If most inputs are unharmed, return the error that they do not exceed, should that be less.
+    The deviation is the standard deviation over the inputs. If the error at `_PERCENTILE` is
+    harmless and smaller, that is returned instead.
     """
     pairs = (
         np.stack([expected, rounded_output]).reshape(2, len(rounded_output), -1).astype(np.float64)
     )
+    # Keep only the inputs for which both models give finite numbers.
     original, actual = pairs[:, np.isfinite(pairs).all(axis=(0, 2))]
     if expected.dtype.kind != "f" or not original.size:
         return 0.0

@@ -86,6 +86,7 @@ def pack_weights(bound: Archive, cache: Path, simulation: RunResult, tested: Out
     come from `run_with_self_test`, on samples that begin with the golden ones.
     """
     manifest = bound.manifest
+    # The firmware's own C compiler builds the code, and may round floats differently.
     may_round_otherwise = require_updatable(bound).has_floats
     weights_image = describe_weights(bound, read_constants(bound))
 
@@ -117,6 +118,7 @@ def run_weights_image(
 
     An image without weights selects the module's own. Raises as `run_archive` does.
     """
+    # In an image of weights, `setup` is the offset of the constants, or 0 if it has none.
     constants = (
         decode_weights(weights_image).constants if weights_image.setup else read_constants(code)
     )

@@ -1,5 +1,6 @@
 """Makes the constants of a new model for a stored updatable module, and verifies them with it.
 
+An updatable module can take new weights without new code; its constants are these weights, encoded.
 Verification runs the module's stored library, and not newly generated code. So the result holds for
 the devices that have this module, even if our kernels have changed since. The checks are the same
 as in a build.
@@ -67,7 +68,7 @@ from tinymlaas.workers.build.verification.verification_results import PassedVeri
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.native.weights_job import encode_weights
 
-WHO = "weights"
+WHO = "weights"  # the name of this step in progress reports
 _ADVICE = "compile it as a new module, which needs a firmware update"
 
 
@@ -133,6 +134,7 @@ def make_new_weights(
     )
     _check_box_layout(record, job, verdict.golden)
     module = _with_results(module, verdict, simulation)
+    # Check that the new weights need no more time or stack than is allowed.
     run = NewWeightsRun(stored, module, simulation, cache, inputs if files.summary.trees else ())
     notes = (*verdict.coverage.notes, *check_cost(run, max_seconds))
     error = verdict.numerics.max_rel_error
@@ -191,6 +193,7 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
     old = read_record(stored)
     manifest = stored.manifest
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
+    # An input's name may list the table columns that it takes.
     columns = [[split_name(x) for x in side] for side in (summary.inputs, inputs)]
     if not all(map(any, columns)):  # a model may have been fitted without their names
         columns = [[], []]
@@ -252,6 +255,7 @@ def _list_categories(record: ModuleRecord) -> dict[int, list[str]]:
 
 
 def _describe_decision(record: ModuleRecord) -> str:
+    """Name how the model decides on a class, for comparing and for an error message."""
     code = record.updatable
     if code is None or code.decided_class is None:
         return "'highest score'"
@@ -317,7 +321,8 @@ def _verify(
     simulation, self_test_outputs = run_with_self_test(
         module, reference.samples, cache, thorough=True, arena_samples=dumped_samples
     )
-    # An older module states the stack of its golden inputs, and its devices may refuse more.
+    # Take the deepest stack of all inputs, unless the module is older (`stack_is_bound` is None).
+    # That states the stack of its golden inputs only, and its devices may refuse more.
     if simulation.stack and read_record(module).stack_is_bound is not None:
         simulation = replace(simulation, stack_bytes=simulation.stack.deepest)
     description = tools.compilers.get(job.compiler).describe()
@@ -344,6 +349,7 @@ def _verify(
 
 
 def _with_results(module: Archive, verdict: PassedVerification, simulation: RunResult) -> Archive:
+    """Return `module` with the errors, golden vectors and stack that the new weights have shown."""
     manifest: ModuleManifest = module.manifest
     footprint = manifest.footprint
     if simulation.stack_bytes and simulation.stack_bytes > (footprint.stack_bytes or 0):

@@ -3,7 +3,8 @@
 The same code is slower with weights that its fast kernels cannot take, and with deeper trees.
 A trace is a simulation that counts an inference's instructions and cycles, as a `Work`. "Waits" are
 the cycles that a board adds for its memory. Both sets of weights are traced, because the module's
-stored trace may have been counted with an earlier timing model.
+stored trace may have been counted with an earlier timing model. A `TimeLimit` has the module's
+recorded time in `milliseconds`, and the longest allowed one in `most_milliseconds`.
 """
 
 from __future__ import annotations
@@ -79,10 +80,12 @@ def _replace_time_limit(record: ModuleRecord, max_seconds: float) -> TimeLimit |
         return None
     board = former.board if former else record.board
     new = TimeLimit(milliseconds=milliseconds, most_milliseconds=1e3 * max_seconds, board=board)
+    # `pace` is the limit that follows from the sample rate, which no option overrides.
     return new.tighter(limits.pace)
 
 
 def _check_time(run: NewWeightsRun, max_seconds: float | None) -> list[str]:
+    """Check the time against `max_seconds`, or else the module's own limit; return any notes."""
     record = read_record(run.stored)
     if max_seconds is None:
         return _compare_time(run, record.time_limit)
@@ -114,6 +117,7 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, user_option: str 
     verified = stored.manifest.verification
     if not (verified and verified.instructions and simulation.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []
+    # `ratio` becomes the time with the new weights over that with the module's own.
     ratio = simulation.instructions / verified.instructions
     slowest_layer = ""
     # The instruction count is the maximum over several inputs. A trace of one input gives the
@@ -123,6 +127,7 @@ def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, user_option: str 
     own_trace = _trace(stored, stored_trace, cache) if stored_trace else None
     if stored_trace and own_trace and (new_trace := _trace(run.bound, stored_trace, cache)):
         boards = _find_current_boards(stored, limit) if limit else []
+        # A time that was measured, and not modelled, needs no correction for a new timing model.
         was_measured = record.limits is not None and record.limits.milliseconds is None
         if limit and not was_measured:
             correction = _estimate_timing_change(
@@ -240,6 +245,7 @@ def _worst_cycles(calls: SampleWork, board: DeviceProfile, core_factor: float = 
 
 
 def _trace(bound: Archive, stored_trace: ModuleWork, cache: Path) -> ModuleWork | None:
+    """Trace the module `bound` on its first stored input, with the layers of `stored_trace`."""
     golden = decode_golden(bound.members)
     layers = tuple(
         CompiledLayer(function=layer.function, operator=layer.operator)

@@ -1,4 +1,8 @@
-"""Compares the tensors and state that inferences leave in a module's arena with the reference's."""
+"""Compares the tensors and state that inferences leave in a module's arena with the reference's.
+
+The arena is the module's working memory. `inner` holds the intermediate tensors of the reference
+interpreter for some samples; its `places` are pairs of a layer and the position of its output.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +70,7 @@ class ArenaView(Model):
             spec = tensor.tensor.spec
             offset = tensor.tensor.offset
             module_values = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
+            # Only the elements from `start` to `end` are still intact when an inference ends.
             wrong_counts = (
                 module_values != _to_module_layout(tensor, arrays[: len(arenas)], module_values)
             )[:, tensor.start : tensor.end].sum(axis=1)
@@ -79,6 +84,7 @@ class ArenaView(Model):
 
 
 def _to_module_layout(tensor: VisibleTensor, arrays: Array, like: Array) -> Array:
+    """Return the reference's `arrays` in the module's order, with the shape and type of `like`."""
     try:
         rows = np.stack([to_tap_layout(tensor, array).ravel() for array in arrays])
     except (IndexError, ValueError):

@@ -44,6 +44,7 @@ class ConvertedProbe(LayerProbe):
         output_count = len(summary.outputs)
         results = []
         done = 0
+        # Each call runs as many samples as fit its answer. A sample has the outputs, then the taps.
         while done < len(samples):
             taps, batch_tensors = sandbox.call(
                 run_converted_layers,
@@ -108,6 +109,7 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
     model = onnx.load_from_string(data)
     rewriter = OnnxModel(data).rewriter
     taps = []
+    # Make the result of every quantising operator an output of the model, unless it is constant.
     for index, node in enumerate(model.graph.node):
         if node.op_type in STATIC_ROUNDING and rewriter.constant(name := node.output[0]) is None:
             model.graph.output.append(onnx.helper.make_value_info(name, rewriter.types[name]))

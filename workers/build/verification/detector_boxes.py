@@ -1,4 +1,8 @@
-"""Decides the layout of a detector's outputs in a build, and verifies the header's decoder."""
+"""Decides the layout of a detector's outputs in a build, and verifies the header's decoder.
+
+The layout says how an object detector's outputs encode its boxes. The decoder is the C function in
+the module's header that reads them. `golden` are the reference's outputs for the test inputs.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +54,7 @@ def verify_decoder(
     name = job.task.name
     decoder = BoxDecoder(layout, job.task.summary.outputs)
     cases = list_test_cases(decoder, [output[0] for output in golden.outputs])
+    # The decoder is plain C, so it runs on the target's CPU without any accelerator.
     core = job.task.target.model_copy(update={"accelerator": "", "chip": None})
     if not why_cannot_link(core.core):
         with suppress(CannotSimulate):

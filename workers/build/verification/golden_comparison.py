@@ -142,10 +142,12 @@ def _allow_for_rounding(
     # A layer with int8 weights rounds its inputs, and another C compiler may round otherwise.
     if is_within(compare(expected, golden_outputs, bounds)) and not setup.summary.int8_weights:
         return golden, golden_outputs, bounds
+    # First try a tolerance that is measured by adding rounding noise to the reference.
     measured = measure_golden_tolerance(setup.files, reference.name, golden)
     wider = widen_tolerances(setup.summary.outputs, bounds, measured)
     if is_within(compare(expected, golden_outputs, wider)):
         return golden, golden_outputs, wider
+    # Then find the inputs that still fail. A flat input has the same value in all elements.
     is_stateful = setup.summary.stateful
     passing_rows = _find_passing_samples(golden, golden_outputs, bounds, linked=is_stateful)
     samples = enumerate(split_samples(golden.inputs, golden.samples))
@@ -157,6 +159,7 @@ def _allow_for_rounding(
         setup, reference, outputs
     ):
         return golden, golden_outputs, wider
+    # If too few inputs would remain, keep all, with the module's own outputs as the expected ones.
     if passing_rows.size < _MIN_GOLDEN_SAMPLES:
         return replace(golden, proven=stack(golden_outputs)), golden_outputs, wider
     return (
@@ -182,6 +185,7 @@ def _is_explained_by_rounding(
         )
     except OutputMismatch:
         return False
+    # Inconclusive inputs pass only thanks to rounding. There must be some, and at most half.
     return 0 < 2 * comparison.inconclusive <= len(outputs)
 
 
@@ -217,6 +221,7 @@ def _find_passing_samples(
     """
     errors = max_differences(golden.outputs, stack(module_outputs))
     passing_rows = np.arange(golden.samples)
+    # Dropping a sample may narrow the range, so repeat until all that remain pass.
     while passing_rows.size:
         ranges = np.array([value_range([output[passing_rows]]) for output in golden.outputs])
         passes = (errors[passing_rows] / ranges <= np.array(bounds)).all(axis=1)

@@ -22,7 +22,8 @@ _MAX_BATCH_BYTES = 64 << 20  # half of what a sandbox may answer
 class ProbeResult:
     """The result of a layer-by-layer comparison: errors for each tensor, and their summary.
 
-    `stepwise` is set if the model was compared in stretches; see `layerwise_verification`.
+    `stepwise` is set if the model was compared in stretches: each part between two quantised
+    tensors by itself, from the module's own values at its start.
     `on_host` says that the layers were computed on the host, since the target had no room or would
     have taken long.
     """
@@ -44,7 +45,7 @@ def plan_batches(samples: int, tensors: Sequence[ArenaTensor]) -> list[slice]:
 def group_tensors(tensors: Sequence[ArenaTensor]) -> list[tuple[ArenaTensor, ...]]:
     """Split `tensors` into groups that one run can record. Only huge models need several."""
     groups: list[list[ArenaTensor]] = []
-    free_bytes = -1
+    free_bytes = -1  # so that the first tensor opens a group
     for tensor in tensors:
         if tensor.spec.nbytes > free_bytes:
             groups.append([])

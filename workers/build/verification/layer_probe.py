@@ -140,6 +140,7 @@ class LayerProbe:
 
     @property
     def _is_stepped(self) -> bool:
+        """Whether the comparison is stepwise."""
         return self.stepwise or needs_probe(self.job.task.summary)
 
     def compare_by_layer(self, golden: Vectors, outputs: Outputs) -> ProbeResult:
@@ -190,6 +191,7 @@ class LayerProbe:
         task = self.job.task
         compiled, link = self._build(HOST if on_host else task.target)
         recorded = (*compiled.outputs, *(tap.tensor for tap in compiled.taps))
+        # Each linked program returns one group of the tensors, since all may be too large at once.
         runs = [*map(link, group_tensors(recorded))]
         batches = plan_batches(vectors.samples, recorded)
         samples = split_samples(vectors.inputs, vectors.samples)
@@ -212,6 +214,7 @@ class LayerProbe:
         result = replace(join_results(results), on_host=on_host)
         # The batches began from resets, so their outputs are not those of the whole sequence.
         if batches_reset_state and (stepwise := result.stepwise):
+            # A loose output follows a rounding without a tap, and is checked later.
             choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
             expected = [
                 from_reference if loose else from_module
@@ -229,6 +232,7 @@ class LayerProbe:
         if not output.compiled.taps:
             raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
         compiled = output.compiled
+        # Stand-ins replace a library that only the user has.
         if has_stand_ins(compiled):  # like the module itself, it runs only on the host
             compiled = link_stand_ins(compiled)
             target = HOST
@@ -266,6 +270,7 @@ class LayerProbe:
     def _compare_batch(
         self, compiled: Compiled, vectors: Vectors, outputs: Outputs, tensors: Outputs
     ) -> ProbeResult:
+        """Compare the recorded `tensors` of one batch with the reference's."""
         if self._is_stepped:
             return self.compare_stepwise(vectors, outputs, compiled.taps, tensors)
         samples = split_samples(vectors.inputs, vectors.samples)
@@ -298,6 +303,8 @@ class LayerProbe:
             what="the reference",
         )
         output_count = len(summary.outputs)
+        # Check the sandbox's answer. It must list the outputs and then only taps, with errors and a
+        # flag for each, and have outputs of the right shapes.
         if (
             not len(comparison.compared)
             == len(comparison.numerics)
@@ -320,6 +327,7 @@ class LayerProbe:
 
     def _check_same_outputs(self, probe: Outputs, module: Outputs) -> None:
         """Raise an error if the layer-recording build's outputs differ from the real module's."""
+        # Floats may differ by rounding, and all other types not at all.
         bounds = [relative_rounding_error([s[i] for s in module]) for i in range(len(module[0]))]
         kinds = [array.dtype.kind for array in module[0]]
         bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
@@ -328,6 +336,7 @@ class LayerProbe:
             raise DebugBuildMismatch("the module gives different results when it keeps its tensors")
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
+        """Return the reference's tapped tensors for each sample, and the model's tensor count."""
         places = [(tap.layer, tap.output) for tap in compiled.taps]
         reply = sandbox.call(
             read_reference_tensors,

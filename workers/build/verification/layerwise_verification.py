@@ -74,6 +74,7 @@ def verify_each_layer(
     probed = _compare_stretches(probe, reference, outputs)
     if probed is None or (stepwise := probed.stepwise) is None:
         return None
+    # `beyond` is the first layer that differs by more than rounding explains.
     if (layer := probed.layers.beyond) is not None:
         errors = layer.numerics
         is_float = bool(errors.tolerance)
@@ -85,6 +86,7 @@ def verify_each_layer(
             f"from the same inputs, layer {layer.layer} {layer.operator} {layer.tensor!r} is off "
             f"by {share if is_float else steps}",
         )
+    # The layers are right, so check the outputs. `probed.rows` is empty if no layer was compared.
     specs = probe.job.task.summary.outputs
     expected = split_samples(stepwise.outputs, len(outputs))
     results = stepwise.numerics[: len(specs)]
@@ -106,6 +108,7 @@ def verify_each_layer(
         layers=probed.layers if probed.rows else None,
         outputs=expected,
         bounds=bounds,
+        # A tensor is loose if it depends on a hidden rounding.
         whole=not any(stepwise.loose),
         inconclusive=stepwise.inconclusive,
         on_host=probed.on_host,

@@ -49,6 +49,7 @@ def measure_golden_tolerance(
     if only_dynamic_range and not (dynamic or summary.int8_weights):
         return 0.0
     rounding_errors = measure_tolerance(files, reference, golden, sequence=True)
+    # Comparing the outputs with themselves gives just the range of each sample and output.
     scales = sample_errors(golden.outputs, golden.outputs, golden.outputs, stepped=False).scale
     is_float_output = [bool(tolerance) for tolerance in float_tolerances(summary.outputs)]
     share = float((rounding_errors / scales)[:, is_float_output].max(initial=0.0))
@@ -69,6 +70,7 @@ def measure_rerun_tolerance(
     specs = files.summary.outputs
     bounds = float_tolerances(specs)
     errors = sample_errors(expected.outputs, module_outputs, golden.outputs, stepped=False)
+    # Each output's largest error, counting only those beyond the usual float tolerance.
     errors_by_output = (errors.absolute * errors.exceeding(bounds)).max(axis=0)
     inputs = to_network_inputs(
         files.summary.front_end, split_samples(golden.inputs, golden.samples)

@@ -28,9 +28,9 @@ def find_bad_layer(
 ) -> tuple[Layers | None, str]:
     """Find the first layer at which a module departs from the reference, or say why not.
 
-    The same inputs must always give the same archive, so a crash, time limit or kill must not
-    just leave this out. Only a candidate that has `failed`, and is not stored, continues
-    without it.
+    Returns the comparison of the layers, if there is one, and a sentence for the user.
+    A passing module stores that comparison, and the same inputs must always give the same archive.
+    So a crash or a time limit is raised, unless the module has `failed` and will not be stored.
     """
     if setup.compiler is None or not can_probe(setup.compiler):
         return None, ""

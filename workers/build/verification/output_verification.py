@@ -1,4 +1,10 @@
-"""Compares a module's outputs with the reference runtime's, and reports the test coverage."""
+"""Compares a module's outputs with the reference runtime's, and reports the test coverage.
+
+Golden vectors are the first few test inputs with their expected outputs, which a module stores.
+A stretch is a part of the model between two quantised tensors, which is compared by itself. A mixed
+model has both quantised and float layers. The export check says whether the model file was compared
+with the framework's model that it was exported from.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +95,7 @@ class Verifier(VerificationSetup):
             )
             if all_inputs.by_float64:
                 name += f" and {FLOAT64}"
+        # The report says so if only the outputs of a mixed model could be compared.
         by_outputs = is_mixed(self.summary) and (stepwise is None or layers is None)
         rms_error = find_rms_error(reference, outputs, numerics)
         coverage_fields = {"export": export, "outputs_only": by_outputs, "rms_error": rms_error}
@@ -185,6 +192,7 @@ class Verifier(VerificationSetup):
         return defined
 
     def _build_coverage(self, reference: Reference, comparison: ComparisonResult) -> Coverage:
+        """Describe what the test inputs have covered, and what they have left untried."""
         facts = reference.facts
         vectors = reference.vectors
         remarks = [
@@ -210,7 +218,7 @@ class Verifier(VerificationSetup):
             searched=facts.searched,
             unseen_classes=unseen,
             detector=detector,
-        ).weighed()
+        ).weighed()  # this adds whether a wrong module could have passed
 
 
 def find_rms_error(reference: Reference, outputs: Outputs, numerics: Numerics) -> float | None:

@@ -76,6 +76,7 @@ def _describe_mismatch(spec: TensorSpec, expected: Array, actual: Array) -> str:
         return "is not finite"
     expected = np.where(finite, expected, 0.0)
     actual = np.where(finite, actual, 0.0)
+    # The spread is taken over the samples, or over all elements if there are too few samples.
     mean = expected.mean(axis=0) if len(expected) >= GOLDEN_SAMPLES else expected.mean()
     error, spread = (
         float(np.sqrt(np.mean(difference**2)))
@@ -89,10 +90,11 @@ def _describe_mismatch(spec: TensorSpec, expected: Array, actual: Array) -> str:
 def check_build(
     files: ModelFiles, generated: Reference, tried: Reference, outputs: Outputs, module: str
 ) -> PassedVerification:
-    """Check a new module on the inputs of `tried`, whose outputs are the last of `outputs`.
+    """Check a new module against the reference `tried`, and choose the test vectors that it stores.
 
-    The first are those for the golden inputs of `generated`. The module stores them, since only it
-    can say what a later run must give.
+    `outputs` begins with the module's outputs for the golden (stored) inputs of `generated`, and
+    ends with those for the inputs of `tried`. The module stores the former as `proven`, since only
+    it can say what a later run must give. `module` names it in messages.
 
     Raises:
         OutputMismatch: see `check_plausible`.

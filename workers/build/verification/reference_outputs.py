@@ -1,7 +1,8 @@
 """Generates test inputs for a model and caches the reference runtime's outputs for them.
 
-All candidates share them. Each pool stores its own copy, since its workers rely on it when they
-sign a module.
+The reference runtime is the interpreter that modules are compared with. All builds of a model share
+its outputs. Each pool, the workers of one compiler, stores its own copy, since they rely on it when
+they sign a module.
 """
 
 from __future__ import annotations
@@ -40,13 +41,15 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.reference.singularities import find_singularities
 from tinymlaas.workers.build.size_limits import check_size_limits
 
-_FACTS = "facts"
+_FACTS = "facts"  # the stored array that holds the `ReferenceInfo` as JSON
 # An allowance for each stored array: its header, its directory entries, and all of `ReferenceInfo`.
 _OVERHEAD_BYTES = 2048
+# The libraries whose versions are part of the cache key.
 _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
 _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
+# The Python modules to preload for the sandbox job that runs a model of each format.
 _ONNX_MODULES = ("numpy.ma", "numpy.random", "onnx.reference.ops", "tinymlaas.models.onnx.ort")
 _TFLITE_MODULES = (
     "ai_edge_litert.interpreter",
@@ -211,7 +214,10 @@ def rank_samples(files: ModelFiles, samples: Sequence[Sequence[Array]], count: i
 
 
 def rate_singularities(files: ModelFiles, vectors: Vectors) -> list[int]:
-    """Return the `Singularity` of each input; 0 if the reference cannot show its tensors."""
+    """Rate the huge, infinite or NaN values that the model computes for each input.
+
+    Each rating is a `Singularity`. All are 0 if the reference cannot show its tensors.
+    """
     samples = split_samples(vectors.inputs, vectors.samples)
     try:
         singularities = sandbox.call(find_singularities, files, samples, **_sandbox_job(files))
@@ -296,6 +302,7 @@ def _max_samples(summary: ModelSummary) -> int:
 def _validate_reference(
     golden_vectors: GoldenVectors, summary: ModelSummary, counts: range
 ) -> Reference:
+    """Check the sandbox's answer, and convert it. `counts` are the allowed numbers of samples."""
     second = golden_vectors.second
     try:
         facts = ReferenceInfo(

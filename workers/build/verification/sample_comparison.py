@@ -1,4 +1,9 @@
-"""Compares a module's outputs with the reference's, each sample against its own range."""
+"""Compares a module's outputs with the reference's, each sample against its own range.
+
+The reference is the interpreter that runs the original model. `golden` are the test vectors that
+the module stores; their outputs help to find the typical range. `bounds` has each output's
+tolerance, as a share of its range.
+"""
 
 from __future__ import annotations
 
@@ -63,6 +68,7 @@ def check_each_sample(
     is_linked_by_state = sequence and setup.summary.stateful
     by_float64 = False
     remark = ""
+    # Step 1: accept a value that agrees with a float64 evaluation, where that is nearer.
     if beyond.any() and setup.can_use_float64(reference):
         rechecked = _outliers(beyond, linked=is_linked_by_state)
         in_float64 = [y.copy() for y in vectors.outputs]
@@ -77,6 +83,7 @@ def check_each_sample(
         beyond = errors.exceeding(bounds)
         by_float64 = bool((beyond_before & ~beyond).any())
         remark = describe_sensitivity(reference, vectors.outputs, in_float64, beyond)
+    # Step 2: widen the tolerance for a model whose layers round their inputs in each call.
     if beyond.any():
         measured = measure_golden_tolerance(
             setup.files, reference.name, golden, only_dynamic_range=True
@@ -88,6 +95,7 @@ def check_each_sample(
     # and not wrong.
     wrong = beyond.copy()
     doubtful = np.flatnonzero(beyond.any(axis=1))
+    # Step 3: allow for what noise on the inputs, or else on the sums, does to the reference.
     if doubtful.size and not setup.requires_same_bits(reference):
         rechecked = _outliers(beyond, linked=is_linked_by_state)
         allowance = np.zeros(beyond.shape)
@@ -101,6 +109,7 @@ def check_each_sample(
             sums_dominate = sum_allowance > _MIN_SUM_NOISE_RATIO * allowance[rechecked]
             allowance[rechecked] = np.where(sums_dominate, sum_allowance, allowance[rechecked])
             wrong = errors.exceeding(bounds, allowance)
+    # What is still wrong fails the module. Look for the first wrong layer, for the message.
     if wrong.any():
         failed = np.flatnonzero(wrong.any(axis=1))
         diagnosed = (

@@ -1,6 +1,10 @@
 """Verifies a module in stretches, where no single tolerance suits all of its layers.
 
-A stretch is a part of the model that is compared by itself; see `layerwise_verification`.
+A stretch is the part of a model between two quantised tensors. The reference restarts from the
+module's values at each, so that errors do not accumulate; see `layerwise_verification`. A mixed
+model has both quantised and float layers. `golden` are the test vectors that a module stores, and
+their `proven` outputs, if set, are the module's own. A result is `whole` if the module has shown
+every rounding.
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ def verify_in_stretches(
 ) -> tuple[ComparisonResult, LayerwiseResult] | None:
     """Verify a module in stretches; None if its model needs none, or cannot be cut into any.
 
+    `sequence` is true for generated inputs, and false for the user's samples.
     Returns the end-to-end errors, and what the stretches have shown.
     """
     if setup.compiler is None:
@@ -87,6 +92,7 @@ def verify_in_stretches(
         sequence=is_sequence,
         bounds=layerwise.bounds,
     )
+    # This only measures the errors, so each tolerance is the whole range.
     end_to_end = compare([reference.vectors.outputs], [module_outputs], [1.0] * len(module_outputs))
     # An infinite bound marks a class number, which may differ after a rounding that is not shown.
     has_other_class = max_differences(from_stretches.outputs, module_outputs)[
@@ -114,7 +120,8 @@ def _needs_stretches(
         return has_quantised_activations(summary)
     if setup.requires_same_bits(reference):
         return False
-    if not facts.exact and facts.remark and facts.second:  # LiteRT has overruled TFLM
+    # The two reference runtimes disagree, and LiteRT's outputs are used instead of TFLM's.
+    if not facts.exact and facts.remark and facts.second:
         return False
     if is_mixed(summary):
         if generated:

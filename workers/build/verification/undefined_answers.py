@@ -111,6 +111,7 @@ def keep_defined_answers(
         undefined[:] = False
     unclamped = np.zeros_like(differs)
     unsaturated = np.zeros_like(differs)
+    # In a model with state, a singularity also affects all later inputs.
     if without_clamps:
         reached = np.logical_or.accumulate(is_singular) if files.summary.stateful else is_singular
         unclamped = _match_without_clamps(files, vectors, module_outputs, differs & reached)
@@ -140,6 +141,7 @@ def keep_defined_answers(
 def _find_differing(
     summary: ModelSummary, expected: Sequence[Array], actual: Sequence[Array]
 ) -> Array:
+    """Return for each sample whether any output is beyond the usual float tolerance."""
     errors = sample_errors(expected, actual, expected, stepped=False)
     return np.asarray(errors.exceeding(float_tolerances(summary.outputs)).any(axis=1))
 
@@ -151,6 +153,7 @@ def _match_without_clamps(
     if not is_candidate.any():
         return is_candidate
     stateful = files.summary.stateful
+    # A model with state must be run on all inputs.
     candidate_rows = np.flatnonzero(is_candidate | stateful)
     expected = [output.copy() for output in vectors.outputs]
     unclamped = replace(files, saturates=False)

@@ -35,7 +35,8 @@ class ComparisonResult:
     """A module's errors on the samples that passed, excluding the `inconclusive` ones.
 
     `by_float64` says that some passed only against float64. `remarks` are for the user.
-    `layers_on_host` is as in `Coverage`.
+    `layers_on_host` says that the layers were compared in a build for the host, not the target.
+    A sample is inconclusive if it differs, but rounding or an undefined answer may explain that.
     """
 
     numerics: Numerics

@@ -31,7 +31,9 @@ class VerificationSetup:
         say: Reports progress.
         classes: The names of the model's classes, if it has any.
         excused: A difference is inconclusive if the input has this singularity, or a worse one.
-        without_clamps: See `lacks_clamps`.
+            A singularity rates the huge, infinite or NaN values that the model computes.
+        without_clamps: Whether the module is an older one that can take new weights, and whose
+            floats overflow to infinity instead of stopping at the largest one.
     """
 
     job: CandidateJob

@@ -1,4 +1,9 @@
-"""Runs the stages of a build that verify its module: link, reference, run and compare."""
+"""Runs the stages of a build that verify its module: link, reference, run and compare.
+
+The reference is the interpreter that runs the original model. A candidate is one way to compile
+that model. An `unlinked` module stays source code for a library that only the user has; stand-ins
+are our substitutes for that library. `evidence` is the outcome so far.
+"""
 
 from __future__ import annotations
 
@@ -284,6 +289,7 @@ class VerificationStages:
     def _run_with_stand_ins(
         self, output: CompilerOutput, samples: Sequence[Sample]
     ) -> Sequence[Sequence[Array]]:
+        """Build the module with its stand-ins for the host, and return its outputs."""
         name = self._task.name
         complete = link_stand_ins(output.compiled)
         library = build_library(output.files, complete, name, HOST, cache=self._cache)
@@ -311,6 +317,7 @@ class VerificationStages:
                 footprint, golden=reference.golden, remark=f"linked but not run: {error}"
             )
         remark = _NO_GPU if target.accelerator == GPU else ""
+        # An Xtensa module may have been run on an RV32 core instead, which the remark explains.
         if simulation.machine == OTHER_CORE:
             remark = explain_stand_in(target)
         elif simulation.machine == XTENSA_MACHINE:
@@ -318,6 +325,8 @@ class VerificationStages:
         work = add_accelerator_cycles(simulation.work, compiled.accelerator)
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:
+            """Count the cycles of each of the `samples`; those of trees depend on the input."""
+            # With a fast RAM region, accesses to the ordinary arena are counted too.
             has_slow_arena = FAST_REGION in self._task.options
             traced_run = run_module(
                 library,
@@ -375,6 +384,7 @@ class VerificationStages:
         reference: Reference,
         dumped_samples: Sequence[int],
     ) -> RunResult:
+        """Run the module on the test inputs, and dump its arena after the `dumped_samples`."""
         if family_of(self._task.target.core) is CoreFamily.MSP430:
             mspdebug.check_duration(self._task.summary)
         self._announce("running in the simulator")
@@ -419,6 +429,7 @@ class VerificationStages:
             names,
         )
         verdict: PassedVerification | None
+        # A chip with its own arithmetic cannot match the reference, and need only be plausible.
         if self._description.can.judged_by_loss:
             tested_reference = self._calibrated or reference
             module = f"{job.compiler} on {simulation.machine}"

@@ -30,7 +30,11 @@ def unfilled_warning(summary: ModelSummary, hops: int) -> str:
 def flat_outputs(
     summary: ModelSummary, outputs: Sequence[Array], *, exact: bool
 ) -> tuple[str, ...]:
-    """Return the names of the outputs that vary so little that a constant would pass every test."""
+    """Return the names of the outputs that vary so little that a constant would pass every test.
+
+    `exact` says that the module must match bit for bit. Otherwise a quantised output may be off by
+    a few steps, and must vary by more than that.
+    """
     if not any(spec.size for spec in summary.inputs):
         return ()
     differences_from_first = max_differences(
