@@ -120,6 +120,7 @@ def agent(
 def _make_esp32_component(
     folder: Path, module: Path | None, board: str | None, partitions: Path | None, flash: str | None
 ) -> Component:
+    """Return the agent as an ESP32 component for the updatable `module`; nothing is written."""
     from tinymlaas.devices.esp32_component import Hardware, find_project_partitions, make_component
     from tinymlaas.devices.export import check_agent_board
     from tinymlaas.devices.linked_code import read_updatable_module
@@ -146,6 +147,7 @@ def _make_esp32_component(
 def _write_esp32_component(
     component: Component, folder: Path, keys: list[str], root: Path | None
 ) -> None:
+    """Write `component` with the keys that it trusts, and print its line of the partition table."""
     from tinymlaas.devices.export import trusted_keys_header
     from tinymlaas.devices.management.fleet_keys import keys_for_firmware
 

@@ -231,6 +231,7 @@ def root(
     from tinymlaas.contract.codes import Code
     from tinymlaas.settings import writable_cache
 
+    # What is entered into this stack is cleaned up when the command ends.
     ending = contextlib.ExitStack()
     context.call_on_close(ending.close)
     output = Output()

@@ -216,6 +216,10 @@ def _describe_module(module: Module) -> str:
 
 
 def _search_stored_modules(local: bool, *criteria: str) -> tuple[ObjectStore, Affected]:
+    """Open the store, and find its modules by the `criteria`: compiler, versions and build.
+
+    An empty criterion matches all modules.
+    """
     from tinymlaas.checks.audit.affected import search
     from tinymlaas.storage.directory import DirectoryStore
 

@@ -90,6 +90,7 @@ def compile_for_boards(
                 failure = explain(error).report
                 result = CompileResult(status=failure.status, reasons=failure.reasons)
             rows.append(BoardComparisonRow(board, result))
+    # The same error for every board is reported once, in place of a table.
     if len(errors) == len(rows) and len({error.reasons for error in errors}) == 1:
         raise errors[0]
     output.notices(notes_to_show(dict.fromkeys(remarks), details=details or output.as_json))
@@ -105,8 +106,9 @@ def _with_timing(result: CompileResult, board: DeviceProfile) -> CompileResult:
         return result
     reports = list(result.candidates)
     winner = reports[result.chosen]
-    native = winner.status is CandidateStatus.VERIFIED and winner.machine in NATIVE_MACHINES
-    if winner.milliseconds is not None or not native:
+    # Only a module that runs on this machine's own processor can be timed here.
+    runs_natively = winner.status is CandidateStatus.VERIFIED and winner.machine in NATIVE_MACHINES
+    if winner.milliseconds is not None or not runs_natively:
         return result
     from tinymlaas.module.archive import read_archive
     from tinymlaas.verify.replay.stopwatch import time_modules

@@ -173,9 +173,8 @@ def compile(
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
         hints = [*next_steps(result, model, options, board)]
-        if any(
-            map(Code.TRY_COMPRESSING.matches, outcome.remarks)
-        ):  # as a hint it follows the reasons
+        # The advice to compress was taken out of the notes, since as a hint it follows the reasons.
+        if any(map(Code.TRY_COMPRESSING.matches, outcome.remarks)):
             hints.append(
                 suggest_compressing(
                     has_calibration=options.calibration is not None,
@@ -277,6 +276,7 @@ def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
 
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
+    """Return the time of each layer of `module` on `board`; print a note if there is none."""
     from tinymlaas.module.archive import read_archive
     from tinymlaas.running.profiles import profile_of
     from tinymlaas.targets.cores import record_of
@@ -391,6 +391,7 @@ def _show_briefly(
     *,
     exported: bool,
 ) -> None:
+    """Print the main figures of a compiled module, and what to do with it next."""
     from tinymlaas.reports import summary
     from tinymlaas.reports.render import result as render_result
     from tinymlaas.reports.training import hide_detail_lines
@@ -424,6 +425,7 @@ def _show_details(
     device: DeviceProfile | None,
     misfits: Sequence[str] = (),
 ) -> None:
+    """Print the output of ``--details``: the quantisation, every candidate and the files."""
     from tinymlaas.reports import summary
     from tinymlaas.reports.render import reports as render
 

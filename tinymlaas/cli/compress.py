@@ -86,6 +86,7 @@ def compress(
     options = options.checked(flag)
     board_match = catalog.find(board, Overrides.of(options))
     profile = board_match.profile
+    # The profile was generated or overridden, and is not one of the catalogue as it stands.
     if board_match.made:
         console.notices(board_match.remarks)
     options_as_given = options

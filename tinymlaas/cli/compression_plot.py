@@ -37,10 +37,12 @@ def pareto_front(points: Sequence[tuple[float, float]]) -> list[tuple[float, flo
 
 
 def _accuracy_percent(loss: Loss, lost: float) -> float:
+    """Return the accuracy after losing the share `lost`; without labels the original has 100%."""
     return 100 * ((1 if loss.original_accuracy is None else loss.original_accuracy) - lost)
 
 
 def _make_figure(report: CompressionReport, clock_hz: int | None) -> Any:
+    """Draw a panel for each cost, with a point for each variant (`Form`) and the Pareto front."""
     from matplotlib.figure import Figure
 
     variant_losses = [(form, form.loss) for form in distinct_variants(report) if form.loss]
@@ -53,6 +55,7 @@ def _make_figure(report: CompressionReport, clock_hz: int | None) -> Any:
     figure = Figure(figsize=(12, 4.2), layout="constrained")
     figure.suptitle(f"{Path(report.model).name} on {report.board}", parse_math=False)
     panels = figure.subplots(1, len(costs), sharey=True)
+    # The first variant's loss stands for all, in the title and in the original's accuracy.
     measure = variant_losses[0][1].measure
     metric = variant_losses[0][1].metric
     panels[0].set_ylabel(

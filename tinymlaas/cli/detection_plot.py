@@ -32,6 +32,7 @@ def _metrics_at_threshold(point: OperatingPoint, events: int) -> dict[str, float
 
 
 def _make_figure(report: DetectionReport, name: str) -> Any:
+    """Draw misses, false accepts and delay by threshold, and misses against false accepts."""
     from matplotlib.figure import Figure
 
     rows = [_metrics_at_threshold(point, report.events) for point in report.thresholds]

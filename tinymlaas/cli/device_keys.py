@@ -63,6 +63,7 @@ def format_trusted_keys(reported: DeviceKeys | None) -> str:
 
 
 def _show_fleet_keys(output: Output, fleet_keys: FleetKeys, as_json: bool) -> None:
+    """Print the latest key list, and a row for each group of devices that trust the same keys."""
     from tinymlaas.devices.management.fleet_keys import stored_key_lists
 
     if as_json:

@@ -93,6 +93,7 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     # A device that has not reported its core has told us nothing, so its defaults are hidden.
     reported = device.facts.model_dump(mode="json", exclude_defaults=not device.facts.core)
     lines = {fact: str(value) for fact, value in reported.items() if value is not None}
+    # Several facts say why the device gave up a version; they share one line, and the last wins.
     if fault := lines.pop("module_fault", None):
         lines["gave up"] = f"version {lines.pop('fault_version', 0)}: {fault}"
     for fact, reason in (

@@ -89,6 +89,7 @@ def _scheduler_connections() -> Iterator[Connection]:
 
 
 def _routes_to_providers(access_file: str) -> Iterator[Route]:
+    """Yield the route to each OIDC provider in the access file whose keys are not in a file."""
     from pathlib import Path
 
     from tinymlaas.web.api.access_file import OWN_CLUSTER, read_access

@@ -138,6 +138,7 @@ def export_compiled(
     from tinymlaas.outputs import exporting as writing
 
     module = Path(result.module)
+    # A model in a C source file is the application's array, which the TFLM export replaces.
     array = model if model.suffix.lower() in _SOURCE_SUFFIXES else None
     libraries = []
     try:

@@ -115,6 +115,11 @@ def write(
 
 
 def _check_report_rows(report: FeatureCheck, name: str) -> Iterator[tuple[str, str]]:
+    """Yield the label and text of each line of a check; `name` is that of the features file.
+
+    The report's `error` is ours against the user's features. `fixed_error` is the same in fixed
+    point, and `changed_error` is what remains with the suggested `changes`.
+    """
     our_shape, user_shape = (
         " × ".join(map(str, shape)) for shape in (report.shape, report.their_shape)
     )

@@ -78,6 +78,7 @@ def fit(
         output.show(*board_fits(report, quantisable=quantisable))
         output.notices(catalog.load_user_boards().remarks)
         if boards and boards[0].verdict is Verdict.FITS:
+            # Suggest the command that compiles for the smallest board, with the options as typed.
             given_model = find_address(model) or str(model)
             command = ["tinymlaas", "compile", given_model, "--board", boards[0].board]
             command += (
@@ -97,6 +98,7 @@ def fit(
 
 
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
+    """Compile for the listed `boards`, or one of each class, and print a comparison."""
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
     from tinymlaas.contract.results.fit import FitReport
     from tinymlaas.model_preparation.this_machine import LocalMachine

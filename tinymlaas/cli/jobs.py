@@ -346,6 +346,7 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
     from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.reports.render import jobs as render_jobs
 
+    # With `quiet`, only the final status is printed, as JSON.
     last = list(display_status_changes(client.watch(job), output, quiet=quiet, details=details))[-1]
     if quiet:
         output.json(last)
@@ -360,6 +361,7 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
 
 
 def _show_job_result(output: Output, job_status: JobStatus, *, details: bool) -> None:
+    """Print an ended job's figures and notes; then how to get its module, or why it has none."""
     from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.reports import summary
     from tinymlaas.reports.hints import hints_for_failed_job

@@ -389,6 +389,7 @@ def verify(
         _compare_layers(checked, model, module.name, output)
         return
     device = None if serial is None else profiles.board_of(checked.archive, module, board)
+    # Run the golden inputs, the test inputs that the module stores, in the way that was chosen.
     heading = "as its manifest says (--rerun repeats it):"
     verification: Verification | None
     if rerun:
@@ -471,6 +472,7 @@ def _show_verification(verification: Verification | None, heading: str, output: 
 
 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
+    """Compare the module `name` with the reference layer by layer, and print the result."""
     require_job_runner()
     from tinymlaas.rebuild import layer_comparison
     from tinymlaas.reports.render import layers as render_layers

@@ -59,6 +59,7 @@ def job_options(*names: str) -> Callable[[Command], Command]:
                 )
             else:
                 parameters.append(parameter.replace(kind=parameter.KEYWORD_ONLY))
+        # Typer reads a command's flags from its signature and its annotations.
         vars(run)["__signature__"] = inspect.Signature(parameters)
         run.__annotations__ = {declared.name: declared.annotation for declared in parameters}
         return run
@@ -72,6 +73,7 @@ def _separate_class_names(options: Options) -> Options:
         (first, *other_labels) = options["labels"]
         if not other_labels and ("," in first or os.path.isfile(first)):
             return replace(options, labels=None, classes=first)
+    # The opposite mistake: NAME=VALUE was given to --labels, and is meant as a job's label.
     class_words: list[str] = options.classes or []
     pairs = [word for word in class_words if is_pair(word) and not os.path.exists(word)]
     names = [word for word in class_words if word not in pairs]
@@ -104,6 +106,10 @@ def with_class_names(options: Options, output: Output) -> Options:
 
 
 def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
+    """Return the Typer parameter for the job option `name`.
+
+    With `grouped`, the help lists it under its group's heading, unless it is a common option.
+    """
     option = OPTIONS[name]
     kind: Any = type(option.default) if isinstance(option.default, int) else str
     # An option also answers to its Python name, unless that is the flag of another option.

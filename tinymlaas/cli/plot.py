@@ -69,6 +69,7 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
 
 
 def _make_figure(result: CompileResult, title: str) -> Any:
+    """Plot each candidate's flash over its speed; a compressed model gets a second plot below."""
     from matplotlib.figure import Figure
     from matplotlib.ticker import EngFormatter
 
@@ -81,6 +82,8 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     if compressed:
         _draw_time_against_loss(figure.add_subplot(2, 1, 2), compressed)
     axes.set_title(title, parse_math=False)
+    # `level` says how the cycles were found, such as by a model or by measuring. It is None
+    # unless every candidate that ran has cycles.
     run_reports = [r for r in result.candidates if r.cycles or r.instructions]
     level = (
         run_reports[0].cycle_level if run_reports and all(r.cycles for r in run_reports) else None
@@ -109,6 +112,7 @@ def _make_figure(result: CompileResult, title: str) -> Any:
         axes.text(0.5, 0.5, "no candidate was run", ha="center", transform=axes.transAxes)
         return figure
     for number, (index, report) in enumerate(drawable):
+        # "C0", "C1" and so on are the colours of matplotlib's default cycle.
         _draw_dot(axes, report, speed, f"C{number}", is_winner=index == result.chosen)
     axes.set_xlim(left=0)
     axes.set_ylim(bottom=0)

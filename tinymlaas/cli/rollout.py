@@ -219,6 +219,7 @@ def start(
         classes=_check_class_names(options),
     )
     files = files or []
+    # Images (.tmi) need no compiling. This also holds for a firmware, as `files` is then empty.
     ready_made = all(path.suffix.lower() == ".tmi" for path in files)
     if ready_made and options != Options(classes=options.classes, data=data, **limits):
         raise UsageError(
@@ -265,6 +266,7 @@ def start(
 
 
 def _find_stated_limits(options: Options, *, has_modules: bool) -> dict[str, Any]:
+    """Return the options for new weights that differ from their defaults; they need ``--for``."""
     stated_limits = {
         name: options[name] for name in WEIGHTS_LIMITS if options[name] != Options()[name]
     }
@@ -411,6 +413,7 @@ def _parse_worse_limits(texts: list[str] | None) -> dict[Signal, float | None]:
 
 
 def _parse_group_sizes(canary: str, then: str) -> tuple[str, ...]:
+    """Return the sizes of a rollout's groups as running totals, such as ("5", "20%", "100%")."""
     groups = re.split(r"[\s,;]+", re.sub(r"\s+%", "%", f"{canary},{then}").strip(" ,;"))
     for group in groups:
         if not re.fullmatch(GROUP, group):

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.fleets.rollout_status import RolloutStatus, RolloutSummary
 
 _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "longest", "resets")
+# What the devices' steps are called while a rollout is being undone.
 _WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back", "done": "not back"}
 _TOTALS = "totals for each version, including inferences that were not compared:"
 _OTHER_ROLLOUT_FIRST = (
@@ -132,6 +133,7 @@ def show_field_counters(output: Output, reports: Sequence[FieldReport], title: s
         output.line(title)
     output.columns([_TITLES, *map(_counter_row_cells, reports)])
     for report in reports:
+        # The fields that end in `_told` are histograms, already put into words.
         if report.classes_told:
             output.facts([("classes", f"{report.version_label}  {report.classes_told}")])
     for report in reports:

@@ -166,6 +166,7 @@ def train(
     for table in list_training_tables(report, device) if report and details and not as_json else ():
         for line in (*table.to_lines(), ""):
             output.line(line)
+    # A result with `reasons` was rejected, so it is not exported even if it has a module.
     exports = export_compiled(result, () if result.reasons else systems, data)
     print_and_write_result(
         output,
@@ -207,10 +208,12 @@ def _draw(path: Path | None, report: TrainingReport | None, board: DeviceProfile
 
 
 def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
+    """Plot the score of each model that was tried over its time, with their Pareto front."""
     from matplotlib.figure import Figure
 
     from tinymlaas.cli.compression_plot import pareto_front
 
+    # The time is in milliseconds, or in cycles if the board has no clock.
     cycles_per_unit = board.clock_hz / 1000 if board.clock_hz else 1
     tried = [candidate for candidate in report.candidates if candidate.score is not None]
     points = [

@@ -127,6 +127,7 @@ class Client(JobClient):
         self._access = JobAccess(farm)
 
     def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
+        # After Ctrl-C or SystemExit, which are not an `Exception`, closing does not wait.
         self._access.connection.close(wait=kind is None or issubclass(kind, Exception))
 
     def close(self) -> None:
@@ -214,6 +215,7 @@ class Client(JobClient):
         traceparent: str | None = None,
         seconds: float | None = None,
     ) -> Job:
+        # `seconds` is the job's deadline. Without a `job_id`, a random one is made.
         # A job's key is the pair of its tenant and its id.
         key = self._access.job_key(uuid.uuid4().hex if job_id is None else job_id)
         self._access.connection.forget_refusal(key)
@@ -255,12 +257,14 @@ class Client(JobClient):
         key = self._access.job_key(job_id)
         start_time = time.monotonic()
         if self._access.has_sent(key):  # the sender gets the final event without asking for it
-            soon = _QUICK_END_SECONDS if timeout is None else min(_QUICK_END_SECONDS, timeout)
-            end = self._wait_for_end(key, soon)
+            quick_wait_seconds = (
+                _QUICK_END_SECONDS if timeout is None else min(_QUICK_END_SECONDS, timeout)
+            )
+            end = self._wait_for_end(key, quick_wait_seconds)
             if end is not None:
                 return self._access.to_status(end)
-        left = None if timeout is None else timeout - (time.monotonic() - start_time)
-        for status in self.watch(job_id, left):
+        seconds_left = None if timeout is None else timeout - (time.monotonic() - start_time)
+        for status in self.watch(job_id, seconds_left):
             if status.final:
                 return status
         raise NotFinished(f"job {job_id} has not ended")  # pragma: no cover - `watch` ends final

@@ -140,6 +140,7 @@ def compile(
         warn(farm_only_option_warnings(vars(options)), stacklevel=4)
     with open_progress(progress) as display:
         options, sample_notes = collect_samples_for(model, options, example)
+        # Only an example to trace with, or an address, makes it necessary to load the model here.
         is_read_later = example is None and not is_address(model)
         source = model if is_read_later else load_job_model(model, options, example)
         outcome = compile_anywhere(client, source, str(board), Path(directory), options, display)
@@ -147,6 +148,7 @@ def compile(
             raise _make_error(outcome, options, str(board))
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
+    # The report repeats the call, so it needs the arguments as the user has written them.
     typed = find_typed_values(model, board, checked, example)
     job = JobRecord(
         outcome.result, outcome.order, typed, outcome.layer_names, client, outcome.job_id
@@ -225,6 +227,7 @@ def compile_anywhere(
     outcome = _compile_for_chip(farm, model, board, directory, options, progress, attached)
     if outcome.result.module is None or not (system := _find_scalar_system(outcome.board, systems)):
         return outcome
+    # If the module has vector kernels that the user has not asked for, compile it again without.
     # Asked only now, because older farms and other compilers do not know the option.
     compiler_options = parse_compiler_options(options.options or {})
     module = Path(outcome.result.module)
@@ -247,6 +250,7 @@ def _find_scalar_system(board: DeviceProfile | None, systems: Sequence[BuildSyst
     # PIE is the vector unit. Only a core that has it names a sibling `without_pie`.
     if not record_of(board.core).without_pie and board.capability_class().cpu != ESP32_P4:
         return None
+    # FreeRTOS is the RTOS of ESP-IDF, so a board that lists it needs no scalar kernels.
     rtoses = () if "freertos" in board.rtoses else board.rtoses
     return next(iter([*rtoses, *(s.name for s in systems if not s.uses_esp_idf)]), None)
 
@@ -348,6 +352,7 @@ def compile_here(
 def _local_client(
     settings: Settings, progress: Progress | None, board: DeviceProfile, attached: ProbeSetup | None
 ) -> Iterator[Client]:
+    """Yield a client that compiles in this process, and measures on the `attached` board if any."""
     if attached is None:
         with Client.local(settings, progress=progress) as client:
             yield client
@@ -387,11 +392,14 @@ class _CompileSteps:
                 settings.store, module, file, has_given_name=options.name is not None
             )
             self.output.check()
+        # A board of the catalogue is sent by its name, and any other as a whole profile.
         shipped = board_match.shipped
         self.options = (
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
         self.model = load_job_model(model, options)
+        # A quantised model keeps its scales, so calibration samples are dropped unless they have
+        # another use.
         is_quantised = isinstance(self.model, UserModelFile) and self.model.is_quantised
         has_other_use = options.max_loss is not None or options.anomaly_score
         if is_quantised and options.calibration is not None and not has_other_use:
@@ -406,6 +414,10 @@ class _CompileSteps:
         order: CompileOrder | None,
         job_id: str | None = None,
     ) -> CompileOutcome:
+        """Return the outcome of an ended job, with the notes from all sources, each of them once.
+
+        `module` is the path of the written file. `job_id` is None for a job on this machine.
+        """
         result = to_compile_result(status, module, self._file)
         if job_id is None and any(map(Code.INSTALL_TVM.matches, result.notes)):
             local = tuple(map(_with_install_command, result.notes))

@@ -147,10 +147,12 @@ class _Content:
     archive: Archive = field(repr=False)
     board: DeviceProfile | None
     folder: Path
+    # The column headings that `read_record` finds for the module.
     headings: tuple[str, ...]
     layer_names: dict[str, str]
     sandbox: bool | None
     task: TaskName | None = None
+    # False if only the module's file is known, without the results of its job.
     has_job: bool = True
 
 
@@ -208,6 +210,7 @@ class CompiledModel:
             return self._predict(samples, None, sequence, limits)
         training = self.result.training
         manifest = self._require_content().archive.manifest
+        # A module that `train` has made also takes tables and raw recordings, as `train` did.
         if training is not None and training.stream is None:
             from tinymlaas.running.trained_modules import (
                 holds_readings,
@@ -236,6 +239,8 @@ class CompiledModel:
         from tinymlaas.running.modules import installed_compiler
 
         content = self._require_content()
+        # The task (such as classification) decides the form of the answers. It is that of the
+        # job's first evaluation, or else the one that is recorded with the module.
         measured = (self.report, self.report.loss, self.result.quantisation)
         evaluations = (
             measurement.evaluation
@@ -448,6 +453,7 @@ def _hold_module(
     remarks: tuple[str, ...],
     job: JobRecord | None,
 ) -> CompiledModel:
+    """Return a `CompiledModel` that keeps `archive` in memory; `result` must have a module."""
     assert result.module is not None and result.chosen is not None  # noqa: S101, PT018 - the caller has asked
     path = Path(result.module)
     winner = result.candidates[result.chosen]

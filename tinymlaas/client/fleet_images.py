@@ -2,6 +2,8 @@
 
 A hardware class is all devices with the same core and extensions. An image holds either a whole
 module or only weights. Weights suit only the updatable module whose code has their code id.
+A slot is the flash that a device has for an image, and the arena is a module's working RAM. A hop
+is the readings that a streaming module takes in one call.
 """
 
 from __future__ import annotations
@@ -48,6 +50,7 @@ if TYPE_CHECKING:
 # The errors that mean that a job gives no image. The last two arise if the farm has linked none,
 # and this machine cannot link one.
 _NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)
+# The field of a candidate's report by which each objective ranks.
 _COSTS: Mapping[str, str] = {
     Objective.LATENCY: "cycles",
     Objective.FLASH: "flash_bytes",
@@ -347,6 +350,7 @@ class ImageMaker:
 
 
 def _identify(module_image: Image) -> str:
+    """Return a key that tells images apart: their model, and for weights also their code."""
     return module_image.model_digest + (module_image.code_id or "")
 
 

@@ -58,8 +58,10 @@ def download_model(address: str) -> Iterator[Path]:
 
 
 def _parse_address(address: str) -> SplitResult:
+    """Split an https:// or s3:// address into its parts; raise UsageError for any other."""
     scheme = address.partition(":")[0].lower()
     if scheme not in ("https", "s3"):
+        # MLflow's addresses begin with models: or runs:.
         tool_hint = " with 'mlflow artifacts download'" if scheme in ("models", "runs") else ""
         raise UsageError(
             f"a model's address begins with https:// or s3://, not {scheme[:20]}: download the "
@@ -124,6 +126,8 @@ def _download_weights(model: Path, download: Callable[[str], object]) -> None:
 
 
 def _download_from_s3(bucket: UserBucket, key: str, files: _DownloadFolder) -> Path:
+    """Download the object `key` with its weights, or else all objects below it as a folder."""
+
     def download(key: str, name: str) -> Path | None:
         if (stream := bucket.open(key)) is None:
             return None

@@ -118,6 +118,7 @@ def write_weights_image(
     new_weights = make_weights(
         model, module.archive, options, progress=progress, is_tested=is_tested
     )
+    # These remarks are about the module's own weights, which the image replaces.
     old_weights_notes = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
     notes = (*(x for x in module.remarks if x not in old_weights_notes), *new_weights.notes)
     report = images.sign_and_write(
@@ -157,6 +158,7 @@ def make_weights(
     limits = merge_limits(record, stated_options)
     if is_tested:
         limits = limits.model_copy(update={"accuracy": None})
+    # Make the order that the first job would have had for the new model.
     options, sample_notes = collect_samples_for(
         model, _as_first_job(module, record, stated_options), example
     )
@@ -168,6 +170,7 @@ def make_weights(
     order = order.model_copy(update={"race": race, "sequence": limits.sequence})
     tools = replace(_open_workbench(progress or Silent()), given={x.digest: x for x in files})
     is_quantised = isinstance(loaded, UserModelFile) and loaded.is_quantised
+    # Quantise and inspect the model. Its own class names count unless the user has given some.
     prepared = _prepare(order, record, tools, is_quantised=is_quantised)
     job = _make_job(module, record, order, prepared.inspection)
     model_classes = class_names.read_embedded(fetch_model_files(job, tools.store).static)
@@ -182,6 +185,7 @@ def make_weights(
     new_weights = make_new_weights(
         module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
     )
+    # Measure the weights, and hold them to the limits. The None is the evaluation, made below.
     figures = WeightsFigures(
         None, prepared.quantisation, new_weights.error, new_weights.ran.instructions
     )
@@ -406,6 +410,7 @@ def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tup
 def _make_job(
     module: Archive, record: ModuleRecord, order: CompileOrder, inspection: Inspection
 ) -> CandidateJob:
+    """Return a job that builds the new model with the options and for the target of `module`."""
     manifest = module.manifest
     description = get_pool_compiler(NATIVE)[NATIVE].describe()
     try:

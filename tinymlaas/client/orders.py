@@ -238,6 +238,7 @@ def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
 def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
     files = [load_job_model(model, options)]
+    # Its flag says whether all samples are taken, and not only as many as calibration needs.
     open_samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:
         open_samples = functools.partial(_pack_samples_for_farm, model=files[0])
@@ -254,6 +255,7 @@ def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> 
         files.append(open_samples(options.data, DATA, True, options))
     if options.student is not None:
         files.append(load_job_model(options.student, options))
+    # The recordings of a training take the model's place, and may come with an index table.
     if files[0].index is not None:
         files.append(_load_input_file(files[0].index, "index"))
     return files
@@ -269,6 +271,7 @@ def _build_order(
     if refusal := find_refusal(list_given(vars(options)), "client"):
         raise UsageError(refusal)
     model, *samples = files
+    # Options that are named like a field of the order are copied; some are replaced below.
     fields = {name: options[name] for name in options.keys() if name in CompileOrder.model_fields}  # noqa: SIM118 - no dictionary
     fields |= _board_order_fields(options)
     fields |= {

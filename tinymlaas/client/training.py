@@ -1,4 +1,9 @@
-"""`tinymlaas.train`: has a job train a model on recordings and compile it, here or on a farm."""
+"""`tinymlaas.train`: has a job train a model on recordings and compile it, here or on a farm.
+
+A model's `design` is its architecture, with its window and its features. A stream detects events in
+a live signal, and takes a hop of readings in each call. An updatable module takes new weights as an
+image (.tmi), and keeps its code.
+"""
 
 from __future__ import annotations
 
@@ -230,6 +235,7 @@ def prepare_training(
     for name, option in OPTIONS.items():
         if name not in TRAINING and options[name] is not option.default:
             raise refuse_for_training(name)
+    # Check the options, and take over those of the earlier module.
     earlier_module = None
     if earlier is not None:
         from tinymlaas.running.modules import verify
@@ -254,6 +260,7 @@ def prepare_training(
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     goal = make_training_goal(training, Limits(seconds=options["max_time"]), profile)
+    # Read the recordings, and check that they can be split for training.
     earlier_report = read_record(earlier_module.archive).training if earlier_module else None
     reading = replace(
         to_read_options(options, axes),
@@ -268,6 +275,7 @@ def prepare_training(
         check_same_order(data.axes, earlier_report.columns, "the data set", "the module")
         data = restore_counts(data, earlier_report)
     tell((*data.notes, *problems, *(check_units(data, earlier_report) if earlier_report else ())))
+    # Pack them into one file. The options on how to read them have then done their work.
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
     prepared = None if min_accuracy is None else Prepared(min_accuracy=min_accuracy)
     file = replace(
@@ -363,6 +371,7 @@ def _follow_module(
         if training_fields.get(name) and not module_value:
             raise UsageError(f"{path} was trained without --{name}: leave out --for or --{name}")
         training_fields[name] = training_fields.get(name) or module_value
+    # Limits on cost carry over only for the same board, and if the user has given no `race`.
     limits = record.limits or Limits()
     module_options["min_accuracy"] = limits.accuracy
     profile = board_of(module.archive, path) if board is None or record.limits else None
@@ -458,6 +467,7 @@ def _train_and_write(
                 raise
             raise Failure(Code.CANNOT_TRAIN(part="servers are")) from None
 
+    # The first attempt aims at the whole of each limit.
     outcome = run_job(1.0)
     # A given `design` fixes the architecture, so a retry could not make it smaller.
     for headroom in () if training.design else _HEADROOMS:

@@ -135,6 +135,7 @@ def _check_numbers(
 
     A limit without a measurement gives a warning, or an error if it is among the `user_limits`.
     """
+    # The rules of a compile job take a candidate's report, so the figures are put into one.
     report = CandidateReport(
         compiler=NATIVE,
         kernels="",

@@ -68,6 +68,7 @@ def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] |
 
 
 def _describe_unknown_key(error: ValidationError) -> str | None:
+    """Return a message on the first unknown key, with the nearest known one; None if all are."""
     for fault in error.errors():
         if fault["type"] == "extra_forbidden":
             key = str(fault["loc"][0])[:80]
@@ -117,6 +118,7 @@ def compute_features(
 
     from tinymlaas.samples.features.extraction import extract_features
 
+    # `feeds` is the model's input tensor, whose quantisation is known only from a module.
     feeds = None
     if isinstance(features, str | PathLike) and Path(features).suffix.lower() == ".zip":
         camera = _read_image_front_end(Path(features))

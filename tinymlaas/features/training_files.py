@@ -77,6 +77,7 @@ def write_features(
 def _write_clips(
     clips: _ClipFeatures, feature_settings: Features, target: Path, progress: Progress
 ) -> WrittenFeatures:
+    """Write the clips' features, labels and groups to `target` atomically, and describe it."""
     import numpy as np
 
     target.parent.mkdir(parents=True, exist_ok=True)
@@ -121,6 +122,7 @@ class _ClipFeatures:
         self._is_motion = features.kind == "motion"
         split = choose_split(folder, self.notes, training=True)
         files = open_split(split, "folder", options.folder_choice, [])
+
         if (
             not isinstance(files, Folder | LogFolder)
             or isinstance(files, Folder) == self._is_motion
@@ -131,6 +133,8 @@ class _ClipFeatures:
         if doubts:
             raise UsageError(*doubts)
         self.reader = RecordingReader(recordings, options)
+        # `samples` is the length of a clip. Unless the settings state it, it is one window for
+        # motion, and the median length of the files for audio.
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
         if isinstance(files, Folder) and not self._is_stated:
@@ -194,6 +198,7 @@ class _ClipFeatures:
         return arrays | {"labels": classes[labels]}
 
     def _iter_recordings(self, progress: Progress) -> Iterator[Recording]:
+        """Yield the recordings, and report progress if there are many files."""
         total = len(self.reader.files)
         started_files = set[str]()
         for recording in self.reader.iter_recordings(self.samples + 1):
@@ -227,6 +232,7 @@ class _ClipFeatures:
         return keep_mask
 
     def _compute_audio_features(self, recordings: Sequence[Recording]) -> Array:
+        """Return the features of one clip for each recording, which is cut or padded to fit."""
         import numpy as np
 
         from tinymlaas.samples.features.extraction import extract_features, pad_or_trim
@@ -247,6 +253,7 @@ class _ClipFeatures:
         return extract_features(self._definition, np.stack(clips))
 
     def _compute_motion_features(self, recording: Recording) -> Array:
+        """Return the features of the consecutive clips of one log; a short log has none."""
         import warnings
 
         import numpy as np

@@ -196,6 +196,7 @@ def inspect_data(
 
 
 def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
+    """Count the pictures of a data set by split (such as train or test), class and group."""
     from tinymlaas.samples.readers.folder_samples import PictureFolder
     from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
     from tinymlaas.samples.readers.training_sets.summary import Share, sum_shares

@@ -106,6 +106,7 @@ def serialise_model(model: object, example: object = None) -> bytes:
 
 
 def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepared | None:
+    """Return the address that a model came from and its digest before conversion, if any."""
     address = find_address(path)
     if address is not None:  # an S3 key is not percent-encoded yet
         safe_characters = "/:@[]=+," if address.startswith("s3:") else "/:@[]=+,%!$&'()*;"
@@ -145,6 +146,7 @@ def _read_zipped(data: bytes, name: str, limit: int, samples: _Samples) -> Conve
 
 
 def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
+    """Convert a model in memory: a file's bytes, an ONNX message or a framework's object."""
     if isinstance(model, bytes | bytearray | memoryview):
         data = bytes(model)
         if is_zipped_folder(data):

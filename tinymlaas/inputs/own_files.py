@@ -55,6 +55,7 @@ def _identify_folder(folder: Path) -> str | None:
 
 
 def _identify(path: Path) -> str | None:
+    """Identify a regular file by its first bytes or its name; see `identify_own_file`."""
     with path.open("rb") as file:
         head = file.read(_HEAD_BYTES)
     if head[_IMAGE_MAGIC_AT] == b"TMLI":
@@ -75,6 +76,7 @@ def _identify_archive(archive: zipfile.ZipFile) -> str | None:
         return _EVIDENCE
     if MANIFEST_PATH in names and any(name.startswith("include/") for name in names):
         return MODULE
+    # An export has a header or MicroPython code, and its top README mentions tinymlaas.
     readme = min((name for name in names if name.endswith("README.md")), key=len, default=None)
     if readme and any(name.endswith((".h", ".mpy", "example.py")) for name in names):
         with contextlib.suppress(RuntimeError), archive.open(readme) as file:  # if encrypted

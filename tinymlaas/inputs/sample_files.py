@@ -67,6 +67,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
     Raises:
         UsageError: see `collect_samples`.
     """
+    # The keys are the sources' `id`, so that one generator may serve as both options.
     collected: dict[int, Samples] = {}
     notes: tuple[str, ...] = ()
     in_order = options.sequence or options.stream is not None  # the steps of one recording
@@ -108,6 +109,7 @@ def _attach_groups(options: Options) -> Options:
             f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
             f"many samples in memory: give each its own, {example}, or save them in its file"
         )
+    # Of a pair (x, y), only x tells whether both options have the same samples.
     if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
         raise UsageError(
             f"`groups` fits both `data` and `calibration`: give each its own, {example}"

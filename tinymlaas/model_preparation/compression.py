@@ -69,6 +69,7 @@ def make_compression_request(
     if output.resolve() in [input_file.resolve() for input_file in (model, student) if input_file]:
         raise UsageError(f"-o {output}: that is the model itself; name another file for the output")
     objective = options.objective
+    # Of several weighted objectives, the one with the largest weight counts.
     if isinstance(objective, dict):
         objective = max(objective, key=objective.__getitem__)
     limits = {
@@ -192,6 +193,7 @@ def report(
 
 
 def _size_limit_violations(form: Form, request: CompressionRequest) -> Iterator[str]:
+    """Yield a message for each limit of the user or the board that `form` exceeds."""
     goal = request.goal
     capacity = request.target.capacity
     needs = (
@@ -200,17 +202,18 @@ def _size_limit_violations(form: Form, request: CompressionRequest) -> Iterator[
         ("instructions", form.instructions, (goal.instructions,)),
         ("cycles", form.cycles, (request.max_cycles,)),
     )
-    over = [
+    violations = [
         f"the closest compressed model needs about {need:,} {unit}: the limit is {limit:,}"
         for unit, need, limits in needs
         if need > (limit := min((bound for bound in limits if bound is not None), default=need))
     ]
-    yield from over
-    if not over and not form.fits:
+    yield from violations
+    if not violations and not form.fits:
         yield "the closest compressed model is too large for the board's core"
 
 
 def _loss_errors(form: Form, request: CompressionRequest, plain: Form | None) -> Iterator[str]:
+    """Yield the reasons to reject `form` for its loss of accuracy; `plain` decides the advice."""
     if form.loss is None:
         return
     limit = request.goal.max_loss

@@ -68,6 +68,7 @@ def quantise_file(
     store = open_local_results(from_environment())
     content = read_model(model, DEFAULT_LIMITS.file_bytes)
     reading = Options(classes=tuple(classes) or None, file_pattern=file_pattern)
+    # The flag says whether all samples are taken: calibration needs only some.
     samples = open_job_samples(calibration, "calibration file", False, reading)
     labelled = None if data is None else open_job_samples(data, DATA, True, reading)
     request = QuantisationRequest(

@@ -86,6 +86,7 @@ class CandidateEstimator:
     def _make_requests(
         self, compilers: Sequence[CompilerDescription], target: CapabilityClass
     ) -> list[_EstimateRequest]:
+        """Return a request for each candidate on the core of `target`, without memory limits."""
         summary = self.inspection.summary
         target = target.model_copy(update={"memory": ()})
         candidates = list_candidates(
@@ -124,6 +125,7 @@ class CandidateEstimator:
             if self._round_of(request.candidate) == turn
             and request.candidate.compiler.name not in accepting
         ]
+        # Skip this round if one more accepting compiler would change no board's verdict.
         if turn == _WITHOUT_SIZES and due:
             if_accepted = [*answers, CandidateEstimate(due[0].candidate)]
             if all(

@@ -82,6 +82,7 @@ def export(
         files = _make_micropython_files(archive, release)
     else:
         files = make_files(archive, system, release)
+    # `install` tells the user how to add the package to a project.
     install = system.install
     if system is TFLM and array is not None:
         files[f"replacement/{array.name}"] = _make_replacement(archive, array)
@@ -148,6 +149,7 @@ def _read_own_front_end(folder: Path) -> bytes:
 
 
 def _has_changing_scales(archive: Archive) -> bool:
+    """Return whether a device can get new weights for the module, and with them new scales."""
     is_quantised = any(tensor.spec.quantization for tensor in io_tensors_with_scales(archive))
     return is_quantised and read_record(archive).updatable is not None
 
@@ -159,6 +161,7 @@ def _make_replacement(archive: Archive, array: Path) -> bytes:
 
 
 def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, bytes]) -> MemoryCheck:
+    """Check the module against the memory that MicroPython, an ESP32 or a Teensy leaves it."""
     if system is MICROPYTHON:
         from tinymlaas.module.exports import micropython
 
@@ -191,6 +194,7 @@ def _make_micropython_files(archive: Archive, release: PackageMetadata) -> dict[
 
 
 def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
+    """Return a ZIP file of `files`, with the prefix `below` before each path."""
     sink = io.BytesIO()
     folders = {folder for path in files for folder in Path(below + path).parents[:-1]}
     with zipfile.ZipFile(sink, "w") as archive:
@@ -239,6 +243,7 @@ def _hash_line_end_variants(file: Path) -> set[str]:
 
 
 def _read_sums(folder: Path) -> dict[str, str]:
+    """Return the digests in an earlier export's SHA256SUMS by path, but none outside `folder`."""
     file = folder / _SUMS
     lines = file.read_text("utf-8", "replace").splitlines() if file.is_file() else []
     line_parts = (line.partition("  ") for line in lines)

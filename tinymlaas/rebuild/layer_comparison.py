@@ -52,6 +52,7 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
     tools = BuildTools(registry, MemoryStore(), signer, cache, progress)
     source = find_built_model(archive, GivenFiles(model), tools, takes_samples=False)
     job = make_rebuild_job(archive, checked.asked, source, tools)
+    # The golden inputs are the test inputs that the module stores.
     golden = decode_golden(archive.members)
     progress.stage("module", "running it")
     golden_run = archive_run.run_archive(
@@ -59,6 +60,7 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
     )
     progress.stage("module", "comparing layer by layer")
     verification = archive.manifest.verification
+    # Layers must match bit for bit only if the reference is exact and the compiler promises it.
     exact_references = tflm_host.DISTRIBUTION, interpreter.NAME
     has_exact_reference = verification is not None and verification.reference.startswith(
         exact_references

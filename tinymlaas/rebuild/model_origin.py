@@ -87,6 +87,7 @@ def find_built_model(
     if embedded_model is not None and sha256(embedded_model) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
     files = _open_named_files(source_files, record, is_former=not has_record(archive))
+    # The user's model must be the built model itself, or the original that the step began with.
     given_model = None
     name = source_files.model.name if source_files.model else "model"
     if source_files.model is not None and (
@@ -97,6 +98,7 @@ def find_built_model(
             return BuiltModel(given_model, name, step.kind if step else None)
         if sha256(given_model) != original_digest:
             raise UsageError(_explain_other_model(source_files.model, record))
+    # Repeat the step if the user has given what it needs. Otherwise look for its result.
     needs_only_model = step is not None and "samples" not in step.parameters
     if step is not None and (
         source_files.calibration is not None or (needs_only_model and given_model)
@@ -188,6 +190,7 @@ def _open_named_files(
 
 
 def _explain_other_model(path: Path, record: ModuleRecord) -> str:
+    """Return the message for a model at `path` that is not the one that the record names."""
     source = record.origin.converted_from if record.origin else None
     if source is not None and path.is_file() and sha256(path.read_bytes()) == source:
         return (
@@ -241,6 +244,7 @@ def _repeat_step(
     for option, file in _list_files(work).items():
         if file.digest not in files:  # one file may serve twice
             files[file.digest] = open_given_file(option, source_files, file.digest, record)
+    # Run the step as a worker would. A task's `action` is the digest that identifies its work.
     action = digest_of(step.parameters)
     task = PoolTask(
         task_id=action[:32],
@@ -260,6 +264,7 @@ def _repeat_step(
     if not model_digests:
         reasons = end.reasons or (f"no {step.kind} model meets the job's limits today",)
         raise (Rejection if end.refused or not end.reasons else Failure)(*reasons)
+    # A compression gives several variants; take the recorded one if it is among them.
     digest = step.result if step.result in model_digests else model_digests[0]
     difference = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
     return BuiltModel(

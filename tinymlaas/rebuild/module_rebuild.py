@@ -143,6 +143,7 @@ def with_detector(
 
 
 def _with_job_facts(built: bytes, facts: JobFacts, source: Archive) -> bytes:
+    """Add the job's `facts`, and the trained model in `source`, to the archive `built`."""
     trained = source.members.get(TRAINED_MODEL_PATH)
     return built if facts == JobFacts() else add_job_facts(read_archive(built), facts, trained)
 
@@ -157,6 +158,7 @@ def has_different_sources(before: Archive, now: bytes) -> bool:
 
 
 def _make_scratch_workbench(progress: Progress) -> BuildTools:
+    """Return build tools with an empty store in memory, so that no cached result is used."""
     configure_sandbox()
     settings = from_environment()
     registry = discover(settings.compilers)
@@ -248,6 +250,7 @@ def _anomaly_score(
 def compiler_and_kernels_of(archive: Archive) -> tuple[str, str]:
     """Return the current names of the compiler and kernel library that built a module."""
     (compiler, *libraries), _ = list_build_components(archive)
+    # The native compiler lists a library only if it has used TVM's kernels.
     if compiler.name == NATIVE:
         return NATIVE, WITH_TVM if libraries else PORTABLE
     if compiler.name == TFLM and "tree." not in compiler.version:  # once recorded as "reference"

@@ -43,8 +43,10 @@ from tinymlaas.verify.replay.unrounded import samples_for_evaluation
 from tinymlaas.verify.run import can_resume
 from tinymlaas.verify.run_job import RunResult
 
+# `Read` reads the same file again for other tensors. `Report` gets the text of a stage.
 Read = Callable[[ModelTensors], Samples]
 Report = Callable[[str], None]
+# The most bytes of samples in one run of the module.
 _PIECE_BYTES = 2 * AT_ONCE
 _RUN_INSTRUCTIONS = 4 * 10**9  # well within the time that QEMU has for a run
 
@@ -106,6 +108,7 @@ class BatchRunner:
             return self._run_on_unpacked(unpacked, limit)
 
     def _run_on_unpacked(self, data: Path | UserFile, limit: int | None) -> RunOutcome:
+        """Run the module on a file or folder that is not zipped, in the way that suits its kind."""
         name = data.resolve().name if isinstance(data, Path) else data.name
         reported = False
 
@@ -144,6 +147,7 @@ class BatchRunner:
 
     @property
     def _samples_in_a_run(self) -> int:
+        """How many samples one run may have, by their size and by the instructions of each."""
         count = _PIECE_BYTES // max(self.tensors.sample_bytes, 1)
         verified = self.manifest.verification
         if verified is not None and verified.instructions:
@@ -155,6 +159,7 @@ class BatchRunner:
     ) -> RunOutcome:
         """Run the module on the samples of one file; see `Cut` for `aligned`."""
         in_one_run = self.on_board or (self.sequence and not self._can_resume_sequence)
+        # Each part comes with the number of samples in the whole file.
         parts: Iterable[tuple[Samples, int]]
         loaded = Samples([], None)
         expected = None
@@ -175,6 +180,7 @@ class BatchRunner:
         # `iter_calls` updates `loaded` and `total` as it reads each part.
         total = 0
 
+        # A call is a sample, and whether the stream is reset before it.
         def iter_calls() -> Iterator[Call]:
             nonlocal loaded, total
             for loaded, total in parts:  # noqa: B007 - the last part has the labels and remarks
@@ -190,11 +196,13 @@ class BatchRunner:
         at_once = sys.maxsize if in_one_run else self._samples_in_a_run
         runner = PieceRunner(self.run, at_once, self.sequence, self._can_resume_sequence)
         runs = list(runner.run_in_pieces(iter_calls(), announce))
+        # Only the last part's samples are left, and those alone are of no use.
         if len(loaded.samples) < total:
             loaded = replace(loaded, samples=[])
         return RunOutcome(evaluated or loaded, merge_runs(runs), expected)
 
     def _run_on_folder(self, folder: Folder | PictureFolder, report: Report) -> RunOutcome:
+        """Run the module on a folder's files in batches, and join the batches' outcomes."""
         pieces = [*folder.split_into_batches(self.tensors, cut_settings(self.manifest))]
         classes = folder.load_class_labels(self.tensors)
         outcomes = list(self._run_on_batches(pieces, report))
@@ -229,6 +237,7 @@ class BatchRunner:
     def _run_on_batches(
         self, pieces: Sequence[Folder | PictureFolder], report: Report
     ) -> Iterator[RunOutcome]:
+        """Yield the outcome of each batch of files. Only an autoencoder's samples are kept."""
         done = 0
         total = sum(len(piece.files) for piece in pieces)
         for piece in pieces:
@@ -244,6 +253,7 @@ class BatchRunner:
             done = last
 
     def _run_on_batch(self, piece: Folder | PictureFolder, report: Report) -> RunOutcome:
+        """Run the module on one batch of pictures or recordings."""
         if isinstance(piece, PictureFolder):
             return self._run_on_file(piece.pack(), report)
         first = piece.files[0]

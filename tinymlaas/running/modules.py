@@ -484,10 +484,12 @@ def run_samples(
         UsageError: the samples, the original or the meanings do not go with the module; says how.
         VerificationError: the module does not verify.
     """
+    # Verify the module, and work out how the samples are to be read for it.
     stated_meanings = Options(meanings=meanings).checked().criteria().meanings
     checked = verify(Path(path), key)
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
+    # A foreign label is one that is no class of the model. Such samples are run, but not judged.
     tensors = replace(archive_run.get_io_tensors(archive, quantised=quantised), keeps_foreign=True)
     record = read_record(archive, Path(path))
     box_limits = BoxLimits.of(min_score, max_iou, max_boxes)
@@ -501,6 +503,7 @@ def run_samples(
     if detector is not None:
         detection.check_module(detector, manifest, tensors.classes)
     sequence = sequence or manifest.is_streaming
+    # Run the module, and the original model if there is one.
     run_original = None
     if original is not None:
         from tinymlaas.running.original_model import open_original, original_outputs
@@ -524,8 +527,9 @@ def run_samples(
     module_run = outcome.ran
     expected = outcome.expected
     hits = None
-    judged_outputs, read = pick_peaks(manifest, tensors, loaded, module_run.outputs)
-    remarks = list[str | None](read)
+    # Compare the outputs with the labels and with the original's outputs.
+    judged_outputs, reading_remarks = pick_peaks(manifest, tensors, loaded, module_run.outputs)
+    remarks = list[str | None](reading_remarks)
     labels = loaded.labels
     if labels is not None:
         judged_outputs = [*compress(judged_outputs, labels != UNJUDGED)]

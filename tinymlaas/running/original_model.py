@@ -65,6 +65,11 @@ def open_original(
 def _check_shapes(
     name: str, side: str, original: Sequence[TensorSpec], module: Sequence[TensorSpec]
 ) -> None:
+    """Refuse an original whose `side`, "inputs" or "outputs", has other shapes than the module's.
+
+    Axes of length 1 do not count.
+    """
+
     def lengths(specs: Sequence[TensorSpec]) -> list[list[int]]:
         return [[size for size in spec.shape if size != 1] for spec in specs]
 

@@ -92,6 +92,7 @@ def predict(
     files = paths if paths else [pack(sample_source)]
     outcomes = [runner.run_on_data(file, None) for file in files]
     sample_outputs = [outputs for outcome in outcomes for outputs in outcome.ran.outputs]
+    # A single sample that was not given as a batch gets its answer without a batch axis too.
     is_single = (
         len(sample_outputs) == 1
         and not paths
@@ -160,6 +161,7 @@ def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
         return False  # samples with their truth
     cells = to_text_rows(sample)
     shape = (to_array(sample, _SAMPLES) if cells is None else cells).shape
+    # A leading axis of 1 is a batch, unless it belongs to the shape of the sample itself.
     return shape[:1] != (1,) or shape == spec.shape[1:]
 
 
@@ -180,8 +182,10 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
     first = tensors.outputs[0]
     names = tensors.classes
     is_only_output = len(tensors.outputs) == 1
+    # The output is the position of the class among the names.
     if first.name.endswith(class_names.PLACE) and names:
         return np.array(names)[values[0]]
+    # The output is the label itself, an integer.
     if _holds_class(first) and (is_only_output or first.name.endswith(_LABEL)):
         if not names or class_names.are_output_numbers(names, tensors.outputs):
             return values[0]
@@ -189,6 +193,7 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
         return np.array([name_by_number[number] for number in values[0].tolist()])
     if not names or not is_only_output or task not in _ONE_CLASS_TASKS:
         return None
+    # The output has scores: a single one for two classes, or else one for each class.
     scores = values[0].reshape(len(values[0]), -1)
     if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
         is_second_class = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5

@@ -93,6 +93,8 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
         if board.core is not target.core:
             raise UsageError(f"the module is for a {target.core}; {board.name} has a {board.core}")
         return board
+    # A capability class is what code generation needs to know of a board. Try a board that the
+    # file's name ends with, then a part number in that name, then the only board of the class.
     same_class_boards = [
         board for board in catalog.all_boards() if board.capability_class() == target
     ]

@@ -22,6 +22,7 @@ from tinymlaas.samples.readers.training_sets.given_recordings import (
 )
 from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 
+# A module with a single score answers with its second class from this score on.
 _DETECTOR_THRESHOLD = 0.5
 
 
@@ -85,6 +86,7 @@ def predict_recordings(
 
 def to_answers(outputs: Array, training: TrainingReport) -> Array:
     """Return the label, or a regression's value, for each of a trained module's `outputs`."""
+    # Only a regression has `mae`, its mean absolute error.
     rows = outputs.reshape(-1, outputs.shape[-1] if training.mae is None else 1)
     if training.mae is not None:
         return rows[:, 0]

@@ -1,4 +1,9 @@
-"""Reports the progress of each candidate build when jobs run inside this process."""
+"""Reports the progress of each candidate build when jobs run inside this process.
+
+A job builds several candidates and chooses the best; this is its race. The job's plan has a row for
+each candidate. A work item is a task that either builds a candidate or judges it on samples. Its
+digest, also called its action, identifies it.
+"""
 
 from __future__ import annotations
 
@@ -125,6 +130,7 @@ class _TaskStageReporter(Silent):
         self.progress = progress
         self._name = name
         self._on_stage = on_stage
+        # The displayed name and the text of the latest stage.
         self._current: tuple[str, str] | None = None
 
     def count_inputs(self, done: int, total: int) -> None:

@@ -132,11 +132,14 @@ class InProcessFarm:
         self.files: dict[str, UserFile] = {}  # the user's files, by digest
         self._settings = settings
         self._clients = clients
+        # The message for the user, once a thread has ended with an error.
         self._crash: str | None = None
         self._remark = remark
         self._display = BuildProgressReporter(progress)
+        # The versions of our own sources and of the toolchain, which stored results depend on.
         self._service = service_digest()
         self._tools = identify_tools()
+        # These queues in memory stand in for the scheduler's queues in RabbitMQ.
         self._sources = {role: MemorySource(role.value) for role in QueueRole}
         self._workers = Workers(
             bind_choice(self._run_task),
@@ -252,6 +255,7 @@ class InProcessFarm:
         correlation_id: str | None = None,
     ) -> None:
         """Pass a scheduler's event to the clients in this process; see `EventPublisher.publish`."""
+        # The flag says whether the message is a direct reply to the client.
         self._clients.receive(body, False)
         if confirmed is not None:
             confirmed(None)
@@ -343,6 +347,7 @@ class InProcessFarm:
         try:
             logs = self._settings.toolchain_cache.with_name("logs")
             kind, work = decode_task(task.work)
+            # Only a task that times modules on a real board names one.
             if kind.board(work) and self._board is not None:
                 return self._measure_on_board(task, self._board, tools.progress)
             with report_inputs_to(progress.count_inputs):
@@ -355,6 +360,7 @@ class InProcessFarm:
             return make_end(task, task.pool, status=TaskStatus.FAILED, reasons=reasons)
 
     def _measure_on_board(self, task: PoolTask, board: OwnedBoard, progress: Progress) -> TaskEnd:
+        """Run a task that times modules on the `board` that is attached to this machine."""
         from tinymlaas.storage.memory import MemoryStore
         from tinymlaas.workers.boards.images import link_image_locally
         from tinymlaas.workers.boards.owned_board import TimingContext
@@ -372,6 +378,7 @@ class InProcessFarm:
         return end
 
     def _report_task_stage(self, task: PoolTask, stage_text: str) -> None:
+        """Tell the scheduler which stage a task has reached, as a remote worker would."""
         standing = TaskStanding(
             task_id=task.task_id,
             action=task.action,

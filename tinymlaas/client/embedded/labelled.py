@@ -41,6 +41,7 @@ def check_labelled_samples(
         UsageError: they are not samples of that model, or lack labels that a limit needs.
         Failure: there is no sandbox.
     """
+    # The check is cached under a digest of everything that it depends on.
     facts = order.model_dump(
         mode="json",
         include={
@@ -78,6 +79,7 @@ def _collect_notes(
     # `float_races` says that the model is also built as it is, and not only after quantising.
     if order.calibration is not None and order.features is not None and not order.float_races:
         return ()  # only the quantised form may be inspected
+    # Check the samples as the quantiser will read them.
     if order.calibration is not None and order.features is None:
         model_input = ModelInput(
             content,
@@ -93,6 +95,7 @@ def _collect_notes(
         )
         if not order.float_races:
             return ()
+    # Check them against the model as it is, as its module will read them.
     source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)
     service = service_digest()
     try:
@@ -107,21 +110,21 @@ def _collect_notes(
         inspection = inspection.with_features(order.features)
     except Rejection:
         return ()
-    facts = inspection.summary
-    if facts.streams:
+    summary = inspection.summary
+    if summary.streams:
         return ()
-    static = store.get(keys.blob(inspection.static_digest))
+    static_model = store.get(keys.blob(inspection.static_digest))
     classes = class_names.UserClassNames.from_names(
-        order.classes or (), class_names.read_embedded(static)
+        order.classes or (), class_names.read_embedded(static_model)
     )
     tensors = ModelTensors.of(
-        facts.inputs,
-        facts.outputs,
+        summary.inputs,
+        summary.outputs,
         classes,
-        beside_float=was_quantised_from_float(static),
-        front_end=facts.front_end,
-        gaps=missing_values.model_accepts_nan(facts),
-        columns=input_columns.read_embedded(static),
+        beside_float=was_quantised_from_float(static_model),
+        front_end=summary.front_end,
+        gaps=missing_values.model_accepts_nan(summary),
+        columns=input_columns.read_embedded(static_model),
         sensor=order.sensor,
     )
     loaded = read_samples(data, tensors)

@@ -57,7 +57,9 @@ class Workers:
         # `start_queued_tasks` moves it to `_waiting`, from which the threads take it.
         self._sent: list[tuple[int, int, PoolTask]] = []
         self._waiting: list[tuple[int, int, PoolTask]] = []
+        # The subprocesses of each running task, by the task's id.
         self._running: dict[str, guardian.TaskProcessScope] = {}
+        # The ids of running tasks that were cancelled, and have not ended yet.
         self._killed: set[str] = set()
         self._count = itertools.count()
         self._threads = 0
@@ -170,6 +172,7 @@ class Workers:
             self._on_crash(error)
 
     def _run_task(self, task: PoolTask) -> TaskEnd:
+        """Run a task and return its result, which is KILLED if it was cancelled meanwhile."""
         try:
             with self._running[task.task_id].track_children():
                 end = self._do(task)

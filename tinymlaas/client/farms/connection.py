@@ -28,6 +28,7 @@ from tinymlaas.contract.job.client_messages import CancelRequested, CompileReque
 
 _SLICE_SECONDS = 1.0  # the longest single wait before the connection is examined again
 _CONFIRM_SECONDS = 5.0
+# The routing key of each type of request. Every other type is a question about status.
 _VERBS = {CompileRequested.TYPE: COMPILE_KEY, CancelRequested.TYPE: CANCEL_KEY}
 _OPERATOR_ONLY = (
     "only the farm's operator may see the jobs of all tenants: ask for your own, or set "
@@ -53,6 +54,7 @@ class BrokerConnection(EventDispatcher):
         self._patience = patience
         self._publisher = Publisher(url, "client", quick=True)
         self._listener = Listener(url, "client-events", self.names.results, self.receive)
+        # Tells a tenant's device server that the store has something new for it.
         self.wakes = WakeSender(url, self.names)
         self._opening = threading.Lock()
         self._opened: set[Reconnector] = set()

@@ -40,6 +40,7 @@ class LocalConnection(EventDispatcher):
     """A client's `SchedulerChannel` to the scheduler that runs inside this process."""
 
     reply = REPLY
+    # It counts reconnections, of which there are none within a process.
     epoch = 1
 
     def __init__(
@@ -104,6 +105,7 @@ class LocalFarm:
         self._settings = settings
         self._engine = self.connection.engine
         self.store = self._engine.store
+        # The path that each model was read from, by its digest and its file name.
         self._origins: dict[tuple[str, str], Path] = {}
 
     def wake_device_server(self) -> None:
@@ -111,6 +113,7 @@ class LocalFarm:
 
     def read(self, key: keys.Key) -> bytes:
         """Read an object from the local store, or a job's record from memory; see `Farm.read`."""
+        # The key of a job's record begins with jobs/TENANT/JOB_ID.
         prefix, *rest = key.path.split("/")
         if prefix != "jobs":
             return self.store.get(self._to_shared_key(key))
@@ -138,6 +141,7 @@ class LocalFarm:
         self._engine.register_workers(order.compiler)
         self._engine.signer.public_key  # noqa: B018 - fails now if the key cannot be used
         self._engine.files.update({file.digest: file for file in files})
+        # The first file is the model.
         if isinstance(files[0], UserModelFile) and files[0].origin is not None:
             self._origins[order.model.digest, order.model.filename] = files[0].origin
         # With a limit on the loss, the job itself begins by checking the samples.

@@ -104,6 +104,7 @@ class _Follower:
         self._subject = subject
         # When the present outage of the farm began; None while the farm answers.
         self._away_since: float | None = None
+        # The answer to the latest poll, so that only changes are reported.
         self._polled = b""
         # Set once the caller has stopped listening, or the subject has ended.
         self.left = threading.Event()
@@ -165,6 +166,7 @@ class _Follower:
             self._tolerate(Failure(*error_body.reasons))
 
     def _poll(self) -> Iterator[Event]:
+        """Poll the status for up to `_POLLING_SECONDS`, and yield an event for each change."""
         subject = self._subject
         deadline = time.monotonic() + _POLLING_SECONDS
         while time.monotonic() < deadline and not self.left.is_set():

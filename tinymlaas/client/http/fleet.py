@@ -54,6 +54,7 @@ _MAX_ANSWER_BYTES = 512 << 20  # enough for a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 _MAX_ROLLOUT_IMAGES = 32  # that the API takes for a rollout
 _KEYS = "/v1/device-keys"
+# The fields of a rollout's plan that an older farm may refuse.
 _NEWER_PLAN_FIELDS = {"accept_worse", "classes", "expected"}
 
 
@@ -160,6 +161,7 @@ class HttpFleet:
         )
         options = with_limits(base_options, limits, modules)
         target_devices = select_rollout_devices(self.devices(plan.to).devices, plan)
+        # Choose the signing keys that these devices trust.
         lists = fleet_keys.stored_key_lists(self._keys_if_known())
         signers = fleet_keys.signers_for(target_devices, lists, sign_with, self.remarks)
         new_images = make_images(
@@ -175,9 +177,13 @@ class HttpFleet:
                 f"takes {_MAX_ROLLOUT_IMAGES}: choose fewer devices with --to, or one key with "
                 "--sign-with FINGERPRINT"
             )
-        used = (rollout.version for rollout in self.rollouts(_MAX_LISTED).rollouts)
+        # The new version number follows those of earlier rollouts and of the devices.
+        used_versions = (rollout.version for rollout in self.rollouts(_MAX_LISTED).rollouts)
         return self._send(
-            self._maker.sign(new_images, next_image_version(used, target_devices), signers), plan
+            self._maker.sign(
+                new_images, next_image_version(used_versions, target_devices), signers
+            ),
+            plan,
         )
 
     def start_images(

@@ -101,6 +101,7 @@ class Requests:
             "Tinymlaas-Spelling": "flags",
         }
         self._route = route_to_farm(self.url)
+        # Only a farm that has answered once is waited for when it is unreachable.
         self.has_answered = False
 
     def parse(self, data: bytes, kind: type[M]) -> M:
@@ -180,6 +181,7 @@ class Requests:
         errors: Errors,
         extra_headers: Mapping[str, str],
     ) -> Iterator[Response]:
+        """Send one request, and yield its successful response. A refused token is renewed once."""
         headers = {**self._headers, **extra_headers}
         if body is not None:
             headers["Content-Type"] = body.media_type
@@ -218,6 +220,7 @@ class Requests:
             raise kind(f"the farm at {self.url} cannot be reached: {error}") from None
 
     def _error_from_response(self, answer: Response, errors: Errors) -> TinymlaasError:
+        """Return the exception for an HTTP error; `errors` has the caller's choices by status."""
         status = answer.status
         body = answer.read(1 << 20)
         try:

@@ -47,6 +47,7 @@ class TokenSource:
         """
         self.name = name
         self._fetch = fetch
+        # `first` is a token that is known already, before any call of `fetch`.
         self._token = first
         self._cached = cached
         self._lock = threading.Lock()
@@ -156,6 +157,7 @@ def _refresh_if_github_token(token: str) -> str:
     if "repository" not in old or not isinstance(audience, str):
         return token
     new = _request_github_token(audience)
+    # The new token replaces the user's only if it has the same issuer and subject.
     return new if all(_claims(new).get(name) == old.get(name) for name in ("iss", "sub")) else token
 
 

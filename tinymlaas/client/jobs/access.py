@@ -252,6 +252,7 @@ class JobAccess:
             if received is not None and not is_refusal(received)
             else self._read_record_fast(key)
         )
+        # A `repeatable` state is a failure after which the job may be sent again under its id.
         if end is None or not end.data.state.repeatable:
             return end
         if (sent := self._orders.get(key)) is not None:
@@ -372,6 +373,8 @@ class JobAccess:
             Refused: its request, sent by this client, was not taken.
             NoScheduler: none has answered within `seconds`.
         """
+        # Each round reads the record, and then asks the scheduler. A job that neither knows may
+        # still be on its way, so there are several rounds.
         busy_reasons: tuple[str, ...] = ()
         for pause in (*_RETRY_PAUSES, 0.0):
             end = None
@@ -430,14 +433,14 @@ class JobAccess:
             ask()
             deadline = time.monotonic() + seconds
             epoch = self.connection.epoch
-            lost = reply != self.connection.reply
-            while not lost:
-                left = deadline - time.monotonic()
-                if (received := inbox.get(min(left, _RECONNECTION_SECONDS))) is not None:
+            is_answer_lost = reply != self.connection.reply
+            while not is_answer_lost:
+                seconds_left = deadline - time.monotonic()
+                if (received := inbox.get(min(seconds_left, _RECONNECTION_SECONDS))) is not None:
                     yield received
                     continue
-                lost = epoch != self.connection.epoch
-                if not lost and left <= _RECONNECTION_SECONDS:
+                is_answer_lost = epoch != self.connection.epoch
+                if not is_answer_lost and seconds_left <= _RECONNECTION_SECONDS:
                     return
 
     def unknown_error(

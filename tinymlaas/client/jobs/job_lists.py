@@ -106,10 +106,12 @@ def _read_history_page(
     max_jobs: int,
     recent: Iterable[EndLine],
 ) -> tuple[job_history.Page, tuple[str, ...]]:
+    """Return a page of ended jobs, from the store and the scheduler's `recent` ones, and notes."""
     store = farm.store if isinstance(farm.store, PagedStore) else None
     page = job_history.read_history_page(store, farm.tenant, job_filter, before, max_jobs, recent)
     if store is None or page.next is not None:
         return page, ()
+    # This is the last page. The tenant's ledger tells whether older jobs are still being indexed.
     ledger = read_ledger(store, farm.tenant)
     indexing = ledger.number > 0 and ledger.whole_until is None
     return page, (_INDEXING,) if indexing else ()

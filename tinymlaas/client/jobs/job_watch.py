@@ -134,11 +134,13 @@ class JobWatcher:
         return None
 
     def _status_during_outage(self, error: BrokerUnavailable | StoreUnavailable) -> JobStatus:
+        """Return the last status, now waiting for the service; raise `error` if there is none."""
         if self._last is None:
             raise error
         self._asked_at = None  # no scheduler is to blame
         self._should_read_record = True
         self._is_in_outage = True
+        # The next poll multiplies this by the factor, and so keeps the shortest interval.
         self._poll_seconds = LOOK_SECONDS / _BACKOFF_FACTOR
         return self._last.model_copy(update={"waits_for": error.reasons})
 
@@ -148,6 +150,7 @@ class JobWatcher:
         return self._last.model_copy(update={"waits_for": ("a scheduler: none is answering",)})
 
     def _status_from_event(self, received: ReceivedEvent) -> JobStatus | None:
+        """Return the job's status after an event, or None if the event brings no news of it."""
         event = received.event
         if isinstance(event, JobEnded):
             if received.refusal:
@@ -157,6 +160,7 @@ class JobWatcher:
             )
         if isinstance(event, QueueStatusReply):
             return None
+        # The scheduler does not know the job. It gives reasons if it has refused it as busy.
         if event.data.state is None:
             return self._handle_unknown_job(event.data.reasons)
         self._unknown_answers = 0

@@ -99,6 +99,7 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
 
 
 def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None) -> JobFacts:
+    """Return the job's facts from the module's record, or else from its status and order."""
     if has_job_facts(archive):
         return read_record(archive).job_facts
     # None if no candidate was chosen, or if the record's index is out of range.
