@@ -1,4 +1,8 @@
-"""Turns what a module's archive says of its size, speed and errors into a candidate's report."""
+"""Turns what a module's archive says of its size, speed and errors into a candidate's report.
+
+A candidate is one of the builds that a job compares. A `Level` says how a figure was obtained, such
+as by linking or by simulation.
+"""
 
 from __future__ import annotations
 

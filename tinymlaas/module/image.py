@@ -26,6 +26,7 @@ from tinymlaas.targets.cores import record_of
 COMPILERS = ("cmsis-nn", "native", "tvm")
 """The compilers whose modules a farm turns into images. TFLM's code holds absolute addresses."""
 
+# The `address` of an image that is position-independent.
 ANYWHERE = 0xFFFFFFFF
 ALIGNMENT = 16
 SIGNATURE_BYTES = 64
@@ -59,13 +60,16 @@ _STATELESS = 0x100
 _SHORT_HOP = 0x200
 _TAKES_FRAME = 0x400
 _MAGIC = b"TMLI"
+# The two values of the header's format field.
 _CODE = 1
 _WEIGHTS = 2
 # Fields 0 to 3 are the magic, the format, the header's size and the image's size. Fields 4 to 14
 # are `_NUMBERS`, and 15 is the task with the flags. `decode` names the rest.
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
+# The bytes with which the header of each format begins.
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, kind, HEADER_BYTES) for kind in (_CODE, _WEIGHTS))
 _TENSOR = struct.Struct("<IIIfi")  # arena offset, bytes, type, scale, zero point
+# Begins the optional list of steps: the real value of one integer step on each sensor axis.
 _STEPS_MARK = b"STEP"
 _SELFTEST = struct.Struct("<If")  # seed, tolerance
 _Outputs = list[tuple[float, ...]]

@@ -65,6 +65,7 @@ def with_inferred_task(image: Image, manifest: ModuleManifest, golden: Vectors) 
     if not (manifest.inputs and manifest.outputs and golden.samples):
         return image
     output_meaning, rank = _infer_first_output(manifest, golden)
+    # The rank includes the axis of the samples, so a plain vector of scores has rank 2.
     is_map = rank > 2 and output_meaning.task in _TASKS_OF_MAPS
     return (
         replace(image, task=_TASK_NUMBERS[output_meaning.task])

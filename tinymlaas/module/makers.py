@@ -1,4 +1,8 @@
-"""Determines which compilers and kernel libraries made a module, correcting old manifests."""
+"""Determines which compilers and kernel libraries made a module, correcting old manifests.
+
+"Ours" and `NATIVE` mean tinymlaas's own compiler. A "tree" is a copy of CMSIS-NN's sources. A
+manifest's `kernels` is a library's name, followed by its version if it is a separate component.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +18,7 @@ UNKNOWN = "unknown"
 _ANY_TREE = re.compile(r"7\.0\+tree\.\w+")  # what every tree of CMSIS-NN used to be called
 # Our compiler plans the memory of their modules, and may supply kernels.
 _WITH_OURS = ("cmsis-nn", "ethos-u", "gpu", "tvm")
+# Matches the C function of a layer that TVM has generated.
 _TVM_LAYER = re.compile(rb"void k\d+_\w*\(")
 
 

@@ -20,6 +20,7 @@ from tinymlaas.contract.module.compiler import RelativePath
 MAX_ARCHIVE_BYTES = 256 << 20
 MAX_MEMBERS = 4096
 
+# A member's local header, its entry in the central directory, and the record that ends the file.
 _LOCAL = struct.Struct("<4s5H3L2H")
 _CENTRAL = struct.Struct("<4s6H3L5H2L")
 _END = struct.Struct("<4s4H2LH")

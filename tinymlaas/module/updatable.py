@@ -27,6 +27,7 @@ from tinymlaas.module.weights_image import Threshold, Weights, with_weights
 
 LAYOUT_PATH = "verify/weights-layout.json"
 CONSTANTS_PATH = "verify/weights.bin"
+# The suffix of the header that holds the weights which are built into the firmware.
 _LINKED_CONSTANTS = "_weights.h"
 _MAX_PAUSE_HOPS = 1 << 24  # a float holds every whole number up to it
 
@@ -145,6 +146,10 @@ def describe_weights(archive: Archive, constants: bytes) -> Image:
 def _list_thresholds(
     manifest: ModuleManifest, record: ModuleRecord, code: UpdatableCode
 ) -> tuple[float, ...]:
+    """Return a module's thresholds and detector settings, indexed by `Threshold`.
+
+    An unused entry holds NaN, and the list ends with the last one that is used.
+    """
     thresholds: dict[int, float] = {}
     if record.anomaly_threshold is not None:
         thresholds[Threshold.ANOMALY] = record.anomaly_threshold.value

@@ -10,17 +10,20 @@ from tinymlaas.reports.report_text import describe_compiler
 def describe_outcome(winner: CandidateReport, *, is_trained: bool, has_reasons: bool) -> str:
     """Return the headline of a job whose module is `winner`.
 
-    A training that has a module and `has_reasons` has learnt nothing, or misses its accuracy.
+    `has_reasons` means that the job's result lists reasons for a failure. If a training has them
+    although it gave a module, its model has learnt nothing, or misses the required accuracy.
     """
     model = "The trained model" if is_trained else "The model"
     if is_trained and has_reasons:
         return f"{model} is not accurate enough."
-    code = f"{_describe_verification(winner)} The compiler was {describe_compiler(winner)}."
+    code_sentences = (
+        f"{_describe_verification(winner)} The compiler was {describe_compiler(winner)}."
+    )
     # A computer with an operating system has no memory map, so nothing was shown to fit.
     if not winner.regions or any(region.free < 0 for region in winner.regions):
-        return f"{model} was compiled. {code}"
+        return f"{model} was compiled. {code_sentences}"
     basis = "" if winner.size_level is Level.LINKED else ", going by estimated sizes"
-    return f"{model} fits the board{basis}. {code}"
+    return f"{model} fits the board{basis}. {code_sentences}"
 
 
 def _describe_verification(winner: CandidateReport) -> str:

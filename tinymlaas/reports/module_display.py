@@ -24,8 +24,8 @@ from tinymlaas.reports.training import list_training_tables
 from tinymlaas.running.profiles import profile_of
 
 _MAX_LAYERS = 40
-_LABEL_COLUMNS = 12
-_NAME_COLUMNS = 2
+_LABEL_COLUMNS = 12  # the width of a fact's label in plain text, in characters
+_NAME_COLUMNS = 2  # the table's first columns, which hold names and not numbers
 _HEADINGS = ("layer", "operator", *LAYER_PROFILE_COLUMNS)
 _TEMPLATES = Templates()
 
@@ -68,9 +68,11 @@ def describe_module(
 ) -> ModuleDisplay:
     """Return what is shown of the module at `path`, which is the winner of `result`.
 
-    Only one that `has_job` knows whether its accuracy was measured.
+    `has_job` says that `result` comes from the job that built the module. Without that job or a
+    training, it is not known whether the accuracy was measured, so that row is left out.
     """
     facts = [
+        # `PYTHON` respells the command line's flags in a text as Python's keyword arguments.
         (label, PYTHON(text))
         for label, text in summary.brief(result, board, archive.manifest)
         if has_job or result.training or label != "accuracy"

@@ -65,9 +65,10 @@ def render_report(
 ) -> bytes:
     """Render a compile job's HTML report. Anything that `store` has lost is shown as missing.
 
-    `pool` is the one that has measured the accuracy; by default the chosen compiler's. For `typed`
-    see `reproduce_order`, and for `layer_names` `rename_layers`. The module's `archive` is by
-    default the store's.
+    `pool` is the group of workers that has measured the accuracy; by default the chosen compiler's.
+    `typed` has the arguments as the user gave them, for the command that repeats the compile.
+    `layer_names` has the names to show for layers (see `rename_layers`). The module's `archive` is
+    by default the store's.
 
     Raises:
         StoreError: the store cannot be read.
@@ -104,8 +105,10 @@ def render_report(
                 if training.confusion:
                     facts["matrix"] = _training_matrix(training)
             outputs = [output.spec for output in archive.manifest.outputs]
+        # An envelope is a signature of the module. Its file is named after the signing key.
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
+        # The confusion matrix of the user's own samples replaces that of the training.
         if order.data is not None:
             service = service_digest()
             criteria = order.criteria

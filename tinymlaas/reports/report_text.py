@@ -1,7 +1,8 @@
 """Formats the texts and numbers that describe candidates, for the terminal and the status page.
 
 A candidate is one way to compile a model: a compiler with its kernels and options. A compile builds
-several, and the winner is the one that it chooses.
+several, and the winner is the one that it chooses. A reference is the runtime whose outputs a
+module is compared with. A level says how a figure was obtained, such as by linking or simulation.
 """
 
 from __future__ import annotations
@@ -120,6 +121,7 @@ def candidate_markers(result: CompileResult, index: int) -> str:
 def describe_coverage(coverage: Coverage) -> str:
     """Say on how many inputs a module was verified, and against which reference runtimes."""
     samples_suffix = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
+    # A reference's first word is its runtime's name.
     first, *other_references = (name.split()[0] for name in coverage.references)
     if "float64" in other_references:  # it decided where the first reference is inexact
         other_references.remove("float64")
@@ -196,6 +198,7 @@ def compression_text(report: CandidateReport) -> str:
     weight_count = (
         f"{after:,} of {before:,} weights" if after != before else f"all {after:,} weights"
     )
+    # The mean width is shown only if the candidate was built with the option that packs weights.
     of_bits = (
         f" of {bits / max(after, 1):.1f} bits" if PACKED.items() <= report.options.items() else ""
     )

@@ -64,6 +64,7 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
         values["board"] = f"{order.device.name}.toml"
         files[values["board"]] = as_toml(order.device)
     if order.features is not None and "features" not in typed:
+        # The values are written as JSON, which TOML reads too.
         keys = order.features.model_dump(mode="json", exclude_none=True)
         values["features"] = "features.toml"
         files["features.toml"] = "".join(f"{k} = {json.dumps(v)}\n" for k, v in keys.items())
@@ -131,6 +132,7 @@ def _write_call(verb: str, values: Mapping[str, Any], training_options: Mapping[
         texts = OPTIONS[name].write(value) if name in OPTIONS else [str(value)]
         return repr(texts[0] if len(texts) == 1 else texts)
 
+    # An option is written only if it is an object, or if the command line would have a flag for it.
     keywords = (
         f"{name}={write(name)}"
         for name, value in values.items()

@@ -2,6 +2,11 @@
 
 The summary fits a terminal of 80 by 24 characters. It names the compiler; its variants and the
 simulator are left to ``--details``.
+
+A compile builds several candidates, and the winner is the one that it chooses. The reference is the
+runtime whose outputs a module is compared with, and `coverage` says on which inputs. A level says
+how a figure was obtained, such as by linking or by simulation. A chip with `own_arithmetic` rounds
+in its own way, so its module is judged by its loss of accuracy instead.
 """
 
 from __future__ import annotations
@@ -134,6 +139,7 @@ def notes_to_show(notes: Iterable[str], *, details: bool) -> list[str]:
 def _memory_rows(
     winner: CandidateReport, board: DeviceProfile | None, misfits: Sequence[str]
 ) -> Iterator[tuple[str, str]]:
+    """Yield whether the module fits, and the flash and RAM that it takes; see `brief`."""
     if winner.regions and all(region.free >= 0 for region in winner.regions):
         board_suffix = f", on {board.name}" if board else ""
         basis = "" if winner.size_level is Level.LINKED else ", going by estimated sizes"
@@ -169,6 +175,7 @@ def _accelerator_rows(
 
 
 def _speed_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    """Yield the time and energy of an inference, or its instructions if no time is known."""
     if winner.milliseconds is None:
         yield from _instruction_count_rows(winner)
     yield from _time_rows(winner, board)
@@ -177,6 +184,7 @@ def _speed_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterato
         yield "first call", f"{took} ms: {first.cycles:,} cycles, with empty caches"
     if winner.time_error is not None and (winner.milliseconds is not None or winner.chip):
         yield "time error", winner.time_error.text
+    # With this option, firmware can run an inference in several steps.
     if winner.options.get(STEPS) == INTERFACE_OPTIONS[STEPS]:
         yield "steps", _describe_longest_step(winner)
     if winner.microjoules is not None:
@@ -224,6 +232,7 @@ def _precision(
 
 
 def _time_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    """Yield the time and its worst case; after a run on a real board, also the modelled cycles."""
     if winner.milliseconds is not None:
         hertz = (winner.chip and winner.chip.clock_hz) or (board and board.clock_hz)
         clock = f" at {hertz / 1e6:g} MHz" if hertz else ""
@@ -265,6 +274,7 @@ def _describe_longest_step(winner: CandidateReport) -> str:
 
 
 def _accuracy_rows(result: CompileResult, winner: CandidateReport) -> Iterator[tuple[str, str]]:
+    """Yield the accuracy, and what compressing or quantising has cost or why it was not chosen."""
     if result.training is not None:  # its figures begin the summary
         return
     if winner.accuracy is not None:
@@ -327,14 +337,14 @@ def _quantisation_rows(
     result: CompileResult, quantisation: QuantisationReport, winner: CandidateReport
 ) -> Iterator[tuple[str, str]]:
     """Yield the accuracy that quantising has cost, or why the quantised model was not chosen."""
-    shortfalls_of_each = (
+    candidate_shortfalls = (
         candidate.shortfalls for candidate in result.candidates if candidate.quantised
     )
     if winner.quantised:
         if winner.loss is None:  # otherwise the summary has the loss of the module itself
             yield "loss", loss_line(quantisation)
         yield from mixed_rows(quantisation)
-    elif shortfalls := next(filter(None, shortfalls_of_each), None):
+    elif shortfalls := next(filter(None, candidate_shortfalls), None):
         label = "quantised" if quantisation.mixed else quantisation.activations.value
         yield label, f"not chosen: {headline(shortfalls)}"
 

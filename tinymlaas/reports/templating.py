@@ -18,6 +18,7 @@ STYLE_SHEET = FOLDER / "static" / "style.css"
 """The style that the report shares with the pages of a farm."""
 _TAB = "    "
 _SHORT_JOB_ID_CHARS = 12
+# The symbol for each state. U+FE0E asks for the plain glyph instead of an emoji.
 _SIGNS = {
     "queued": "○",
     "waiting": "○",

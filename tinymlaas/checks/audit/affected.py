@@ -31,7 +31,9 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 _READER_THREADS = 8
 _MAX_FILE_BYTES = 1 << 40
+# A source is written with its name in the provenance as its file suffix, except for these.
 _SUFFIXES = {"quantised-from": "original", "compressed-from": "original"}
+# Matches a version such as 6.0.0+later, which may be that release or any later one.
 _LATER = re.compile(r"(\d+(?:\.\d+)*)\+later\b")
 
 
@@ -299,6 +301,7 @@ def _uses(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
 
 
 def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
+    """Describe a module from the first of its stored `copies` that is readable; else None."""
     for key in copies:
         try:
             archive = read_archive(store.get(key))

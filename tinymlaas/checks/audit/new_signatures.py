@@ -3,6 +3,10 @@
 After a rotation, the old key stays valid beside the new one for a time, which is called the
 overlap. Then its signatures end. A module of an earlier compiler cannot be built again to get a new
 one, so its provenance statement is verified, and signed again as it is.
+
+A pinned module is one that the store must keep. A builder is an identity that a key may sign as.
+The store may have several copies of a module, and each has one envelope, or signature file, per
+key.
 """
 
 from __future__ import annotations
@@ -76,6 +80,7 @@ class _SignatureRenewer:
         self._folder = folder
         self._now = now
         self._after_overlap = after_overlap
+        # For each builder, the fingerprint of its current key, if the private key is in `folder`.
         self._successors = {
             builder: public.fingerprint
             for builder, public in key_folder.public_keys(folder).items()
@@ -87,6 +92,8 @@ class _SignatureRenewer:
 
     def renew(self, copy: keys.ModuleCopy, present: Mapping[str, Key]) -> bool:
         """Add the signatures that `copy` lacks and delete ended ones; return whether any is new.
+
+        `present` has the store's key of each of its envelopes, by the signer's fingerprint.
 
         Raises:
             VerificationError: the module does not verify, or no current key can sign it.
@@ -116,6 +123,7 @@ class _SignatureRenewer:
         return bool(added - current)
 
     def _is_current(self, entry: KeyEntry) -> bool:
+        # `refusal` is the reason why a key's signatures are not accepted at a time, or None.
         return entry.status is KeyStatus.ACTIVE and entry.refusal(self._now) is None
 
     def _may_be_replaced(self, entry: KeyEntry) -> bool:

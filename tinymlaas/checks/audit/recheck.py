@@ -93,13 +93,13 @@ def recheck(
 ) -> Iterator[RecheckedModule]:
     """Verify each of the stored `modules` as a new build would be, without writing to the store."""
     scratch = MemoryStore()
-    model = ""
+    model_digest = ""
     for number, module in enumerate(
         sorted(modules, key=lambda stored_module: stored_module.model_digest)
     ):
-        if module.model_digest != model:  # the modules of one model share its references
+        if module.model_digest != model_digest:  # the modules of one model share its references
             scratch = MemoryStore()
-            model = module.model_digest
+            model_digest = module.model_digest
         progress.stage("modules", f"running {number + 1:,} of {len(modules):,}")
         holds_data = False
         try:
@@ -153,6 +153,7 @@ def _recheck_archive(
     if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
     reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
+    # Keep the golden samples, and as many further inputs as the budget for this model allows.
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))
     view = ArenaView.from_members(archive.members)
     arena_samples = view.samples_to_show(reference.inner, manifest.target)
@@ -324,6 +325,7 @@ def _make_job(
 
 
 def _network_inputs(manifest: ModuleManifest) -> tuple[TensorSpec, ...]:
+    """Return the model's own inputs. A front end takes raw data, and `feeds` the first of them."""
     inputs = tuple(tensor.spec for tensor in manifest.inputs)
     return (manifest.front_end.feeds, *inputs[1:]) if manifest.front_end else inputs
 

@@ -56,6 +56,7 @@ _MAX_LOG_LINES = 40
 _MAX_LISTED_NAMES = 5
 _MAX_SAMPLES = 8
 _RENAMED_SYMBOL = re.compile(rb"^#define (\w+)", re.MULTILINE)
+# A test's outcome, and the reasons for it.
 Result = tuple[Mark, tuple[str, ...]]
 
 
@@ -169,6 +170,7 @@ class _ConformanceSuite:
             obstacles = "; ".join(dict.fromkeys(description.unavailable.values()))
             raise UsageError(f"compiler {description.name} cannot be used: {obstacles}")
         only = description.model_copy(update={"kernels": tuple(usable)})
+        # A candidate is the compiler with one choice of kernels and options.
         default_candidate, *variants = list_candidates([only], race=True)
         first = None
         for file, model in user_models or [(file, make(0)) for file, make in MODELS.items()]:
@@ -206,6 +208,7 @@ class _ConformanceSuite:
             self._run_and_record_build(f"{case.file} on {board.name}", replace(case, board=board))
 
     def test_description(self) -> Result:
+        """Check that the plugin's description has our interface's version and no empty list."""
         description = self.described
         problems = {
             f"interface is not {INTERFACE_VERSION}": description.interface != INTERFACE_VERSION,
@@ -244,6 +247,7 @@ class _ConformanceSuite:
         return self.run_test(name, lambda: self._build(case))
 
     def _build(self, case: _TestBuild) -> Result:
+        """Build `case` afresh, and keep its module in `_last`; skip it if the compiler declines."""
         inspection = self._inspect_model(case)
         target = _target(case)
         compiler = self.described.name
@@ -326,6 +330,7 @@ def _target(case: _TestBuild) -> CapabilityClass:
 
 
 def _test_symbol_prefixes(archive: Archive) -> Result:
+    """Note the symbols that lacked the module's prefix, which a generated header then renames."""
     header = archive.members.get(f"src/{symbols_header(archive.manifest.name)}")
     if header is None:
         return Mark.PASSED, ()

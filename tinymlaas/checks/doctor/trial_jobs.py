@@ -1,4 +1,8 @@
-"""Sends one small job through each pool of a farm, and verifies the module that comes back."""
+"""Sends one small job through each pool of a farm, and verifies the module that comes back.
+
+A pool is the group of workers that run one compiler. The pool ``prepare`` inspects and quantises a
+model before any compiler gets it.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +42,11 @@ from tinymlaas.targets import catalog
 
 LABELS = {"tinymlaas": "doctor"}
 _BOARDS = ("mps2-an386", "host")  # the second is for compilers that have no Cortex-M4
-_GRACE_SECONDS = 30.0  # a job's deadline, after ours, ends it if this process is killed
-_ANSWER_SECONDS = 5.0
-_BUSY_SECONDS = 2.0
-_CANCEL_SECONDS = 3.0
+# A job's deadline is this much later than the test's. It ends the job if this process is killed.
+_GRACE_SECONDS = 30.0
+_ANSWER_SECONDS = 5.0  # the wait for the farm to answer a request
+_BUSY_SECONDS = 2.0  # the pause before a job is submitted again to a busy farm
+_CANCEL_SECONDS = 3.0  # the wait for a job to be cancelled
 _POLL_SECONDS = 0.5
 
 
@@ -99,6 +104,7 @@ class FarmUnderTest:
 def open_http(url: str) -> Iterator[FarmUnderTest]:
     """Yield the farm whose HTTP API is at `url`. Raises TinymlaasError if it cannot be used."""
     with HttpClient(url, patience=_ANSWER_SECONDS) as client:
+        # Listing one job shows that the API answers and accepts the token.
         client.jobs(1)
         pools: tuple[str, ...] = ()
         with contextlib.suppress(Rejection):  # an earlier farm lacks this route
@@ -160,6 +166,7 @@ class _PoolTester:
         return tests
 
     def _test_pool(self, pool: str) -> PoolResult:
+        """Try one board after another until `pool` accepts the job, and verify its module."""
         start_time = time.monotonic()
         declined = list[str]()
         try:
@@ -181,6 +188,7 @@ class _PoolTester:
         """Run a trial job on `pool` and return its final status; retry while it is busy."""
         while True:
             try:
+                # A farm knows the boards that ship with tinymlaas by name. Others are sent whole.
                 job = with_cli_flags(self._client.submit)(
                     self._model,
                     board.profile.name if board.shipped else None,

@@ -30,7 +30,7 @@ def find_board_fits(
 ) -> FitReport:
     """Estimate which boards can run `model`, and compile it for the best `verify` of them.
 
-    The caller must have validated `options` with `checked`.
+    `verify` is a number of boards. The caller must have validated `options` with `checked`.
 
     Raises:
         Rejection: the model is not accepted.
@@ -56,6 +56,7 @@ def _estimate_board_fits(
         if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
             continue  # nothing is estimated for these
         by_core.setdefault(core_group_key(profile), []).append(profile)
+    # The boards of a group share their estimates. `judged` compares them with one board's memory.
     groups = [*by_core.values()]
     return [
         apply_clock_requirement(judged(profile, size_estimates), profile, options["clock"])
@@ -73,15 +74,15 @@ def _verify_best_boards(
 
     Boards for which this machine has no toolchain are skipped and not counted.
     """
-    done = []
+    updated_boards = []
     for board in boards:
         if count == 0 or board.verdict is Verdict.NO:
-            done.append(board)
+            updated_boards.append(board)
             continue
         unlinkable = why_cannot_link(board.core)
         if unlinkable:
             reasons = (*board.reasons, unlinkable)
-            done.append(board.model_copy(update={"reasons": reasons}))
+            updated_boards.append(board.model_copy(update={"reasons": reasons}))
             continue
         from tinymlaas.client.compilation import compile_here  # slow, and seldom needed
 
@@ -96,8 +97,8 @@ def _verify_best_boards(
                 is_rejected = isinstance(error, Rejection)
                 status = ResultStatus.REJECTED if is_rejected else ResultStatus.FAILED
                 result = CompileResult(status=status, reasons=error.reasons)
-        done.append(update_fit_from_result(board, result, options["max_time"]))
-    return done
+        updated_boards.append(update_fit_from_result(board, result, options["max_time"]))
+    return updated_boards
 
 
 def _profiles_with_clock(boards: list[BoardFit], clock: int | None) -> dict[str, DeviceProfile]:

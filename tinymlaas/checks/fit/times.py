@@ -47,6 +47,7 @@ def add_times(
         core: _compile(model, options, core_profile, progress)
         for core, core_profile in roomiest.items()
     }
+    # The factors turn the time of the one traced input into the mean time and the worst time.
     timed_fits = {}
     for board in fitting_boards:
         profile = profiles[board.board]

@@ -49,6 +49,9 @@ def check(
 ) -> CheckReport:
     """Compile the models of a tinymlaas.toml, and compare them with a commit or an earlier report.
 
+    `baseline` is the file of such a report. Without it, `base` names the commit. By default that is
+    HEAD if the models' files have changed since, and else its parent.
+
     Raises:
         Rejection: a file is missing or malformed, or the commit is unknown.
         Failure: a compile broke, so there is no verdict.
@@ -102,6 +105,11 @@ def _baseline_from_report(path: Path) -> _Baseline:
 def _load_baseline(
     path: Path, config: Config, client: Client, base: str | None, detectors: DetectorEvaluator
 ) -> _Baseline:
+    """Compile the models as they were in the commit `base`, and return their figures.
+
+    `path` is the configuration's file, and `config` its content today. The earlier models get that
+    commit's configuration, if it has one. A model that is rejected gets a note instead of figures.
+    """
     folder = path.parent
     git = Repository.find_containing(folder)
     if git is None:
@@ -176,14 +184,17 @@ def _files_at_commit(
 
 
 def _submit(client: Client, entry: ModelEntry, board: str, files: Mapping[str, Path]) -> Job:
+    """Start the compile of `entry` for `board`; `files` maps the entry's file names to paths."""
     options = entry.to_job_options(files.__getitem__)
-    if file := file_of(board):  # an environment's name may follow the file's
+    # A board may be given as a file, and a PlatformIO project's may be followed by an environment.
+    if file := file_of(board):
         board = f"{files[file]}{board.removeprefix(file)}"
     board_match = catalog.find(board, Overrides.of(options))
     if entry.class_file:
         options = replace(options, classes=files[entry.class_file])
     if entry.feature_file:
         options = replace(options, features=files[entry.feature_file])
+    # A farm knows the boards that ship with tinymlaas by name. Others are sent whole.
     return with_cli_flags(client.submit)(
         files[entry.file],
         board_match.profile.name if board_match.shipped else None,
@@ -217,9 +228,10 @@ def _job_notes(job: Job, *, has_data: bool) -> Iterator[str]:
 
 
 def _read_job_metrics(job: Job) -> Figures:
-    end = job.result()
-    if end.chosen is None:
-        kind = Rejection if end.status is JobState.REJECTED else Failure
-        raise kind(*end.reasons or (f"the job was {end.status}",))
-    winner = end.candidates[end.chosen]
+    """Wait for `job`, and return the figures of its chosen module; raise if it has none."""
+    final_status = job.result()
+    if final_status.chosen is None:
+        kind = Rejection if final_status.status is JobState.REJECTED else Failure
+        raise kind(*final_status.reasons or (f"the job was {final_status.status}",))
+    winner = final_status.candidates[final_status.chosen]
     return Figures.model_validate(winner.model_dump(include=set(Figures.model_fields)))

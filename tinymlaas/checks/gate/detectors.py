@@ -28,6 +28,7 @@ class DetectorEvaluator:
         Raises:
             UsageError: one does not exist.
         """
+        # The ``[model.detect]`` tables, by a model's label and a board.
         self._asked = {
             (entry.label, board): entry.detect
             for entry in config.model
@@ -36,6 +37,7 @@ class DetectorEvaluator:
         }
         self._folder = folder
         self._progress = progress
+        # The measurements so far, by label, board and the module's digest.
         self._known: dict[tuple[str, str, str], DetectionReport] = {}
         for detect_settings in self._asked.values():
             for name in filter(None, (*detect_settings.recordings, detect_settings.events)):
@@ -63,7 +65,8 @@ class DetectorEvaluator:
                 [self._folder / name for name in detect_settings.recordings],
                 None if detect_settings.events is None else self._folder / detect_settings.events,
                 detect_settings.limits,
-                # What ships is what is judged: with settings in the header, none are chosen.
+                # If the module's C header has detector settings, firmware will use them. So they
+                # are measured as they are, and no better ones are searched for.
                 threshold=None if header is None else header.threshold,
                 ignore=detect_settings.ignore if header is None else None,
                 positive=detect_settings.positive,
@@ -75,6 +78,7 @@ class DetectorEvaluator:
 
 def with_detection(figures: Figures, report: DetectionReport) -> Figures:
     """Return `figures` with the misses and the false accepts of `report`."""
+    # `point` has the counts at the threshold in use.
     misses = report.point.misses / report.events if report.events else None
     return figures.model_copy(update={"misses": misses, "false_accepts": report.point.per_hour})
 

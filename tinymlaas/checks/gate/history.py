@@ -50,6 +50,7 @@ class Repository:
         if head is None or self._run_git("diff", "--name-only", head, "--", *paths):
             return head
         parent = self._try_resolve_commit("HEAD~1")
+        # A commit that names a parent which git cannot find is the end of a shallow clone.
         if parent is None and b"\nparent " in self._run_git("cat-file", "commit", head):
             raise UsageError(f"this clone does not have the previous commit: {_FETCH_ADVICE}")
         return parent
@@ -97,6 +98,7 @@ class Repository:
             raise Failure("git is not installed: apt-get install git")
         command = ["git", "--literal-pathspecs", *arguments]
         done = subprocess.run(command, cwd=self.root, capture_output=True, check=False)
+        # With --quiet, status 1 only means that the revision does not exist.
         if done.returncode and not (done.returncode == 1 and "--quiet" in arguments):
             raise Failure(f"git {arguments[0]}: {done.stderr.decode(errors='replace')}")
         return done.stdout

@@ -161,6 +161,7 @@ def _detection_cells(row: Row) -> list[str]:
 
 
 def _time_unit(before: Figures, now: Figures) -> str:
+    """Return the field of `Figures` by which time is compared, which is also its unit's name."""
     return "instructions" if None in (before.cycles, now.cycles) else "cycles"
 
 

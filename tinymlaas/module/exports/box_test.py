@@ -1,4 +1,8 @@
-"""Prepares the part of an export's self-test that checks a detector's ``NAME_boxes``."""
+"""Prepares the part of an export's self-test that checks a detector's ``NAME_boxes``.
+
+That C function, the decoder, turns an object detector's output tensors into bounding boxes and
+drops duplicates. The self-test gives it made-up outputs, and expects the boxes that Python finds.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +17,8 @@ from tinymlaas.evaluate.box_scenes import make_scene
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import find_decoder
 
-_OBJECTS = 3
-_ROOM = 8
+_OBJECTS = 3  # objects in the made-up scene
+_ROOM = 8  # the most boxes that the decoder may return in the test
 
 
 class SparseOutput(NamedTuple):

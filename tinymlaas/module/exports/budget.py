@@ -1,4 +1,9 @@
-"""States what one call of an exported module takes: its stack and its time."""
+"""States what one call of an exported module takes: its stack and its time.
+
+"Work" is the record of a simulated call from which its cycles on a board are estimated. A module
+stores the work for its first test input. It may also store `input_costs`, which compare that input
+with the fastest and the slowest of many generated ones.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +61,7 @@ def _describe_stack(archive: Archive) -> Iterator[str]:
 
 
 def _describe_time(archive: Archive) -> Iterator[str]:
+    """Yield sentences on the longest call on each board, and on the inputs that were timed."""
     work = read_cycle_counts(archive)
     if work is None:
         yield "The time was not modelled: measure it on your board."
@@ -90,6 +96,7 @@ def _find_slowest_work(first: Work, costs: InputCosts | None) -> SampleWork:
 
 
 def _find_boards(archive: Archive) -> list[DeviceProfile]:
+    """Return the board that a module records, or else all known boards that match its target."""
     if saved := read_record(archive).board:
         return [saved]
     target = archive.manifest.target
@@ -97,6 +104,8 @@ def _find_boards(archive: Archive) -> list[DeviceProfile]:
 
 
 def _describe_calls(work: ModuleWork, slowest: SampleWork, board: DeviceProfile) -> str:
+    """Say how long the slowest call, a call with empty caches and the longest step take."""
+
     def format_time(cycles: int) -> str:
         took = cycles_to_milliseconds(cycles, board)
         return f"{cycles:,} cycles" + (f" ({took:,.3f} ms)" if took else "")

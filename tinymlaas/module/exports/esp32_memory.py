@@ -121,8 +121,10 @@ class RamUse:
         )
 
     def _advise(self, manifest: ModuleManifest, *, arduino: bool) -> str:
+        """Return what the user can do so that the package takes less of the chip's own RAM."""
         if self.board.psram_bytes:
             return "compile with a smaller --option fast-ram"
+        # The largest arena that fits beside Wi-Fi: the free bytes are negative by the shortage.
         kibibytes = (manifest.arena.size + self.count_free_bytes(wifi=True, arduino=arduino)) >> 10
         remedies = [f"compile with --max-ram {kibibytes}k"] if kibibytes > 0 else []
         if self.board.idf_target in _WITH_PSRAM:
@@ -231,6 +233,7 @@ def _name_export(archive: Archive, system: BuildSystem) -> str:
 def _count_ram(
     board: Esp32Board, archive: Archive, system: BuildSystem, *, copies_inputs: bool
 ) -> RamUse:
+    """Return the RAM that a module takes with what the export for `system` adds to it."""
     manifest = archive.manifest
     static = manifest.footprint.static_bytes
     arena = manifest.arena.size + manifest.arena.alignment

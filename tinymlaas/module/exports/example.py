@@ -97,10 +97,12 @@ def build_example(archive: Archive) -> SelfTestExample:
         # An output that must be exact keeps its tolerance of 0.
         tolerances = [relative and max(relative, numerics.tolerance) for relative in tolerances]
     elif numerics is not None and numerics.tolerance and len(specs) == 1:
+        # With a single output, the tolerance that the module was verified with is that output's.
         tolerances = [numerics.tolerance]
     elif numerics is not None:
         tolerances = widen_tolerances(specs, tolerances, numerics.tolerance)
-    # Versions that stored no coverage did not say whether a module has state either.
+    # A module with state must get its samples in order. So must one without a coverage file: the
+    # versions that stored none did not say whether a module has state either.
     in_order = manifest.stateful or COVERAGE_PATH not in archive.members
     stored_samples, tested = _select_samples(manifest, golden, in_order=in_order)
     outputs = []
@@ -130,6 +132,7 @@ def _select_samples(
     size = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))
     count = min(golden.samples, max(1, _find_room(manifest) // max(1, size)))
     specs = [tensor.spec for tensor in manifest.outputs]
+    # The expected values, indexed by sample, output and element.
     answers = [
         [[*replace(raw, data=_slice(raw, sample)).values()] for raw in golden.outputs]
         for sample in range(count if in_order else golden.samples)
@@ -161,5 +164,6 @@ def _find_room(manifest: ModuleManifest) -> int:
 
 
 def _value_range(raw: RawTensor) -> float:
+    """Return the range of a tensor's finite values, of which its tolerance is a share."""
     least = min(filter(isfinite, raw.values()), default=0.0)
     return nonzero_range(least, max(filter(isfinite, raw.values()), default=0.0))

@@ -189,6 +189,7 @@ def _encode_mpy(
     code[distance_offset : distance_offset + word_bytes] = (len(code) - distance_offset).to_bytes(
         word_bytes, "little"
     )
+    # The image's code and constants end where its table of tensors begins, which is left out.
     code += module_image.content[: module_image.tensors - image.HEADER_BYTES]
     names = [f"{module}.mpy".encode(), b"call"]
     return b"".join(
@@ -196,6 +197,7 @@ def _encode_mpy(
             bytes((ord("M"), _VERSION, architecture << 2 | _SUB_VERSION, _SMALL_INT_BITS)),
             _encode_number(len(names)),
             _encode_number(1),  # constant objects
+            # The clear lowest bit of a length says that the string follows, and is no built-in one.
             *(_encode_number(len(name) << 1) + name + b"\0" for name in names),
             _FUNCTION_TABLE_OBJECT,
             _encode_number(len(_DEFINE_CALL) << 3 | _HAS_CHILDREN) + _DEFINE_CALL,

@@ -111,7 +111,7 @@ def make_files(
     extras = non_code_files(archive)
     if not sources:
         _check_library(manifest, system)
-    # The library of such a module has only its interface.
+    # If a module calls the user's own CMSIS-NN, its library has only the interface, and is omitted.
     all_libraries = {} if manifest.compiler.calls_users_cmsis_nn else files_under(archive, "lib/")
     libraries = all_libraries if system.takes_library or not sources else {}
     core = record_of(manifest.target.core)
@@ -177,6 +177,7 @@ def make_files(
     if system is TFLM:
         facts |= interface_facts(archive, sources)
     render_with_facts = functools.partial(render, facts=facts)
+    # Render the build system's files, and then add the module's own headers, libraries and sources.
     templates = {"README.md": "README.md", **system.files, **list_sensor_files(archive, system)}
     if esp32 is not None and system in (*SYSTEMS, TFLM):  # the agent's component counts for itself
         copies_inputs = bool(facts.get("keeps_arena"))  # otherwise TFLM's interface can do without
@@ -205,6 +206,7 @@ def make_files(
 
 
 def _make_headers(archive: Archive, facts: Mapping[str, object]) -> dict[str, bytes]:
+    """Return the self-test's headers, and the module's own with what an export appends to it."""
     name = archive.manifest.name
     headers = files_under(archive, "include/") | {
         f"{name}_{file}": render(file, facts) for file in ("self_test.h", "golden.h")

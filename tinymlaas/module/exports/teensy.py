@@ -87,11 +87,13 @@ def check_memory(manifest: ModuleManifest, files: Mapping[str, bytes]) -> Memory
 
 
 def _has_teensy_core(manifest: ModuleManifest) -> bool:
+    """Recognise the Cortex-M7: it may have a double-precision FPU, but has no vector extension."""
     core = record_of(manifest.target.core)
     return bool(core.thumb) and Fpu.DOUBLE in core.fpus and not core.mve
 
 
 def _is_for_teensy(manifest: ModuleManifest) -> bool:
+    """Recognise a Teensy 4's chip, the i.MX RT1062, by its core and the address of its flash."""
     flash = (region.origin for region in manifest.target.memory if region.kind is MemoryKind.FLASH)
     return _has_teensy_core(manifest) and _FLASH_ORIGIN in flash
 

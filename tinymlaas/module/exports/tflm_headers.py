@@ -59,6 +59,7 @@ _FRONT_END = """
     window window_util
 """
 
+# The headers that the export replaces with one that forwards to its own interpreter.
 INTERPRETER = (
     *_list_headers("tensorflow/lite", _LITE),
     *_list_headers("tensorflow/lite/experimental/micro", _FIRST_MICRO),
@@ -75,6 +76,7 @@ INTERPRETER = (
     "TensorFlowLite.h",
     "TensorFlowLite_ESP32.h",
 )
+# Sketches that use the Arduino library EloquentTinyML include TFLM through one of these.
 ELOQUENT_RUNTIMES = ("tflm_cortexm.h", "tflm_esp32.h")
 
 # A project may have the originals of these without TFLM. Each maps to our substitute.

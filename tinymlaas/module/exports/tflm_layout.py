@@ -19,7 +19,8 @@ from tinymlaas.module.record import read_record
 _MAX_RANK = 6
 
 FRONT_END_KERNEL_PATH = "src/tinymlaas/tflm/frontend_kernel.h"
-# Its content for an export without --features; outputs/tflm_front_end.py generates both.
+# That header's content for an export without --features. outputs/tflm_front_end.py generates this
+# default, and also the header of an export with --features.
 MICRO_SPEECH_KERNEL = Path(__file__).parent / "templates/tflm/micro_speech_kernel.h"
 
 # The headers that implement TFLM's interface. Those with TFLM's own names forward to them.
@@ -52,6 +53,7 @@ FILES = {
     "src/TinymlaasTflm.h": "tflm/top.h",
     **{f"src/tinymlaas/tflm/{header}.h": f"tflm/{header}.h" for header in _OWN},
     **{f"src/{header}": "tflm/forward.h" for header in tflm_headers.INTERPRETER},
+    # Sketches that use the Arduino library EloquentTinyML include TFLM through these headers.
     **{f"src/{header}": "tflm/eloquent.h" for header in tflm_headers.ELOQUENT_RUNTIMES},
 }
 
@@ -64,8 +66,14 @@ _FALLBACK = """\
 #include <tinymlaas/tflm/{substitute}>
 #endif
 """
-# Linkers take one of two copies from static libraries. Arduino, Zephyr and IDEs link all objects,
-# but they have one include path, on which the agent's copy can be seen.
+# The text before each C file of an updatable module. It keeps the file from being linked twice, as
+# the export's copy and as the agent's. From static libraries a linker takes only one copy anyway.
+# Arduino, Zephyr and IDEs link all objects, but they have one include path, so the file can look
+# for the agent's NAME_code.h. It tries each folder in which a build may have that header.
+# - TINYMLAAS_MODULE_WEIGHTS_H is the include guard of one of the agent's headers. If it is now
+#   defined, the agent is in the build.
+# - That header also defines TINYMLAAS_CODE_HAS_AGENT, unless the agent is too old.
+# - The C file follows the open #else, and `skip_if_agent_has_unit` adds the #endif.
 _UNLESS_AGENT = """\
 /* Added by `tinymlaas export`: the agent, if this build has it, brings the same file. */
 #if __has_include(<{name}_code.h>)
@@ -120,14 +128,20 @@ def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str,
             )
     # The interface of a module without an init of its own has a setup that ignores the arena.
     needs_no_setup = b"(void)arena;" in sources[f"{manifest.name}_module.c"]
+    # An updatable module can get new weights from the agent, and new scales with them.
     is_updatable = read_record(archive).updatable is not None
+    # The header may have NAME_quantise_reading, which converts a sensor's real value for the input.
     header = archive.members[f"include/{manifest.name}.h"]
-    has_helper = f"_INPUT0_TYPE {manifest.name}_quantise_reading(".encode() in header
+    has_quantise_reading = f"_INPUT0_TYPE {manifest.name}_quantise_reading(".encode() in header
     return {
         "tensors": tensors,
         "max_rank": _MAX_RANK,
+        # Whether the arena must keep its contents between inferences: state, or what setup wrote.
         "keeps_arena": manifest.stateful or not needs_no_setup,
         "is_updatable": is_updatable,
-        "rescales_readings": is_updatable and has_helper and bool(tensors[0].spec.quantization),
+        # Whether the export wraps NAME_quantise_reading, so that it follows an update's scale.
+        "rescales_readings": (
+            is_updatable and has_quantise_reading and bool(tensors[0].spec.quantization)
+        ),
         "module_id": format_module_id(archive),
     }

@@ -1,4 +1,8 @@
-"""Condenses a compile's progress: its candidates are counted, and named only if they fail."""
+"""Condenses a compile's progress: its candidates are counted, and named only if they fail.
+
+A candidate is one of the builds that a compile compares. In the calls of a progress display, `who`
+names a candidate or a step of the job, `what` the stage that it begins, and `how` its outcome.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +58,7 @@ class CondensedProgress:
         self._repeat = repeat
         # The key is the name of the displayed item, of which there is one for each board.
         self._counts: defaultdict[str, CandidateCount] = defaultdict(CandidateCount)
+        # The pairs of item and stage that were passed on already.
         self._shown: set[tuple[str, str]] = set()
         self._lock = threading.Lock()  # candidates are built on several threads
 

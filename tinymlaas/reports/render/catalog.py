@@ -103,7 +103,11 @@ def compilers_table(
     missing: dict[str, str],
     sources: dict[str, tuple[str, ...]] | None = None,
 ) -> RenderableType:
-    """Lay out each compiler's kernels, cores and operators, and why some cannot be used."""
+    """Lay out each compiler's kernels, cores and operators, and why some cannot be used.
+
+    `compilers` pairs each description with where the compiler comes from. By a compiler's name,
+    `missing` has the reason why it cannot be used, and `sources` has lines on its sources.
+    """
     parts: list[RenderableType] = []
     for description, origin in compilers:
         facts = label_value_table("")

@@ -25,6 +25,8 @@ def make_erasure_report(store: str, plan: ErasurePlan, *, erased: bool) -> Erasu
     def part(sizes: list[int]) -> ErasedPart:
         return ErasedPart(objects=len(sizes), bytes=sum(sizes))
 
+    # The objects' sizes by kind. `plan.own` has the tenant's own objects, and
+    # `plan.shared` those that are to be deleted from the part of the store that all tenants use.
     kinds: dict[str, list[int]] = defaultdict(list)
     for path, size in plan.own.items():
         # The kind is a key's first part, or the third in tenants/TENANT/KIND/….

@@ -7,6 +7,7 @@ from rich import box
 from tinymlaas.contract.results.key_report import KeysReport
 from tinymlaas.reports.render.table import UncutTable
 
+# A builder is the identity that a key may sign modules as. The table omits this common prefix.
 _BUILDER = "urn:tinymlaas:builder:"
 
 
@@ -20,6 +21,7 @@ def keys_table(report: KeysReport) -> UncutTable:
     for row in report.keys:
         builders = [builder.removeprefix(_BUILDER).removesuffix(":v1") for builder in row.builders]
         location_note = " (key is here)" if row.signs_here else ""
+        # The first ten characters of an ISO 8601 time are its date.
         since = "–" if row.since is None else row.since[:10]
         table.add_row(
             row.fingerprint[:16], ", ".join(builders), since, row.standing + location_note

@@ -1,4 +1,9 @@
-"""Lays out the full reports of compile, inspect, quantize, verify and run."""
+"""Lays out the full reports of compile, inspect, quantize, verify and run.
+
+A candidate is one of the builds that a compile compares. A level says how a figure was obtained,
+such as by simulation. A hop is one call of a module on a stream, and a hit an event that it
+detects. A `measurement` comes from a real board, through a debug probe.
+"""
 
 from __future__ import annotations
 
@@ -168,6 +173,7 @@ def compile_result(result: CompileResult, board: str) -> RenderableType:
         parts += best_variant_layer_table(result)
     if result.chosen is not None:
         winner = result.candidates[result.chosen]
+        # Whether the quantisation's own report compares the models on the user's --data.
         compared = (
             winner.quantised and result.quantisation and result.quantisation.evaluated_on_data
         )
@@ -264,6 +270,8 @@ def verification_table(verification: Verification) -> UncutTable:
     reference = report_text.describe_reference(verification.reference)
     table.add_row("reference", f"{reference}, {verification.samples} golden samples")
     table.add_row("max abs error", f"{numerics.max_abs_error:.3g}")
+    # A suffix of the reference's name says if the module was compared part by part. The errors of
+    # the parts add up, so no single tolerance applies to the outputs.
     stepwise = verification.reference.endswith(
         (STEPWISE, PARTLY_STEPWISE, IN_STRETCHES, PARTLY_IN_STRETCHES)
     )
@@ -362,6 +370,7 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
         _add_box_rows(table, report.boxes, files)
     elif files:
         for file_run in files[:_SAMPLES_SHOWN]:
+            # Show the outputs of the file's last sample. Its samples begin at index `first`.
             values = map(
                 _format_output, outputs, report.outputs[file_run.first + file_run.samples - 1]
             )

@@ -30,7 +30,8 @@ def next_steps(
     """Yield the lines with the module's path and a command that gets the module into firmware.
 
     A module that is `exported` needs no command: its export says how to install it.
-    One that is `updatable` goes into firmware together with the agent.
+    One that is `updatable` can get new weights on the device. It goes into firmware together with
+    the agent, which is the client that receives them.
     """
     if result.module is None:
         return
@@ -62,9 +63,11 @@ def _suggest_agent(board: DeviceProfile, module: Path) -> Iterator[str]:
 
 
 def _suggest_command(result: CompileResult, board: DeviceProfile, module: Path) -> Iterator[str]:
+    """Yield the command that exports the module for the board, or else one that unpacks it."""
     machines = {report.machine for report in result.candidates}
     export = command_line(["tinymlaas", "export", str(module), "--as"])
     is_plain_c = _exports_to_cmake(result, board)
+    # These two machines check the modules that are delivered as source, for an Xtensa ESP32.
     if machines & {OTHER_CORE, XTENSA_MACHINE} or (board.is_esp32 and is_plain_c):
         yield f"next        {export} esp-idf  # or arduino"
     elif is_plain_c:

@@ -8,8 +8,8 @@ import rich.table
 from rich.console import Console, ConsoleOptions, RenderResult
 from rich.measure import Measurement
 
-_UNLIMITED = 100_000
-_MIN_FOLDED_WIDTH = 7
+_UNLIMITED = 100_000  # a width in characters at which `rich` has no reason to cut anything
+_MIN_FOLDED_WIDTH = 7  # words are not broken to make a column narrower than this
 
 
 class UncutTable(rich.table.Table):

@@ -19,9 +19,9 @@ class AccessLogEntry:
     """The details of one HTTP API request that are collected for the access log."""
 
     scope: Scope
-    grant: Grant | None = None
-    status: int = 0
-    refusal: str | None = None
+    grant: Grant | None = None  # who the caller is; None until the token is accepted
+    status: int = 0  # the HTTP status; 0 until the answer begins
+    refusal: str | None = None  # the first reason of an error that was answered
     began: float = field(default_factory=time.monotonic)
 
     def log(self) -> None:

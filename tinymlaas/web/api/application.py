@@ -111,6 +111,7 @@ class Api:
         self._limiter = RequestLimiter(REQUESTS)
         self._tenant_limiters: dict[str, RequestLimiter] = {}
         self._bodies = BodyReader()
+        # FastAPI only routes and validates. `_answer` authenticates first, and serves the document.
         self._routes = FastAPI(
             routes=list(OPERATIONS),
             openapi_url=None,
@@ -134,6 +135,7 @@ class Api:
         headers = Headers(scope=scope)
         log_entry = AccessLogEntry(scope)
 
+        # Wraps `send`, to record the answer's status and to add the common headers.
         async def sent(message: Message) -> None:
             if message["type"] == "http.response.start":
                 log_entry.status = int(message["status"])
@@ -146,9 +148,9 @@ class Api:
         except Exception as error:
             if not isinstance(error, _EXPECTED):
                 _log.exception("a request failed: %s %a", scope["method"], scope["path"][:200])
-            if (
-                not log_entry.status
-            ):  # else the server ends the connection, if the answer is not whole
+            # Once an answer has begun, no error can be sent. The server then ends the connection
+            # if the answer is incomplete.
+            if not log_entry.status:
                 log_entry.refusal = as_http_error(error).reasons[0]
                 await self._limiter.send(error_answer(error, headers), scope, receive, sent)
         finally:
@@ -241,4 +243,5 @@ def _openapi_json() -> bytes:
 
 def _with_server(text: bytes, prefix: str) -> bytes:
     """Name a path prefix in the OpenAPI document, which is too large to encode for each request."""
+    # `text[1:]` is the document without its opening brace, so "servers" becomes its first member.
     return b'{\n "servers": [{"url": "%b"}],%b' % (prefix.encode(), text[1:]) if prefix else text

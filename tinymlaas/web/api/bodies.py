@@ -144,7 +144,9 @@ class _Parser(MultiPartParser):
         self.folders: dict[str, FormFolder] = {}
         self._folder_fields = folder_fields
         self._opened = opened
+        # A field's first file stays an ordinary upload, since only a second one makes it a folder.
         self._first_files: dict[str, UploadFile] = {}
+        # The ZIP member into which the current part is written, if that belongs to a folder.
         self._member: IO[bytes] | None = None
 
     @property
@@ -317,6 +319,7 @@ async def _read_json(
     fields = _parse_json(bytes(body.text), "the body")
 
     def attach(value: Any) -> Any:
+        # `JsonFiles` has replaced each large content with a key to its temporary file.
         match value:
             case {"content": str(key)} if key in body.files:
                 stream = body.files.pop(key)
@@ -327,6 +330,7 @@ async def _read_json(
     for name in file_field_names & fields.keys() if isinstance(fields, dict) else ():
         value = fields[name]
         fields[name] = [*map(attach, value)] if isinstance(value, list) else attach(value)
+    # What is left was a large string outside the fields that are files.
     if body.files:
         raise too_large
     return fields

@@ -13,6 +13,7 @@ from tinymlaas.contract.patterns import TENANT
 from tinymlaas.web.api.access_file import AREAS, SCOPES, OidcRule
 from tinymlaas.web.api.grant import Grant
 
+# Caps a token's expiry, because `datetime` ends with the year 9999.
 _LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 _SCOPE_CLAIMS = ("scope", "scp")  # RFC 9068 has the first; Microsoft and Okta use the second
 # Providers put the API's name before a scope, and Microsoft's convention is `Jobs.Read`.
@@ -97,6 +98,8 @@ def _granted_scopes(claims: Mapping[str, Any], rule: OidcRule) -> tuple[str, ...
                     prefix = _OTHER_SPELLING
                 token_scopes[claim, prefix] |= {f"{area}:{verb}", f"{area}:read"}
     rule_prefix = (rule.scope_prefix or "").lower()
+    # Scopes with the rule's prefix count. If the rule states none and the token has no unprefixed
+    # scopes, those of every prefix count.
     limits = [scopes for (_, prefix), scopes in token_scopes.items() if prefix == rule_prefix]
     if rule.scope_prefix is None:
         limits = limits or list(token_scopes.values())
@@ -104,5 +107,6 @@ def _granted_scopes(claims: Mapping[str, Any], rule: OidcRule) -> tuple[str, ...
             return rule.scopes
     elif not limits:
         return ()
+    # The right to write includes the right to read.
     allowed = {*rule.scopes, *(scope.replace(":write", ":read") for scope in rule.scopes)}
     return tuple(scope for scope in SCOPES if scope in allowed.intersection(*limits))

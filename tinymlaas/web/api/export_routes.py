@@ -32,6 +32,7 @@ from tinymlaas.web.status.http import Busy, HttpResponse
 MAX_BYTES = 16 << 20  # of a module, which is in the scheduler's memory about three times
 _WAIT_SECONDS = 10.0
 _ON_YOUR_MACHINE = "download the module, and run 'tinymlaas export'"
+# One export is packed at a time, to bound the memory. Others wait for up to `_WAIT_SECONDS`.
 _packing = threading.Lock()
 router = make_router("jobs")
 
@@ -85,6 +86,7 @@ def _make_micropython_files(
     """Pack the machine code that a worker has linked and signed; a scheduler has no compiler."""
     micropython.check_exportable(module.archive)
     digest = module.statement.image_digest
+    # The signed statement has the glue: the function through which MicroPython calls the code.
     glue = module.statement.micropython_glue
     data = None
     if digest and glue:
@@ -100,6 +102,8 @@ def _make_micropython_files(
 
 
 def _load_verified_module(call: Call, job_id: str) -> VerifiedModule:
+    """Read a job's module from the store, and verify its signatures against the trusted keys."""
+
     def read(key: keys.Key) -> bytes:
         data = call.records.read(key, MAX_BYTES)
         if data is None:

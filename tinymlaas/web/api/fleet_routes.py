@@ -1,4 +1,8 @@
-"""The routes of devices and rollouts; each is a call of the Python client's `fleet`."""
+"""The routes of devices and rollouts; each is a call of the Python client's `fleet`.
+
+A rollout sends an update to a tenant's devices. Calls of `fleet` with ``limit=0`` ask for its state
+without the list of its devices.
+"""
 
 from __future__ import annotations
 
@@ -297,6 +301,7 @@ def follow_rollout(call: Call, id: str) -> Response:
 def _status_response(
     call: Call, rollout_id: str, page: _Page, status: HTTPStatus = HTTPStatus.OK, **headers: str
 ) -> Response:
+    """Answer with a rollout's status and one page of its devices, or stream all of them."""
     fleet = call.client.fleet
     if page.limit is not None:
         return as_json(fleet.status(rollout_id, after=page.after, limit=page.limit))
@@ -343,6 +348,7 @@ def _stream_json_response(
 
 
 def _rollout_events(fleet: Fleet, last: RolloutSummary) -> Generator[bytes]:
+    """Yield server-sent events: the summary `last`, each change of it, and the rollout's end."""
     yield event("status", last)
     while True:
         try:

@@ -1,4 +1,9 @@
-"""Renders the page for compiling and training, with a field for each option of a job."""
+"""Renders the page for compiling and training, with a field for each option of a job.
+
+The options are those of the command line. An option's `written` is the placeholder that ``--help``
+shows for its value, such as ``FILE.npz`` or ``NAME=VALUE``. Options that take the same kind of
+value share a placeholder, so it also decides which control the field gets.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +21,22 @@ from tinymlaas.contract.requests import options
 from tinymlaas.contract.requests.options import OPTIONS, Option, flag
 from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
 
+# The title of the page's section for each group of options in ``--help``.
 _SECTION_OF_GROUP: dict[str | None, str] = {
     options.BOARD: "Board",
+    # These options are about quantising, which takes samples to calibrate with.
     options.INTEGERS: "Samples",
     options.SAMPLE_FILES: "Layout of the data",
     options.CHOICE: "Limits",
     options.JOB: "The job",
 }
+# The options that are shown in another section than that of their group.
 _SECTION_OF_OPTION = {
     **{"data": "Samples", "sequence": "Samples", "accept_loss": "Limits"},
     **dict.fromkeys(("fastest", "student"), "Limits"),
     **dict.fromkeys(("options", "first", "budget"), "Compiler"),
-    # The page has lists of its own for the first two, and other fields set `race`.
+    # The section "" is not shown. The page has hand-written lists for the compiler and the
+    # objective. Other fields set `race`, the weights and limits by which the best build wins.
     **dict.fromkeys(("compiler", "objective", "race"), ""),
 }
 # Where the command line's help would not say what to put into the field.
@@ -51,8 +60,9 @@ class FormField:
     Attributes:
         id: that of its element.
         name: its name in the API; ``training.window`` is a member of the field `training`.
-        control: the type of an input, ``select`` or ``textarea``; ``files`` also takes a folder,
-            and ``upload`` one file that a repeated job can keep.
+        control: ``select``, ``textarea``, or the type of an HTML input, such as ``file``. Two more
+            values mean the page's own file picker: ``files`` also takes a folder, and ``upload``
+            takes one file that a repeated job can keep.
         flag: what messages call it, without the dashes.
         task: ``compile`` or ``train``, if only one of them has the field.
     """
@@ -170,6 +180,7 @@ def _choose_control(option: Option) -> str:
         return "checkbox"
     if isinstance(option.default, Enum):
         return "select"
+    # Samples and models are sent as files beside the job's order.
     if option.written in options.FILES:
         return "files"
     if option.written in (options.FEATURES, options.CLASSES):
@@ -187,4 +198,5 @@ def _reword_help(option: Option) -> str:
     text = _FLAG.sub(lambda match: labels.get(match[0], match[0]), option.help)
     if option.written in options.REPEATABLE:
         return f"{_REPEATABLE.sub('', text)} Write one {option.written} on each line."
+    # A placeholder with a comma shows how to write a list, which the help text alone does not.
     return f"{text} Write {option.written}" if "," in option.written else text
