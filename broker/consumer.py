@@ -21,9 +21,9 @@ from tinymlaas.broker.pika_connection import DEATH_HEADER
 from tinymlaas.broker.queue_reader import QueueReader
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 
-_BACKLOG_BYTES = 16 * 1024 * 1024
+_BACKLOG_BYTES = 16 * 1024 * 1024  # of received messages that may wait for `deliver`
 _BACKLOG_SECONDS = 3.0  # shorter than a heartbeat
-_ACK_BATCH = 100
+_ACK_BATCH = 100  # `ack_later` sends once so many wait, or after `_ACK_SECONDS`
 _ACK_SECONDS = 1.0
 # From this major version on, only RabbitMQ itself writes the header x-death; see `_as_first_sent`.
 _FIRST_VERSION_WITH_OWN_DEATHS = 4
@@ -83,6 +83,7 @@ class Consumer(Reconnector):
         self._end: Callable[[], None] = lambda: None
         self._subscriptions = tuple(subscriptions)
         self._lock = lock
+        # The messages that wait for the dispatcher's thread. None tells that thread to end.
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
         self._unsent_acks: deque[AckToken] = deque()
         self._has_ack_timer = False
@@ -182,6 +183,7 @@ class Consumer(Reconnector):
         self._inbox.put(delivery)
 
     def _settle(self, token: AckToken, verb: str, **options: bool) -> None:
+        """Call the channel's method `verb` for a message, if it came on this connection."""
         if token.epoch == self.epoch and self._channel is not None and self._channel.is_open:
             getattr(self._channel, verb)(token.tag, **options)
 
@@ -228,6 +230,7 @@ class Consumer(Reconnector):
         go_on()
 
     def _subscribe(self, subscription: Subscription) -> list[SetupStep]:
+        """Return the steps that start a subscription. Each calls `go_on` to start the next."""
         # RabbitMQ names a private queue, so `declare` replaces this name before `consume` reads it.
         names = {"queue": subscription.queue}
 
@@ -254,6 +257,7 @@ class Consumer(Reconnector):
     def _on_message(
         self, source: str, channel: Any, method: Any, properties: Any, body: bytes
     ) -> None:
+        """Convert a message from the queue `source` to a `Delivery`, for the dispatcher."""
         headers = properties.headers or {}
         # On a first delivery the client has set this header, so it may hold anything.
         delivery_count = headers.get("x-delivery-count", 0)
@@ -314,6 +318,7 @@ class Consumer(Reconnector):
         self._end()
 
     def _dispatch(self) -> None:
+        """Pass each received message to `deliver` until `close`; runs on a thread of its own."""
         assert self._deliver is not None  # noqa: S101 - set by `start`
         while (delivery := self._inbox.get()) is not None:
             with self._room:

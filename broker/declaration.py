@@ -17,15 +17,16 @@ def declare(connection: Any, topology: Topology) -> None:
     """
     import pika
 
-    lasting = pika.BasicProperties(delivery_mode=pika.DeliveryMode.Persistent)
+    persistent = pika.BasicProperties(delivery_mode=pika.DeliveryMode.Persistent)
     for exchange in topology.exchanges:
         with wrap_errors(f"declare the exchange {exchange.name}"), connection.channel() as channel:
             channel.exchange_declare(exchange.name, exchange.kind, durable=True)
     for queue in topology.queues:
         with wrap_errors(f"declare the queue {queue.name}"), connection.channel() as channel:
             channel.queue_declare(queue.name, durable=True, arguments=dict(queue.arguments))
+            # `first` is a message that each declaration publishes, such as the scheduler's lock.
             if queue.first is not None:
-                channel.basic_publish("", queue.name, queue.first, lasting)
+                channel.basic_publish("", queue.name, queue.first, persistent)
     for binding in topology.bindings:
         with wrap_errors(f"bind the queue {binding.queue}"), connection.channel() as channel:
             channel.queue_bind(binding.queue, binding.exchange, binding.key)

@@ -36,6 +36,7 @@ class DirectReplies(Publisher):
         self._turns: dict[str | None, deque[tuple[OutgoingMessage, Confirmed]]] = {}
         self._waiting_bytes: dict[str | None, int] = {}
         self._suspended_until: dict[str | None, float] = {}
+        # `_sending` says that one reply is on its way. `_tries` counts the connections it has lost.
         self._opened = self._sending = False
         self._tries = 0
 
@@ -58,6 +59,7 @@ class DirectReplies(Publisher):
         self._send_next()
 
     def _send_next(self) -> None:
+        """Publish the next reply unless one is on its way; fail those of suspended tenants."""
         while (turn := self._pop_next_reply()) is not None:
             tenant, message, confirmed = turn
             if time.monotonic() >= self._suspended_until.get(tenant, 0.0):
@@ -67,6 +69,7 @@ class DirectReplies(Publisher):
             self._sending = False
 
     def _pop_next_reply(self) -> tuple[str | None, OutgoingMessage, Confirmed] | None:
+        """Take the next tenant's oldest reply (round robin); None if none may be sent now."""
         with self._turns_guard:
             if self._sending or not self._turns or self._ending.is_set():
                 return None
@@ -89,12 +92,15 @@ class DirectReplies(Publisher):
         self._send_next()
 
     def _on_connection_lost(self) -> None:
+        # `Publisher` keeps the ids of sent, unconfirmed messages there; here it is at most one.
         unconfirmed = list(self._on_the_way)
         super()._on_connection_lost()
-        for name in unconfirmed:
+        for message_id in unconfirmed:
             self._tries += 1
             if self._tries >= _MAX_TRIES:
-                self._settle(name, NotRouted("RabbitMQ does not accept the direct reply's address"))
+                self._settle(
+                    message_id, NotRouted("RabbitMQ does not accept the direct reply's address")
+                )
 
     def _on_return(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
         """Ignore a return: RabbitMQ 3.10 and 4.0 return even the direct replies they deliver."""

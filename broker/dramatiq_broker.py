@@ -92,6 +92,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
             self.connections.add(self.state.connection)
         return self.state.connection
 
+    # This replaces only the getter of dramatiq's property.
     connection = RabbitmqBroker.connection.getter(_connection_of_thread)
 
     @property
@@ -134,6 +135,7 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
         self.broker = broker
         self.queue_name = queue_name
         self.logger = get_logger(RabbitmqBroker.__module__, type(self))
+        # The delivery tags of the messages that are not yet acknowledged; dramatiq maintains them.
         self.known_tags: set[int] = set()
         self._last_delivery_count = 0
         try:

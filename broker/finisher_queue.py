@@ -72,6 +72,7 @@ class FinisherQueue(Reconnector):
         self._consumer_tag: str | None = None
         self._numbers = itertools.count()
         self._waiting: dict[str, queue.SimpleQueue[bytes]] = {}  # by correlation id
+        # The ends of the pauses as the active scheduler and as a finisher, in monotonic seconds.
         self._sending_paused_until = 0.0
         self._taking_paused_until = 0.0
 
@@ -174,12 +175,14 @@ class FinisherQueue(Reconnector):
         self._set_finishers(0)
 
     def _set_finishers(self, count: int) -> None:
+        """Record the number of finishers. If there is none, end all waits for an answer."""
         self.finishers = count
         if not count:
             for answers in list(self._waiting.values()):
                 answers.put(_NO_ANSWER)
 
     def _publish(self, to: str, name: str, body: bytes) -> None:
+        """Send work or an answer to the queue `to`, with `name` as its correlation id."""
         import pika
 
         if self._channel is not None and self._channel.is_open:

@@ -79,6 +79,8 @@ class TickAction(Enum):
 class ConnectionHealth:
     """Judges one connection."""
 
+    # The `_seconds` attributes count for how long no work has got through, and for how long a
+    # probe, a confirm and another answer have been awaited.
     def __init__(self, limits: ConnectionTimeouts, *, is_probing: bool = False) -> None:
         """Start healthy; with `is_probing`, a probe has just been sent."""
         self.limits = limits

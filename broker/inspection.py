@@ -21,7 +21,7 @@ class DeadLetterMessage:
     body: bytes
     queue: str
     reason: str
-    tag: int
+    tag: int  # the delivery tag, by which `DeadLetters.drop` acknowledges it
 
 
 class QueueInspector:
@@ -92,11 +92,12 @@ class DeadLetters:
             if method is None:
                 return
             headers = properties.headers or {}
-            died = _parse_death_header(headers.get("x-death"))
+            death_record = _parse_death_header(headers.get("x-death"))
             yield DeadLetterMessage(
                 bytes(body),
-                str(headers.get("x-queue") or died.get("queue") or method.routing_key),
-                str(headers.get("x-reason") or died.get("reason") or "unknown"),
+                # The headers x-queue and x-reason take precedence over RabbitMQ's own record.
+                str(headers.get("x-queue") or death_record.get("queue") or method.routing_key),
+                str(headers.get("x-reason") or death_record.get("reason") or "unknown"),
                 method.delivery_tag,
             )
 

@@ -60,6 +60,7 @@ class Reconnector(ABC):
         self._ending = threading.Event()
         self._ready = threading.Event()
         self._ready_at = 0.0
+        # `_guard` protects `_connection` and `_calls`, which other threads use too.
         self._guard = threading.Lock()
         self._connection: Any = None
         self._channel: Any = None
@@ -156,6 +157,7 @@ class Reconnector(ABC):
         """React to the loss of the RabbitMQ connection. The connection's thread calls this hook."""
 
     def _run(self) -> None:
+        """Connect again and again until `close`, with pauses that grow while attempts fail."""
         delays = reconnect_delays()
         while not self._ending.is_set():
             if not self._may_connect():
@@ -225,6 +227,7 @@ class Reconnector(ABC):
         _log.info("%s: RabbitMQ's alarm is over", self._name)
 
     def _on_channel(self, channel: Any) -> None:
+        """Run the setup steps of a new channel one after the other, and then become ready."""
         self._channel = channel
         channel.add_on_close_callback(self._on_channel_closed)
         steps = iter(self._channel_setup_steps())

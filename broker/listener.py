@@ -34,8 +34,8 @@ class Listener(Reconnector):
         self.queue = _new_reply_queue_name()
         self._exchange = exchange
         self._deliver = deliver
-        self._topics: Counter[str] = Counter()
-        self._bound: set[str] = set()
+        self._topics: Counter[str] = Counter()  # the number of subscriptions to each topic
+        self._bound: set[str] = set()  # the topics whose binding RabbitMQ has confirmed
         self._changed = threading.Condition()
 
     def listen(self, topic: str, seconds: float) -> bool:
@@ -62,6 +62,7 @@ class Listener(Reconnector):
         self.call_on_io_thread(partial(self._unbind, topic))
 
     def _bind(self, topic: str) -> None:
+        """Bind the queue to `topic` if that is wanted and not yet done; on the link's thread."""
         if not self.is_ready or self._channel is None or not self._channel.is_open:
             return  # `_on_ready` will bind it
         with self._changed:
@@ -111,6 +112,7 @@ class Listener(Reconnector):
 
     def _on_message(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
         try:
+            # A message through the default exchange, "", was addressed to this queue alone.
             self._deliver(body, method.exchange == "")
         except Exception:  # one lost event must not end the others
             _log.exception("%s: a message could not be processed", self._name)

@@ -42,9 +42,10 @@ class LockAttempt:
         self._lock = lock
         self._connection = connection
         self._lose = lose
+        # The callback of `acquire`.
         self._held: Callable[[], None] = lambda: None
         self._returned = 0  # how often the lock's message has been delivered
-        self._had_no_consumer = False
+        self._had_no_consumer = False  # at the previous check of the legacy lock's holder
         self._holder_check_channel: Any = None
         self._is_waiting = True
 
@@ -82,6 +83,8 @@ class LockAttempt:
         self._connection.ioloop.call_later(_RENEW_SECONDS, renew)
 
     def _acquire_legacy_lock(self) -> None:
+        """Declare the exclusive queue `former`, which is the lock of version 0.1."""
+
         def ask(channel: Any) -> None:
             channel.add_on_close_callback(self._on_legacy_lock_refused)
             channel.queue_declare(self._lock.former, exclusive=True, callback=self._on_acquired)
@@ -90,6 +93,7 @@ class LockAttempt:
             self._connection.channel(on_open_callback=ask)
 
     def _on_legacy_lock_refused(self, _: Any, reason: Any) -> None:
+        """If another connection has that queue, check whether it is alive; else give up."""
         if not self._is_waiting or not self._connection.is_open:
             return
         if getattr(reason, "reply_code", None) != _RESOURCE_LOCKED:

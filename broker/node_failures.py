@@ -9,6 +9,7 @@ from tinymlaas.broker.errors import ACCESS_REFUSED
 from tinymlaas.broker.pika_connection import LoginFailed
 from tinymlaas.broker.urls import BrokerNode
 
+# Reply codes of AMQP.
 _NOT_ALLOWED = 530
 _INTERNAL_ERROR = 541
 _CHECK_URL = "check TINYMLAAS_AMQP_URL"
@@ -106,9 +107,11 @@ def _explain_refusal(code: int, text: str, node: BrokerNode) -> NodeFailure:
         return NodeFailure(reason, is_lasting=True)
     if code == ACCESS_REFUSED:
         return NodeFailure(f"wrong user or password; {_CHECK_URL}", is_lasting=True)
+    # If the URL is ambiguous, its parts may be pieces of the password, so none is quoted.
     name = "in the URL" if node.is_ambiguous else f"'{node.parameters.virtual_host}'"
     if code == _NOT_ALLOWED and text.endswith("not found"):
         return NodeFailure(f"it has no virtual host {name}; {_CHECK_URL}", is_lasting=True)
+    # Look for "limit" only after the quoted names, which could contain that word themselves.
     if code == _NOT_ALLOWED and "limit" not in text.rpartition("'")[2]:
         reason = f"the user has no rights in the virtual host {name}; {_CHECK_URL}"
         return NodeFailure(reason, is_lasting=True)

@@ -61,8 +61,8 @@ class Nodes:
         """
         self._nodes = parse_node_urls(url, name)
         self.are_several = len(self._nodes) > 1
-        of_client = QUICK if self.are_several else PATIENT_CLIENT
-        self._limits = of_client if quick else PATIENT
+        client_timeouts = QUICK if self.are_several else PATIENT_CLIENT
+        self._limits = client_timeouts if quick else PATIENT
         self._last = self._nodes[0]
         self.failure: BrokerError | None = None  # of the last round, if no node has let us in since
         self.lacks_majority = False  # whether a node of that round has left its probe unanswered
@@ -127,6 +127,7 @@ class Nodes:
                     node_failure.lacks_majority for node_failure in failures.values()
                 )
                 self.is_first_round = False
+                # Only the nodes that timed out get a second round, with the long time-out.
                 nodes = [(number, node) for number, node in nodes if failures[number].timed_out]
         finally:
             self.is_first_round = False
@@ -145,6 +146,7 @@ class Nodes:
         return Connection()
 
     def _combine(self, failures: dict[int, NodeFailure]) -> BrokerError:
+        """Return one error for all nodes. It is retryable unless each refusal is lasting."""
         reasons = (failures[number].describe(node.label) for number, node in enumerate(self._nodes))
         kind = BrokerError if all(f.is_lasting for f in failures.values()) else BrokerUnavailable
         return kind(f"cannot connect: {'; '.join(reasons)}")
@@ -158,6 +160,7 @@ class Nodes:
         except (OSError, UnicodeError) as error:
             raise explain_node_failure(error, node) from None
         failures: dict[str, NodeFailure] = {}
+        # A single URL gets several tries, at the addresses whose node lacked the majority.
         for probe_seconds in (seconds,) if self.are_several else FIRST_PROBE_SECONDS:
             for address in sorted(addresses, key=partial(_last_failure, node=node)):
                 parameters = node.parameters_at(address, seconds)

@@ -50,6 +50,7 @@ def connection_class() -> Any:
     class Connection(pika.SelectConnection):  # type: ignore[misc]
         channel_frames = 0  # received; heartbeats are on no channel
         _socket_error: BaseException | None = None
+        # The frames that are held back during `write_together`; None at other times.
         _collected: list[bytes] | None = None
 
         @contextlib.contextmanager
@@ -90,6 +91,7 @@ def connection_class() -> Any:
             super()._output_marshaled_frames([b"".join(frames)] if small else frames)
 
         def _read_frame(self) -> Any:
+            """Return the next frame's length and the frame, with `DEATH_HEADER` made reliable."""
             end, decoded_frame = self._decode_frame()
             if getattr(decoded_frame, "channel_number", 0) > 0:
                 self.channel_frames += 1
@@ -102,6 +104,7 @@ def connection_class() -> Any:
             return end, decoded_frame
 
         def _decode_frame(self) -> Any:
+            """Decode the next frame with pika, or by `decode_properties` if its headers fail."""
             try:
                 return super()._read_frame()
             except Exception:  # from struct, Unicode, datetime or pika itself

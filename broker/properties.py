@@ -36,12 +36,14 @@ def decode_properties(encoded: bytes) -> Any:
     for earlier in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
         start += 1 + encoded[start] if flags & earlier else 0
     end = start + _LENGTH.size + _LENGTH.unpack_from(encoded, start)[0]
+    # Let pika decode the other properties, with an empty table in place of the headers.
     properties = BasicProperties().decode(encoded[:start] + _LENGTH.pack(0) + encoded[end:])
     properties.headers = _decode_headers(encoded[start + _LENGTH.size : end])
     return properties
 
 
 def _decode_headers(table: bytes) -> dict[Any, Any]:
+    """Decode each field as a table of its own, and log the names of the first eight that fail."""
     from pika.data import decode_table
 
     headers = {}

@@ -121,10 +121,10 @@ class Publisher(Reconnector):
             BrokerBlocked: the same, because of an alarm.
         """
         done = threading.Event()
-        problem: list[Exception | None] = []
+        outcomes: list[Exception | None] = []
 
         def confirmed(error: Exception | None) -> None:
-            problem.append(error)
+            outcomes.append(error)
             done.set()
 
         start_time = time.monotonic()
@@ -140,8 +140,8 @@ class Publisher(Reconnector):
                 self._settle(message.id, None)
                 self.check_alarm(0.0)
                 raise BrokerUnavailable(f"RabbitMQ did not confirm a message within {seconds:g} s")
-        if problem[0] is not None:
-            raise problem[0]
+        if outcomes[0] is not None:
+            raise outcomes[0]
 
     def purge(self, queue: str) -> None:
         """Drop the messages that wait in `queue`, unless there is no connection or an alarm."""
@@ -221,6 +221,7 @@ class Publisher(Reconnector):
             self._send(message, mandatory=True)
 
     def _send(self, message: OutgoingMessage, *, mandatory: bool) -> None:
+        """Write a message to the channel. A `mandatory` one is tracked until it is confirmed."""
         import pika
 
         if self._channel is None or not self._channel.is_open:
@@ -252,6 +253,7 @@ class Publisher(Reconnector):
         self._returned[properties.message_id] = method.reply_text
 
     def _on_confirm(self, frame: Any) -> None:
+        """Settle the message that RabbitMQ has acked or nacked; with `multiple`, all up to it."""
         import pika
 
         method = frame.method

@@ -58,6 +58,7 @@ class QueueReader:
             self._finish()
 
     def _check_progress(self, previous_count: int) -> None:
+        """Finish if no message has come since the last check; the first check passes -1."""
         count = len(self._bodies)
         if count == previous_count:
             self._finish()

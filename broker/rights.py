@@ -76,6 +76,7 @@ def _farm_names_pattern(names: Names) -> str:
 
 def worker_rights(pool: str, names: Names) -> BrokerRights:
     """Return a worker's RabbitMQ permissions: take tasks, publish results, get stop requests."""
+    # dramatiq keeps the tasks that wait for a retry in a queue with the suffix .DQ.
     tasks = rf"{re.escape(names.pool_queue(pool))}(\.DQ)?"
     keys = f"^({OUTCOME_KEY}|{SEEN_KEY})\\.{re.escape(pool)}$"
     return BrokerRights(

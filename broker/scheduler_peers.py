@@ -41,6 +41,7 @@ class SchedulerPeers:
         self._private_exchange = names.workers_exchange
         self._publisher = publisher
         self._own_name = own_name
+        # When each scheduler last said that it lacks the store, in monotonic seconds.
         self._lacked_at: dict[str, float] = {}
         self._heard = SilentProcesses(_SILENT_SECONDS)
         reports = Subscription("peers", _PREFETCH, self._exchange, _KEY)

@@ -62,9 +62,9 @@ class SchedulerSource:
         self._bytes = 0  # of their bodies
         self._guard = threading.Lock()
         self._copies = threading.Semaphore(_COPIES_AT_ONCE)
-        of_clients = (self._names.requests,)
+        client_exchanges = (self._names.requests,)
         subscriptions = [
-            Subscription(self._names.control_queue, _CONTROL_PREFETCH, sources=of_clients),
+            Subscription(self._names.control_queue, _CONTROL_PREFETCH, sources=client_exchanges),
             Subscription(self._names.outcome_queue, _OUTCOME_PREFETCH),
             Subscription(self._names.heartbeat_queue, _HEARTBEAT_PREFETCH),
         ]
@@ -79,14 +79,17 @@ class SchedulerSource:
         # On a connection of their own: while the store is slow, requests wait, and heartbeats,
         # results and cancellations must not wait behind them.
         compile_requests = Subscription(
-            self._names.compile_queue, requests_at_once, sources=of_clients
+            self._names.compile_queue, requests_at_once, sources=client_exchanges
         )
-        dead = Subscription(
-            self._names.expired_queue, _EXPIRED_PREFETCH, sources=of_clients, dead_letters=True
+        expired_requests = Subscription(
+            self._names.expired_queue,
+            _EXPIRED_PREFETCH,
+            sources=client_exchanges,
+            dead_letters=True,
         )
         # Requests come last: RabbitMQ's answers to a later subscription would wait behind them.
         self._requests = Consumer(
-            url, "scheduler requests", [dead, compile_requests], sibling=self._control
+            url, "scheduler requests", [expired_requests, compile_requests], sibling=self._control
         )
 
     @property
@@ -124,6 +127,8 @@ class SchedulerSource:
             deliver(delivery)
 
         def take_request(delivery: Delivery) -> None:
+            # That queue gets all dead requests, but only the expired ones need an answer. A request
+            # that could still expire is replaced by a copy that cannot, which is delivered later.
             if delivery.token.source == self._names.expired_queue and not delivery.expired:
                 self._requests.ack(delivery.token)
             elif not (delivery.expires and self._replace_by_lasting_copy(delivery)):
@@ -235,6 +240,7 @@ class SchedulerSource:
         return True
 
     def _track_delivery(self, delivery: Delivery) -> None:
+        """Remember a message for `dead_letter`, and forget the oldest ones beyond the limits."""
         with self._guard:
             self._bodies[delivery.token] = delivery
             self._bytes += len(delivery.body)
@@ -248,5 +254,5 @@ class SchedulerSource:
         return delivery
 
     def _consumer_for_token(self, token: AckToken) -> Consumer:
-        of_requests = token.source in (self._names.compile_queue, self._names.expired_queue)
-        return self._requests if of_requests else self._control
+        is_request = token.source in (self._names.compile_queue, self._names.expired_queue)
+        return self._requests if is_request else self._control

@@ -331,6 +331,7 @@ def dead_queue_args() -> dict[str, Argument]:
 
 
 def _work_args(queue: str, names: Names, deliveries: int, *, single: bool) -> dict[str, Argument]:
+    """Return the arguments of a scheduler's queue; with `single`, only one consumer is active."""
     arguments = _quorum_queue_arguments(deliveries, _WAITING) | {
         "x-dead-letter-exchange": names.dead_exchange,
         "x-dead-letter-routing-key": queue,

@@ -97,6 +97,7 @@ def parse_node_urls(text: str, name: str) -> list[BrokerNode]:
 
 
 def _parse_node(url: str, number: int, name: str) -> BrokerNode:
+    """Parse one URL. Its `number` in the list is its label if its host may not be shown."""
     import ssl
 
     parameters = _parse_parameters(url)
@@ -110,6 +111,7 @@ def _parse_node(url: str, number: int, name: str) -> BrokerNode:
     elif parameters.ssl_options is not None:
         _tls_context()  # a wrong setting is reported now, and not retried
     probe_queue = _query(url).get(_PROBE_QUEUE)
+    # With an @ after the host, the host may be part of a password: the node `is_ambiguous`.
     if _AT_SIGN_AFTER_HOST.match(url):
         return BrokerNode(f"URL {number}", parameters, True, has_own_tls, probe_queue)
     host = f"[{parameters.host}]" if ":" in parameters.host else parameters.host
@@ -117,6 +119,7 @@ def _parse_node(url: str, number: int, name: str) -> BrokerNode:
 
 
 def _parse_parameters(url: str) -> Any:
+    """Return pika's parameters for `url`, after removing the options that pika does not know."""
     import pika
 
     if _UNESCAPED_CREDENTIALS.match(url):

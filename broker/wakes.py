@@ -118,9 +118,11 @@ class WakeListener(Reconnector):
             channel.queue_bind(queue, self._exchange, self._tenant, callback=go_on)
 
         def consume(channel: Any, go_on: Callable[..., None]) -> None:
+            # True is `auto_ack`.
             channel.basic_consume(queue, lambda *_: self._woken.set(), True, callback=go_on)
 
         return [declare, bind, consume]
 
     def _on_ready(self) -> None:
+        """Count a new connection as a wake, since one may have been missed before it."""
         self._woken.set()

@@ -77,6 +77,7 @@ class Watchdog:
             self._channel = self._open_channel()
 
     def _send_probe(self) -> None:
+        """Send a node probe or, once in `majority_every` times, one that needs the majority."""
         if self._passed_probes % self.health.limits.majority_every:
             self._send_node_probe()
         elif self._queue_probe is not None and self._queue_probe.is_available:
@@ -86,6 +87,7 @@ class Watchdog:
             self._send_metadata_probe()
 
     def _send_metadata_probe(self) -> None:
+        """Remove the binding that does not exist; without that right, send a node probe."""
         self._awaits_queue_probe = False
         if not self._may_unbind:
             self._send_node_probe()
@@ -107,6 +109,7 @@ class Watchdog:
         self.health.on_probe_answered()
 
     def _tick(self) -> None:
+        """Measure the traffic, do what `health` decides, and schedule the next tick."""
         connection = self._connection
         if connection.is_closed or connection._transport is None:
             return
@@ -124,6 +127,7 @@ class Watchdog:
         connection.ioloop.call_later(self.health.limits.tick, self._tick)
 
     def _measure_traffic(self) -> Traffic:
+        """Compare the connection's counters with those of the last tick, and remember them."""
         connection = self._connection
         # The frames received, except the answers to probes.
         answers = connection.channel_frames - self._probes
@@ -153,6 +157,8 @@ class Watchdog:
         return self._queue_probe is not None and channels == [self._queue_probe.channel]
 
     def _has_open_request(self) -> bool:
+        """Return whether the connection awaits an answer other than that of a probe."""
+        # pika sets `_blocking` during a synchronous request, and `_on_getok_callback` during a get.
         own_channels = (self._channel, self._queue_probe and self._queue_probe.channel)
         return self._connection.is_closing or any(
             channel._blocking or channel._on_getok_callback

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 ANSWER_SECONDS = (3.0, 6.0, 10.0, 15.0)  # for each attempt, while the store is quick
 MAX_ANSWER_SECONDS = 30.0
-_LATENCY_MARGIN = 2.0
+_LATENCY_MARGIN = 2.0  # an attempt waits this many times the recent latency
 _LATENCY_DECAY = 0.9  # the remembered latency shrinks by this factor at each quicker answer
 _LATENCY_MEMORY_SECONDS = 300.0
 _FIRST_PAUSE_SECONDS = 0.05
@@ -35,6 +35,7 @@ class StoreAttempts:
         self._now = now
         self._latency = 0.0
         self._answered_at = -math.inf
+        # True from a request whose last attempt timed out until the store's next answer.
         self._has_given_up = False
 
     @property

@@ -24,6 +24,7 @@ from tinymlaas.system import files
 
 CHECKSUMS = "SHA256SUMS"  # as sha256sum writes it
 _AT_ONCE = 4  # objects that are in memory whole
+# Keys are handed to the threads in batches of this size.
 _BATCH = 1000
 
 T = TypeVar("T")
@@ -48,9 +49,9 @@ def back_up(
             "load its operator.env; if this is the right store, add --allow-empty"
         )
     all_keys = (info.key for info in store.list())
-    documents = [key for key in all_keys if not (_is_content(key) or keys.is_step_result(key))]
+    document_keys = [key for key in all_keys if not (_is_content(key) or keys.is_step_result(key))]
     backup = _Backup(store, DirectoryStore(folder))
-    backup.copy(documents)
+    backup.copy(document_keys)
     for tenant in fleet_store.list_tenants(store):
         for document in fleet_store.FleetStore(store, tenant).paged_documents():
             backup.copy_current_version(document)
@@ -91,6 +92,7 @@ def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
             return False
 
     def write(key: Key) -> int | None:
+        """Restore one object; return its size, or None if the store has other content there."""
         data = backup.get(key)
         if key.sha256 is not None:
             store.put(key, data)
@@ -155,6 +157,7 @@ class _Backup:
         )
 
     def _copy(self, key: Key) -> tuple[str, int] | None:
+        """Copy one object; return its digest and size, or None if it is missing or damaged."""
         try:
             data = self._source.get(key)
         except ObjectNotFound:
@@ -167,6 +170,7 @@ class _Backup:
 
 
 def _is_content(key: Key) -> bool:
+    """Return whether `key` is content-addressed or a module's file. All else is a *document*."""
     return key.sha256 is not None or keys.module_of(key) is not None
 
 
@@ -182,6 +186,7 @@ def _map(work: Callable[[Key], T], object_keys: Iterable[Key]) -> Iterator[tuple
 
 
 def _read_checksums(folder: Path) -> dict[Key, str]:
+    """Return the digest of each object in a backup. Raises UsageError or StoreError."""
     path = folder / CHECKSUMS
     try:
         lines = path.read_text(encoding="ascii", errors="replace").splitlines()

@@ -22,6 +22,7 @@ def _board_time_key(pool: str, module: str, conditions: TimingConditions) -> key
 
     It lies under the pool's ``accuracies/`` prefix, which all releases know and clean up.
     """
+    # `place` says where on the board the module's code runs.
     facts = [module, conditions.board, conditions.clock_hz, conditions.place]
     return keys.accuracy(pool, digest_of({"on_board": facts}))
 

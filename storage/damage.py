@@ -19,6 +19,7 @@ def _log_unusable(reason: str, message: str) -> None:
     _log.log(level, "a stored object cannot be used, and will be made again: %s", message)
 
 
+# The list always has one element, which `on_unusable` replaces without a `global` statement.
 _listener: list[Listener] = [_log_unusable]
 
 

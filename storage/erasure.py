@@ -25,6 +25,7 @@ from tinymlaas.storage.retention import digests_in, first_digest
 from tinymlaas.storage.s3 import S3Store
 
 _UNFINISHED = timedelta(days=1)  # an upload that no record names may belong to a waiting job
+# A race is the comparison of a model's candidate builds on one core.
 _RACES = "races/"
 _REFERENCES = "references/"
 
@@ -55,6 +56,7 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
     index = _SharedObjectIndex(store, tenant, now - _UNFINISHED)
     # `used` is what other tenants need, and must therefore stay.
     used = set(_reachable_digests(index.others, index.refs_of))
+    # The references in reverse: for each digest, the objects outside `used` that name it.
     referrers: dict[bytes, _Digests] = defaultdict(set)
     for digest in index.shared.keys() - used:
         for referent in index.refs_of(digest):
@@ -65,21 +67,22 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
         *(record_digests for record_digests in index.records if record_digests & index.unrecorded)
     )
     used.update(_reachable_digests(pending, index.refs_of, used | index.uploads))
-    seeds = index.own.union(*index.records)
+    # Follow references in both directions from the tenant's digests, but never into `used`.
+    tenant_digests = index.own.union(*index.records)
     to_delete = _reachable_digests(
-        seeds, lambda digest: index.refs_of(digest) | referrers[digest], used
+        tenant_digests, lambda digest: index.refs_of(digest) | referrers[digest], used
     )
     used_by_others_too = index.objects(
-        sorted(used.intersection(_reachable_digests(seeds, index.refs_of)))
+        sorted(used.intersection(_reachable_digests(tenant_digests, index.refs_of)))
     )
-    steps = tuple(info for info in used_by_others_too if keys.is_step_result(info.key))
+    step_results = tuple(info for info in used_by_others_too if keys.is_step_result(info.key))
     still_shared = tuple(info for info in used_by_others_too if not keys.is_step_result(info.key))
     tenant_objects = {
         path: size for prefix in keys.tenant_prefixes(tenant) for path, size in store.paths(prefix)
     }
     # Delete in the reverse order of discovery, so that a repeated run can still reach the rest.
     return ErasurePlan(
-        tenant, tenant_objects, steps + index.objects(reversed(to_delete)), still_shared
+        tenant, tenant_objects, step_results + index.objects(reversed(to_delete)), still_shared
     )
 
 
@@ -131,7 +134,10 @@ def find_remains(store: S3Store, erased: ErasurePlan) -> Iterator[str]:
 def _reachable_digests(
     start: Iterable[bytes], follow: Callable[[bytes], _Digests], avoid: Iterable[bytes] = ()
 ) -> list[bytes]:
-    """Return the digests that `follow` leads to from `start`, in the order in which it does."""
+    """Return the digests that `follow` leads to from `start`, in the order of a depth-first search.
+
+    The digests in `avoid` are neither returned nor followed.
+    """
     visited = set(avoid)
     reachable = []
     todo = sorted(start)
@@ -157,7 +163,9 @@ class _SharedObjectIndex:
     """
 
     def __init__(self, store: S3Store, tenant: str, recent: datetime) -> None:
+        """List the bucket and read all job records. Uploads count as recent from `recent` on."""
         self._store = store
+        # The cache of `refs_of`.
         self._named: dict[bytes, _Digests] = {}
         self.shared: dict[bytes, list[ObjectInfo]] = defaultdict(list)
         self.uploads = _Digests()
@@ -166,6 +174,7 @@ class _SharedObjectIndex:
         self.records: list[_Digests] = []
         records: dict[Key, datetime] = {}
         unrecorded: dict[str, dict[bytes, datetime]] = defaultdict(dict)
+        # First sort all keys into job records, shared objects and tenants' own objects.
         for info, written in store.list_dated():
             key = info.key
             owner = keys.tenant_of(key)
@@ -183,6 +192,7 @@ class _SharedObjectIndex:
                 elif key == keys.tenant_blob(owner, digest.decode()) and written >= recent:
                     unrecorded[owner][digest] = written
         self.shared = dict(self.shared)
+        # Then read the job records. An upload that one names is no longer `unrecorded`.
         for key, ended in records.items():
             owner = keys.parse_job_key(key)[0]
             record_digests = digests_in(store, key, signed=False)

@@ -25,6 +25,7 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore, ObjectUnusable
 
 M = TypeVar("M", bound=Model)
+# The JSON fields that `write_derived_record` adds to a record.
 _ORIGINAL = "original_digest"
 _SAMPLES = "sample_digests"
 

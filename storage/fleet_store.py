@@ -6,6 +6,9 @@ finds it. Only devices' reports lie apart, since released servers would misread 
 `enrolled` is the document of the devices' keys and labels, and `listed` that of their status. Each
 is a `PagedDocument`: a *head*, and a *row* for each device. A *tag* is a property by which rows are
 counted.
+
+A *rollout* delivers signed images to devices. Its *order* starts it, and numbered *commands* steer
+it afterwards. A *pin* keeps a module from garbage collection.
 """
 
 from __future__ import annotations
@@ -110,6 +113,8 @@ def _device_tags(device: DeviceStatus) -> Iterator[str]:
         yield f"{RUNS}{device.facts.version} {device.facts.module}"
 
 
+# Each format has: the document's type, a row's type, the function that splits a document into head
+# and rows, the one that joins them again, and optionally the one that gives a row's tags.
 _ENROLMENT_FORMAT = Format(Enrolment, DeviceEntry, _split_enrolment, _join_enrolment, _entry_tags)
 _IDENTITIES_FORMAT: Format[PskIdentityIndex, IdentityHolders] = Format(
     PskIdentityIndex,
@@ -257,6 +262,7 @@ class FleetStore:
 
     def add_report(self, name: str, report: LastReport, data: bytes) -> None:
         """Store a device's relayed report for the device server."""
+        # The file name is <digest of the device's name>.<key id>.<sequence>.<count>.tmr.
         path = "{}{}.{:010}.{:010}.tmr".format(
             self._reports_of(name), report.key_id, *report.number
         )
@@ -387,9 +393,11 @@ class FleetStore:
         return Key(f"{self._root}images/{digest}.tmi")
 
     def _rollout_entry_key(self, rollout: int, number: int) -> Key:
+        """Return the key of a rollout's order if `number` is 0, and else of that command."""
         return Key(f"{self._root}{_ROLLOUTS}{rollout:010}.{number:010}.json")
 
     def _put(self, key: Key, document: Model) -> bool:
+        """Store `document` unless `key` exists, and wake the server; return whether it was new."""
         is_first = self._store.put_if_absent(key, document.model_dump_json().encode())
         self._wake()  # also otherwise: a retried request may have met its own object
         return is_first

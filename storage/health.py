@@ -14,6 +14,9 @@ A process that the store refuses asks its peers too, since its clock or its cred
 fault. But it takes work until it is cut off: that is how jobs learn that they need the operator.
 One folder may be refused to everybody, so a peer probes all its folders before it first answers.
 Schedulers also try each other's failed reads; see `farm.suspect_reads`.
+
+A *probe* is a test request to the store. A *fault* is the kind of a request's failure, or None;
+those in `AWAY` mean that the store or its token service did not answer.
 """
 
 from __future__ import annotations
@@ -61,19 +64,21 @@ class StoreHealth(StoreOutageDetector):
         self._start_probe = start_probe
         self._report = report
         self._lock = threading.RLock()
+        # The fault of the last probe, or "unavailable" while the running one is overdue.
         self._fault: str | None = None
         self.was_refused = False  # since the last probe that passed
         self._has_doubt = False  # a request has failed since the last probe began
         self._is_asked = False  # a peer has said since then that it lacks the store
         self._is_probing = False
         self._probe_seconds = _PROBE_SECONDS
+        # The times below are seconds on the clock `now`. An infinite one means "never".
         self._ticked_at = now()
-        self._resumed_at = -math.inf
-        self._probed_at = -math.inf
-        self._reported_at = -math.inf
-        self._answered_at = -math.inf
-        self._folders_passed_at = -math.inf
-        self._slow_since = math.inf
+        self._resumed_at = -math.inf  # when this process last went on after a stall
+        self._probed_at = -math.inf  # when the latest probe began
+        self._reported_at = -math.inf  # when `tick` last sent a report to the peers
+        self._answered_at = -math.inf  # when the store last answered any request
+        self._folders_passed_at = -math.inf  # when the last good probe of all folders began
+        self._slow_since = math.inf  # since when probes have been allowed extra time
         # The start and the latest report of the current run of reports that a peer lacks the store.
         # A pause of `PEER_SECONDS` ends a run.
         self._first_asked_at = -math.inf
@@ -190,6 +195,7 @@ class StoreHealth(StoreOutageDetector):
         return hangs or self._is_slow or self.needs_peer or self._has_doubt or self._is_asked
 
     def _probe(self) -> None:
+        """Start a probe, which tries all folders after a refusal or a peer's new question."""
         self._probed_at = self._now()
         if self._probed_at - self._slow_since >= _SLOW_SECONDS:
             self._slow_since = math.inf
@@ -205,6 +211,7 @@ class StoreHealth(StoreOutageDetector):
     def _on_probe_ended(
         self, began: float, was_asked: bool, with_folders: bool, fault: str | None
     ) -> None:
+        """Record the result of the probe that `began` then; answer the peers if it `was_asked`."""
         with self._lock:
             if began != self._probed_at:  # a later probe has replaced it
                 return

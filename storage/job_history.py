@@ -112,6 +112,7 @@ class HistoryAppender:
             prefix = keys.history_prefix(tenant, index)
             copies = self._copies.get(prefix) or []
             segments[key] = b"".join([data, *copies])
+            # Remember this segment for the next one to copy, and drop the oldest that do not fit.
             copies = [b"#%b\n%b" % (_segment_file_name(key), data), *copies]
             while sum(map(len, copies)) > _COPIED_BYTES:
                 copies.pop()
@@ -141,6 +142,7 @@ def _new_segments(lines: Iterable[EndLine]) -> Iterator[tuple[str, keys.HistoryS
 
 
 def _split_into_segments(entries: list[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:
+    """Group (end time, line) pairs, the latest first, within a segment's limits of size and age."""
     part: list[tuple[int, bytes]] = []
     for entry in entries:
         if part and (len(part) == _SEGMENT_LINES or part[0][0] - entry[0] > _SEGMENT_MICROSECONDS):
@@ -185,6 +187,7 @@ def read_history_page(
         for name in _indexes_for(job_filter)
     )
     to_read: list[keys.Key] = []
+    # `waiting_lines` counts the lines of the segments in `to_read`.
     line_count = segment_count = waiting_lines = 0
     copies: dict[bytes, bytes] = {}  # of earlier segments, from the segment that was read last
     unread = None  # where the page stops early, if it does
@@ -202,6 +205,7 @@ def read_history_page(
             if collector.is_full_after(segment.latest):
                 break
             is_over_budget = line_count >= _MAX_LINES or segment_count >= _MAX_SEGMENTS
+            # Stop only at a time before this page's start, so that the next page makes progress.
             if is_over_budget and (latest is None or segment.latest < latest):
                 unread = Position(segment.latest, _AFTER_ALL_IDS)
                 break
@@ -231,6 +235,7 @@ class _PageCollector:
         self._lines: list[tuple[Position, EndLine]] = []
 
     def add(self, lines: Iterable[EndLine]) -> None:
+        """Merge in the `lines` that match; a repeated line counts once."""
         job_filter = self._wanted
         lines_by_position = dict(self._lines)
         for line in lines:
@@ -300,6 +305,7 @@ def _read_segment(store: ObjectStore, key: keys.Key) -> tuple[bytes, dict[bytes,
         own_lines, *copies = store.get(key).split(b"\n#")
     except ObjectNotFound:
         return b"", {}
+    # A copy's first line is its name. `[::2]` drops the separator from the partition.
     return own_lines, dict(copy.partition(b"\n")[::2] for copy in copies)
 
 

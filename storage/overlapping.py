@@ -116,6 +116,7 @@ class OverlappingStore:
         return self._inner.list(prefix)
 
     def _prepare_change(self, key: Key) -> None:
+        """Wait for the background writes, and drop a prefetched read of `key` as outdated."""
         for write in list(self._writes.values()):
             write.result()
         self._start_renewals()

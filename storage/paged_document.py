@@ -86,7 +86,11 @@ class Format(Generic[M, R]):
 
 @dataclass(frozen=True)
 class Version(Generic[M, R]):
-    """One version of a stored document, whose rows are either in `pages` or held `inline`."""
+    """One version of a stored document, whose rows are either in `pages` or held `inline`.
+
+    `count` is the number of rows. `tags` has the number of rows with each tag; a tag is a property
+    of a row, such as "online".
+    """
 
     number: int
     head: M
@@ -204,6 +208,7 @@ class PagedDocument(Generic[M, R]):
             old = self.get(version, row_names)
             new = change(old, version.tags if version else {})
             differing = {name: row for name, row in new.items() if row != old.get(name)}
+            # An inline document that is too large is written even without a change, as pages.
             if not differing and not (version and len(version.inline) > INLINE_ROWS):
                 return old
             self._write_next(version, version.head if version else self._form.document(), differing)
@@ -230,6 +235,7 @@ class PagedDocument(Generic[M, R]):
         return Version(_version_of(key), head, len(rows), tags, [], rows)
 
     def _newer_or_raise(self, version: Version[M, R], error: _PageReplaced) -> Version[M, R] | None:
+        """Return the version that has replaced `version`; if none has, its page is really lost."""
         newer = self.current()
         if newer is not None and newer.number == version.number:
             raise error
@@ -248,6 +254,7 @@ class PagedDocument(Generic[M, R]):
         return rows
 
     def _iterate_rows(self, version: Version[M, R], after: str | None) -> Iterator[tuple[str, R]]:
+        """Yield the rows of exactly this version that follow the name `after`, in order."""
         begin = None if after is None else sort_key(after)
         for name in sorted(version.inline, key=sort_key):
             if begin is None or sort_key(name) > begin:
@@ -258,7 +265,7 @@ class PagedDocument(Generic[M, R]):
                 quoted, _, row = line.partition(b"\t")
                 name = _decode_name(key, quoted)
                 if begin is None or sort_key(name) > begin:
-                    begin = None
+                    begin = None  # the rows are sorted, so the rest need no comparison
                     yield name, parse_object(key, row, self._form.row)
 
     def _fetch(self, page: str) -> tuple[Key, bytes]:
@@ -309,6 +316,7 @@ class PagedDocument(Generic[M, R]):
         """Write the pages that `rows` change; return the index that has them."""
 
         def rewrite(item: tuple[int, list[str]]) -> tuple[list[str], Counter[str | None]]:
+            # `item` is a page's index, and the names of the rows that change in it.
             page = old.pages[item[0]] if old.pages else None
             return self._rewrite_page(page, {name: rows[name] for name in item[1]}, old.number + 1)
 
@@ -335,6 +343,7 @@ class PagedDocument(Generic[M, R]):
 
         Return them, and the change in the number of rows for each tag and in total (under None).
         """
+        # `key` only names the object in error messages.
         key, before = self._fetch(page) if page else (Key(f"{self._folder}{number:010}.json"), b"")
         lines = _parse_page_rows(before)
         counts = Counter[str | None]()
@@ -402,6 +411,7 @@ def _split_into_pages(lines: list[bytes]) -> Iterator[bytes]:
 
 
 def _find_page_index(pages: list[str], name: str) -> int:
+    """Return the index of the last page whose first row is not after `name`, or else 0."""
     insertion_point = bisect.bisect_right(
         pages, sort_key(name), key=lambda page: sort_key(page.partition(" ")[2])
     )

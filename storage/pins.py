@@ -157,12 +157,14 @@ def find_pinned(
                     images[key] = _model_of_image(_read_first_chunk(store, key))
             if (model := images.get(key)) is not None:
                 digests[image[1]].add(model)
+    # Group the files by module, and keep a module if its owner has pinned it or its model.
     modules: dict[keys.ModuleCopy, list[Key]] = defaultdict(list)
     for key in stored_keys:
         if (copy := keys.module_of(key)) is not None:
             modules[copy].append(key)
     for copy, files in modules.items():
         pinned_digests = digests.get(_owner_of(store, copy) or "")
+        # A module's model is cached in `images` under the key of its first file.
         if pinned_digests and copy.digest not in pinned_digests and files[0] not in images:
             images[files[0]] = read_model_digest(store, files)
         if pinned_digests and (copy.digest in pinned_digests or images[files[0]] in pinned_digests):

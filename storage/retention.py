@@ -11,6 +11,10 @@ Some objects are kept regardless of age: the descriptions of pools, without whic
 for a pool that has no worker; fleets, because a device may come online again after years; pinned
 and rolled-out modules; usage; and webhooks, but not the records of their deliveries.
 A part of the history is as old as its jobs, whenever it was written.
+
+In the arguments, `ages` maps each key to the time of its last write, and an object is *recent* if
+that is not before `limit`. `images` caches which model each image or module is of. A *pin* is a
+tenant's request to keep a module, and an *envelope* is a module's signed provenance.
 """
 
 from __future__ import annotations
@@ -77,14 +81,14 @@ def sweep(
     if older_than < MIN_RETENTION:
         raise UsageError("--older-than must be at least 1h, or running jobs could lose their files")
     limit = now - older_than
-    ages: dict[Key, datetime] = {}
+    write_times: dict[Key, datetime] = {}
     sizes: dict[Key, int] = {}
     for info, written in store.list_dated():
-        ages[info.key] = _retention_timestamp(info.key, written)
+        write_times[info.key] = _retention_timestamp(info.key, written)
         sizes[info.key] = info.size
     images = ImageModels()
-    needed = _keys_to_keep(store, ages, limit, now, images) | _latest_ledgers(ages)
-    removed = _sort_referrers_first(ages.keys() - needed)
+    needed = _keys_to_keep(store, write_times, limit, now, images) | _latest_ledgers(write_times)
+    removed = _sort_referrers_first(write_times.keys() - needed)
     if not dry_run:
         removed = _remove_all(store, removed, limit, now, images)
     gone = set(removed)
@@ -134,6 +138,7 @@ class _ReferenceCollector:
         self._visited: dict[str | None, set[Key]] = defaultdict(set)
         # The stored keys, by the first digest in each.
         self.under: dict[bytes, set[Key]] = defaultdict(set)
+        # The digests of the modules that have an envelope.
         self._signed: set[bytes] = set()
         for key in stored_keys:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
@@ -167,6 +172,7 @@ class _ReferenceCollector:
                 visited.update(origins)
 
     def _visit(self, roots: set[Key], tenant: str | None) -> None:
+        """Add all that `roots` lead to. With a `tenant`, skip the objects of other tenants."""
         visited = self._visited[tenant]
         todo = list(roots)
         while todo:
@@ -205,7 +211,8 @@ def _find_derived_objects(
     files = [key for key in stored_keys if key.path.startswith(_MODULES) and key not in needed]
     envelopes = [key for key in files if layout.signer_of(key)]
     signed = set(map(first_digest, envelopes))
-    unsigned = [key for key in files if first_digest(key) not in signed]  # they have not won yet
+    # These modules have not yet won against their job's other candidates.
+    unsigned = [key for key in files if first_digest(key) not in signed]
     module_files = (*envelopes, *unsigned)
     return quantisations | {
         key for key in module_files if digests_in(store, key, signed=False) & models
@@ -229,6 +236,7 @@ def _read_shared_outputs(data: bytes) -> set[str]:
     """
     try:
         document = json.loads(data)
+        # Only the result of a compression has `forms`. Its `checking` is that blob's digest.
         return {document["checking"]} if document.get("forms") else set()
     except (ValueError, KeyError, TypeError, AttributeError):
         return set()
@@ -245,6 +253,7 @@ def digests_in(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
     the same references and is far smaller.
     """
     digests = {first_digest(key)}
+    # The job history, usage records and results of steps keep nothing else alive.
     if parse_segment_key(key) is not None or ledger_number(key) or layout.is_step_result(key):
         return digests
     if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
@@ -295,6 +304,7 @@ def _remove_all(
     if content := set(filter(_deletion_order, keys)):
         ages = {info.key: written for info, written in store.list_dated()}
         content -= _keys_to_keep(store, ages, limit, now, images)
+        # This collects what the pins keep that are added while the modules are being deleted.
         late_references = _ReferenceCollector(store, ages)
         for batch in _still_old(store, filter(module_of, content), limit):
             late_references.follow_pinned(find_pinned_now(store, batch, images))
@@ -318,6 +328,7 @@ def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterat
         batch: list[Key] = []
         listed_since_first = 0
         dated_keys = ((info.key, written) for info, written in store.list_dated(f"{folder}/"))
+        # A group is all files of one module, or any other single object.
         for _, group in groupby(dated_keys, lambda pair: module_of(pair[0]) or pair[0]):
             for key, written in group:
                 if key in candidates and _retention_timestamp(key, written) < limit:

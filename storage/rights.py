@@ -27,7 +27,7 @@ class Rights:
     list: tuple[str, ...] = ()
     delete: tuple[str, ...] = ()
     own: tuple[str, ...] = ()
-    all: bool = False
+    all: bool = False  # also grants the rights on the bucket itself
 
 
 def operator_rights() -> Rights:

@@ -5,6 +5,9 @@ other writes are conditional (If-None-Match, or If-Match in the server's dialect
 here if they conflict. Every read of a content-addressed key checks the SHA-256. The server checks
 the SHA-256 of every upload, because it is part of the request's signature. Every upload also has a
 Content-MD5, as Object Lock requires.
+
+A *tag* is an object's ETag. A server's *dialect* is how it takes If-Match: with the tag in quotes,
+without them, or not at all.
 """
 
 from __future__ import annotations
@@ -55,15 +58,15 @@ if TYPE_CHECKING:
 PART_BYTES = 16 << 20  # S3 asks for 5 MiB at least in all parts but the last
 _PARTS_AT_ONCE = 4
 _PIECE_BYTES = 64 << 10
-_WRITE_ID_KEY = secrets.token_bytes(32)
+_WRITE_ID_KEY = secrets.token_bytes(32)  # this and the counter are for `_new_write_id`
 _writes = itertools.count()
 _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _REPLACE_TRIES = 5
 _DIALECT_RECHECK_SECONDS = 600.0
 _READ_TRIES = 3
-_FIRST_PAGE_KEYS = 16
-_MAX_PAGE_KEYS = 1000
+_FIRST_PAGE_KEYS = 16  # in the first answer of `list_after`
+_MAX_PAGE_KEYS = 1000  # S3's limit for one listing, and for one batch of deletions
 _PLAIN_PATH = re.compile("[!-~]+")  # the XML of a batch cannot hold every name
 _WRITER = "writer"  # the metadata field that holds the id of a conditional write
 _FORBIDDEN_AS_MISSING = (
@@ -469,6 +472,7 @@ class S3Store:
                 self.client.get_object(Bucket=self.bucket, Key=self._path(key), Range="bytes=0-0")
             except ClientError as caught:
                 error = caught
+        # AWS answers 403 for a missing object too, if the role may not list its key.
         if not may_be_missing(error):
             raise error
         if self.may_list_everything:
@@ -501,7 +505,11 @@ class S3Store:
     def _put_conditionally(
         self, key: Key, data: bytes, writer: str, *, repeated: bool
     ) -> bool | None:
-        """Write an S3 object if absent: True if written, False if it existed, None to retry."""
+        """Write an S3 object if absent: True if written, False if it existed, None to retry.
+
+        `writer` is an id that is stored with the object. `repeated` says that this write has been
+        tried before.
+        """
         from botocore.exceptions import ClientError
 
         try:
@@ -518,20 +526,24 @@ class S3Store:
                 return None if response is None else _is_written_by(response, writer)
             if http_status_of(error) != 412:
                 raise
+            # 412 says that the object exists. It may be from our own earlier try, or botocore's,
+            # whose answer was lost.
             retried = error.response["ResponseMetadata"].get("RetryAttempts", 0) > 0
             return (repeated or retried) and _is_written_by(self._head(key), writer)
         return True
 
     def _put_in_parts(self, key: Key, data: bytes) -> None:
         """Upload in parts, several at once; the object appears whole with the last call."""
-        place = {"Bucket": self.bucket, "Key": self._path(key)}
-        upload = self.client.create_multipart_upload(**place)["UploadId"]
+        object_address = {"Bucket": self.bucket, "Key": self._path(key)}
+        upload_id = self.client.create_multipart_upload(**object_address)["UploadId"]
         view = memoryview(data)
 
         def send(number: int) -> dict[str, Any]:
             begin = (number - 1) * self._part_bytes
             part = bytes(view[begin : begin + self._part_bytes])
-            sent = self.client.upload_part(**place, UploadId=upload, PartNumber=number, Body=part)
+            sent = self.client.upload_part(
+                **object_address, UploadId=upload_id, PartNumber=number, Body=part
+            )
             if not sent.get("ETag"):  # the last call must list the tag of each part
                 fault = Fault(cause=Cause.STORE_REFUSED, summary=_NO_TAG)
                 raise StoreFault(f"cannot write {key.path} in parts: {_NO_TAG}", fault=fault)
@@ -542,10 +554,10 @@ class S3Store:
             with ThreadPoolExecutor(_PARTS_AT_ONCE) as pool:
                 parts = list(pool.map(send, range(1, count + 1)))
             self.client.complete_multipart_upload(
-                **place, UploadId=upload, MultipartUpload={"Parts": parts}
+                **object_address, UploadId=upload_id, MultipartUpload={"Parts": parts}
             )
         except BaseException:
-            self._abort(place, upload)
+            self._abort(object_address, upload_id)
             raise
 
     def _abort(self, place: dict[str, str], upload: str) -> None:

@@ -75,10 +75,12 @@ class S3ClientFactory:
         except ImportError as error:
             raise StoreError(f"S3 needs boto3: {extras.install_command('farm')}") from error
         self._lock = threading.Lock()
+        # The boto3 client, once `client` has created it.
         self._made: Any = None
         self.endpoint = endpoint or None
         self.attempts = StoreAttempts()
         try:
+            # `core` is the botocore session, which boto3's session wraps.
             core = _spare_sessions.pop() if _spare_sessions else RoutedSession()
             core.attempts = self.attempts
             core.load_secrets()
@@ -89,10 +91,10 @@ class S3ClientFactory:
             self._session = boto3.Session(botocore_session=core)
             region = region or os.environ.get(s3_options.REGION_VARIABLE, "").strip()
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
-            of_profile = (core.get_config_variable("s3") or {}).get("addressing_style")
+            profile_addressing = (core.get_config_variable("s3") or {}).get("addressing_style")
         except BotoCoreError as error:
             raise _configuration_error(error) from error
-        self.addressing = s3_options.read_addressing_style(os.environ, of_profile)
+        self.addressing = s3_options.read_addressing_style(os.environ, profile_addressing)
         self.encryption = s3_options.read_encryption_settings(os.environ)
 
     def credentials(self) -> Any:
@@ -412,6 +414,7 @@ def _error_text(error: ClientError) -> str:
     if code == "RequestTimeTooSkewed":
         text += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"
     elif status == 403:
+        # These are the names of the environment variables in use, and not their values.
         key, secret, _ = STORE_SECRETS if is_set(STORE_SECRETS[0], os.environ) else AWS_SECRETS
         text += f"; check {key}, {secret} and their permissions"
     return text

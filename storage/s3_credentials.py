@@ -15,6 +15,7 @@ class TemporaryCredentials:
     token: str | None
     expiry: str
 
+    # botocore identifies a provider of credentials by these two names.
     METHOD = CANONICAL_NAME = "lent"
 
     @staticmethod
@@ -49,6 +50,7 @@ class TemporaryCredentials:
 
 
 def _load_own() -> dict[str, str | None]:
+    """Fetch credentials for this process itself; botocore calls this to renew the lent ones."""
     from botocore.exceptions import CredentialRetrievalError
 
     from tinymlaas.storage.s3_session import RoutedSession

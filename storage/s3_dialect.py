@@ -106,6 +106,7 @@ def learn_dialect(client: Any, bucket: str, folder: str) -> S3Dialect:
                 verdicts.append(_try_dialect(probe, dialect))
                 if verdicts[-1] is dialect:
                     return dialect
+            # Neither form of the tag works. Report why the standard one does not.
             return verdicts[0]
         except IfMatchNotImplemented:
             return S3Dialect.REFUSED

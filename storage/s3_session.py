@@ -18,6 +18,7 @@ from tinymlaas.system.secret_variables import AWS_SECRETS, read_store_credential
 
 _CA_VARIABLE = "AWS_CA_BUNDLE"
 _PUBLIC_CAS = get_cert_path(True)
+# A response with one of these headers comes from S3 or the token service itself.
 _REQUEST_IDS = ("x-amz-request-id", "x-amzn-requestid")
 _TRANSIENT_STATUS = {408, 425, 429}
 
@@ -96,6 +97,7 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         """Do nothing, so that botocore does not change the route's TLS context."""
 
     def send(self, request: Any) -> Any:
+        """Return S3's response; raise `Unreachable` or `RefusedOnTheWay` if S3 did not answer."""
         try:
             response = super().send(request)
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
@@ -107,6 +109,7 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         headers = response.headers
         if status >= 500:
             self._attempts.on_doubt()
+        # An error of S3's own has an XML body with an <Error> element.
         if not self._is_foreign(request.method, status, headers) or b"<Error" in response.content:
             return response
         reason = self._route.explain_answer(status, headers, response.content) or (
@@ -118,6 +121,7 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
 
     def _is_foreign(self, method: str, status: int, headers: Mapping[str, str]) -> bool:
         """Return whether an error response comes from a proxy or an ingress, and not from S3."""
+        # These statuses keep their S3 meaning, whoever wrote the page (404, 409 or 412, and 507).
         # An ingress may put its own page on "not found", "exists already" and "full".
         if status < 400 or status in (409, 412, 507) or (status == 404 and method != "PUT"):
             return False
@@ -125,4 +129,5 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         if any(name in headers for name in _REQUEST_IDS) or "/xml" in media_type:
             return False
         by_proxy = self._route.proxy_can_answer and status in (403, 407, 503)
+        # 413 (too large), 502 (bad gateway) and 504 (gateway timeout) are typical of an ingress.
         return by_proxy or "html" in media_type or status in (413, 502, 504)

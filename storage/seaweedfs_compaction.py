@@ -19,6 +19,7 @@ MASTER_VARIABLE = "TINYMLAAS_SEAWEEDFS_MASTER"
 # The filer passes deletions on every 1.123 s (weed/filer/filer_deletion.go), and the volume server
 # reports to the master every 5 s.
 _REPORT_SECONDS = 8.0
+# The share of deleted bytes from which a volume is compacted.
 _ANY_GARBAGE = "0.000000001"  # with 0, volumes without any would be rewritten too
 _STATUS_SECONDS = 30.0
 _COMPACTION_SECONDS = 3600.0

@@ -4,6 +4,9 @@ A *call* is one inference, which takes one *hop* of new input. All calls are run
 right, but only the outputs of the *judged* calls are evaluated. Of a `Stream`, `given` are the
 inputs that the caller supplies, and `shown` the outputs that are not state.
 
+Successive windows share readings. The `overlap` of `Samples` is the number of samples in which each
+step of the recording occurs; it is 1 if they share nothing.
+
 A recording is too short if the float model has not forgotten its beginning halfway through. To find
 out, the longest file is played twice without a reset; its second half may change by 2% of the
 standard deviation.
@@ -110,14 +113,17 @@ class Playback:
         starts = np.cumsum(lengths) - lengths
         # The index of the file that each judged call is in.
         judged_files = np.searchsorted(starts, self.calls, side="right") - 1
-        first = int(lengths[judged_files].argmax())
-        longest = judged_files[first]
+        # Of the files with judged calls, find the longest, and its first row in `judged`.
+        first_row_of_longest = int(lengths[judged_files].argmax())
+        longest = judged_files[first_row_of_longest]
         budget = max(int(max_work / self.work), MIN_CALLS)
         other_calls = self.length - lengths[longest]
         # The longest file must be played at least up to its first judged call.
-        until_judged = self.calls[first] - starts[longest] + 1
+        until_judged = self.calls[first_row_of_longest] - starts[longest] + 1
         # The number of calls that are played from the start of each file.
         counts = np.zeros_like(lengths)
+        # The longest file gets half the budget, or all that the other files cannot use if that is
+        # more. It never gets less than `MIN_CALLS` or `until_judged`, nor more than its length.
         counts[longest] = min(
             lengths[longest], max(budget // 2, budget - other_calls, MIN_CALLS, until_judged)
         )
@@ -134,6 +140,8 @@ class Playback:
         )
         rows = np.flatnonzero(np.isin(self.calls, played))
         calls = np.searchsorted(played, self.calls[rows])
+        # `_select_samples` assumes that rows are thinned out. Here only the ends of files are cut
+        # off, so the remaining neighbours overlap as much as before.
         judged_samples = replace(_select_samples(self.judged, rows), overlap=self.judged.overlap)
         return replace(self, files=files, calls=calls, judged=judged_samples), rows
 
@@ -160,13 +168,15 @@ def read_playback(
 ) -> Playback:
     """Read a recording, and cut it into the successive calls of a `module` with state.
 
-    The arguments are those of `network_inputs.read_calls`, which also chooses the calls to
-    evaluate.
+    `name` is the file's name in messages, `classes` are the model's class names, and `sensor` has
+    the columns and the rate that the user gave. Of labelled clips, only the call that ends each is
+    judged. With `every_call` all calls are, but without the clips' labels.
 
     Raises:
         UsageError: the file does not go with the module's inputs.
     """
     recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
+    # Here `given` is the recording itself, as the user gave it, cut into calls.
     files = [list(compute_hops(recording, module)) for recording in recorded.given.by_file()]
     hops = [hop for file_hops in files for hop in file_hops]
     samples = [hops[call] for call in recorded.calls]
@@ -174,6 +184,7 @@ def read_playback(
     playback = Playback(
         stream_of(module), files, recorded.calls, judged_samples, estimate_call_work(module)
     )
+    # The calls before `recorded.first` are played but not judged: their window is partly empty.
     return playback.select(np.arange(recorded.first, len(samples)))
 
 
@@ -190,6 +201,8 @@ def from_single_calls(dataset: Samples, module: ModelSummary, run: Run) -> Playb
         for before, after in pairwise(dataset.samples[:_CHECKED_ROWS])
         for state, computed in stream.state
     )
+    # `dataset.output` is the index of the output that the labels are for. It is renumbered, since
+    # a playback leaves out the outputs that are state.
     if is_recording and dataset.output in stream.shown:
         judged_samples = replace(dataset, samples=hops, output=stream.shown.index(dataset.output))
     else:

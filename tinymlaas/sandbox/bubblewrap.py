@@ -17,8 +17,9 @@ from tinymlaas.system import tool_paths
 
 _SYSTEM = ("/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")
 _CONFIGURATION = ("/etc/ld.so.cache", "/etc/ld.so.conf", "/etc/ld.so.conf.d", "/etc/alternatives")
+# Libraries read the number and kind of the processors here.
 _PROCESSORS = "/sys/devices/system/cpu"
-_UNKNOWN_USER = "1000"
+_UNKNOWN_USER = "1000"  # the user id and group id inside the sandbox
 _IMPORT_BYTES = str(64 << 20)
 JOB = "/job"  # mount point of each job's own tmpfs; not /tmp, which may contain our environment
 SHM = "/dev/shm"  # noqa: S108 - the job's own

@@ -1,4 +1,10 @@
-"""Calls a function in the sandbox, and returns its result or raises an error for its failure."""
+"""Calls a function in the sandbox, and returns its result or raises an error for its failure.
+
+One such call is a *job*. It usually runs in a fork of a *zygote*, a process within bubblewrap that
+has imported the libraries already. Where namespaces cannot be nested, each job gets a *standalone*
+bubblewrap. A *plain* job runs in an ordinary subprocess, without a sandbox. A job sends back its
+log, its answer and its end as *frames*.
+"""
 
 from __future__ import annotations
 
@@ -195,11 +201,13 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     log = job.get("log", Path(os.devnull))
     job_settings = settings()
     limits = _adjust_limits(job_settings.limits[step], job)
-    program = (
+    seccomp_filter = (
         b"" if job_settings.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
     )
-    order = JobRequest(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
-    base = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
+    job_request = JobRequest(
+        function, limits, seccomp_filter, pickle.dumps(args, pickle.HIGHEST_PROTOCOL)
+    )
+    zygote_spec = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
     modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
 
     def read_answer(next_frame: _NextFrame) -> bytearray | None:
@@ -209,25 +217,28 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
             )
 
     if job_settings.plain:
-        reuse = not base.preload and step not in _SINGLE_USE
-        with _plain.borrow((*base.preload, *modules), base.readable, reuse=reuse) as process:
-            process.send(order)
+        reuse = not zygote_spec.preload and step not in _SINGLE_USE
+        with _plain.borrow(
+            (*zygote_spec.preload, *modules), zygote_spec.readable, reuse=reuse
+        ) as process:
+            process.send(job_request)
             if (answer := read_answer(process.receive)) is None:
                 raise MachineFault(f"{job_name} was stopped: its process was killed")
         return _decode_answer(answer, returns, job_name)
 
     def converse(connection: socket.socket) -> bytearray | None:
+        """Send the job over `connection`; return its answer, or None if the connection broke."""
         connection.settimeout(limits.seconds)
         with connection, _close_on_cancel(connection):
             with contextlib.suppress(OSError):  # the answer says what went wrong
                 send_modules(connection, modules)
-                send_job_request(connection, order)
+                send_job_request(connection, job_request)
             return read_answer(functools.partial(receive, connection))
 
     try:
-        answer, failure = _run_in_fork(base, converse)
+        answer, failure = _run_in_fork(zygote_spec, converse)
     except NoNesting:
-        with start_standalone(base, limits) as (connection, reason):
+        with start_standalone(zygote_spec, limits) as (connection, reason):
             answer = converse(connection)
             failure = reason() if answer is None else None
     if answer is None:
@@ -305,15 +316,15 @@ class _JobReader:
         answer = bytearray()
         deadline = time.monotonic() + self.limits.seconds
         log_tail = b""
-        printed = 0
-        while (left := deadline - time.monotonic()) > 0:
+        log_bytes = 0
+        while (seconds_left := deadline - time.monotonic()) > 0:
             try:
-                kind, data = next_frame(left)
+                kind, data = next_frame(seconds_left)
             except TimeoutError:
                 break
             except ConnectionLost:
                 return None
-            if kind == LOG and (printed := printed + len(data)) <= self.limits.log:
+            if kind == LOG and (log_bytes := log_bytes + len(data)) <= self.limits.log:
                 self.sink.write(data)
                 self.sink.flush()
                 log_tail = (log_tail + data)[-2048:]
@@ -365,6 +376,7 @@ class _JobReader:
             raise self._report_stop(stop_reason, f" {self._limit_exceeded_message(reason)}")
         if status == 0:
             return
+        # A negative status is the number of the signal that has killed the job.
         if isinstance(status, int) and status < 0:
             if -status == signal.SIGABRT and any(phrase in log_tail for phrase in _NO_MEMORY):
                 raise self._report_stop("memory", f" {self._limit_exceeded_message('memory')}")
@@ -419,6 +431,7 @@ def _describe_kill_signal(number: int, limits: Limits) -> str:
 
 
 def _decode_answer(answer: bytearray, kind: Any, job_name: str) -> Any:
+    """Return a job's value of the type `kind`, or raise its error; the first byte says which."""
     from tinymlaas.sandbox import decoder  # loads numpy, which not every process needs
 
     try:

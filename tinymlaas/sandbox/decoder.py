@@ -52,6 +52,7 @@ def decode(kind: Any, data: bytes | memoryview) -> Any:
         Malformed: `data` has another type.
     """
     try:
+        # `data` is the JSON's length, the JSON, and then the binary parts whose sizes it lists.
         (length,) = LENGTH.unpack_from(data)
         if length > _MAX_JSON_BYTES:
             raise Malformed("its JSON is too long to decode safely")
@@ -128,6 +129,7 @@ def _check_type(kind: Any, value: Any) -> Any:
 
 
 def _decode_text(value: Any) -> str:
+    """Decode a string. A message that has a code arrives as the fields of a `CodeEntry`."""
     if type(value) is dict:
         entry: CodeEntry = _decode_pydantic_model(CodeEntry, json.dumps(value))
         return entry.to_message()
@@ -145,6 +147,7 @@ def _decode_optional(kinds: tuple[Any, ...], value: Any, parts: _Blobs) -> Any:
 
 
 def _decode_collection(origin: Any, inner: tuple[Any, ...], value: Any, parts: _Blobs) -> Any:
+    """Decode a mapping, list or tuple of the generic type `origin`, with the arguments `inner`."""
     if issubclass(origin, Mapping):
         _check_type(dict, value)
         return {
@@ -167,6 +170,7 @@ def _decode_collection(origin: Any, inner: tuple[Any, ...], value: Any, parts: _
 
 
 def _decode_array(value: Any, parts: _Blobs) -> Any:
+    """Decode an array from [name of its dtype, shape, index of the binary part with its data]."""
     name, shape, index = _check_type(list, value)
     if not _DTYPE.fullmatch(_check_type(str, name)):
         raise Malformed("the result has an array of something other than numbers")

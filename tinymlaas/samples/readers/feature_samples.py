@@ -36,6 +36,15 @@ def load_as_features(
     At most `limit` samples are taken, from all over the file. For a `stream` the file may be a
     recording, which is cut into windows.
 
+    The file does not say what it holds, so these interpretations are tried in order. If none
+    fits, the error of the first is raised, unless the recording has a more specific one.
+
+    - Without `features`: whole windows of the network's input, then one long recording.
+    - With features of images: pictures or camera frames, then the network's input itself.
+    - With other features: clips of raw signal, then finished features, then one long recording.
+
+    A variable such as `as_signal` holds the error from reading the file in that way.
+
     Raises:
         UsageError: see `load`; or the features do not go with the network.
     """
@@ -52,7 +61,10 @@ def load_as_features(
     def windows(
         of: ModelTensors, hop: int | None, axis: int | None, refusal: UsageError
     ) -> LoadResult:
-        """Read the file as a recording and cut it into windows; raise `refusal` if it is none."""
+        """Read the file as one long recording, and cut it into windows for the tensors `of`.
+
+        `refusal` is the error of the first interpretation. It is raised if this one fails too.
+        """
         if hop is None or limit is None or has_logs():
             raise refusal from None
         if len(of.inputs) != 1:
@@ -64,9 +76,11 @@ def load_as_features(
 
     if features is None or not tensors.inputs:
         try:
-            # A window of audio has one value for each step, so --rate is that of a WAV file.
-            stepped = tensors if hop is None else replace(tensors, step=1)
-            return load(file, name, stepped, limit, spread=True, readings=False)
+            # `step` is the number of values in a time step. Setting it tells `load` that the
+            # samples are pieces of a recording. Audio has one value in a step, so the user's
+            # --rate is then the sample rate of a WAV file.
+            window_tensors = tensors if hop is None else replace(tensors, step=1)
+            return load(file, name, window_tensors, limit, spread=True, readings=False)
         except UsageError as as_windows:
             return windows(tensors, hop, axis, as_windows)
     if features.kind == "image":
@@ -75,12 +89,15 @@ def load_as_features(
         )
     from tinymlaas.samples.features.extraction import Extractor
 
+    # The flags are only defaults for settings that the user has left open. Each sample is a
+    # separate clip, and no part of a continuous signal.
     clip_front_end = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
     # Try the file as raw signals, then as finished features, and then as one long recording.
     signal_tensors = replace(
         tensors, inputs=(clip_front_end.input, *tensors.inputs[1:]), front_end=clip_front_end
     )
     try:
+        # If `windows` can cut a log below, which needs a hop and a limit, `load` must not do it.
         loaded = load(
             file, name, signal_tensors, limit, spread=True, readings=hop is None or limit is None
         )
@@ -107,6 +124,7 @@ def _load_images(
 
     frame_tensors = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
     # Camera frames may be much larger than the network's input, so their bytes are limited too.
+    # They are only an intermediate form, and may take twice the limit for returned samples.
     max_frames = 2 * MAX_OUT_BYTES // frame_tensors.sample_bytes
     try:
         loaded = load(

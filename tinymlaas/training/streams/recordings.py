@@ -2,6 +2,10 @@
 
 A take is a recording with one label, and a log is one whose label changes. A run is a stretch of
 one class. A group is the person, machine or file that a recording is from.
+
+A recording `is_window` if the user has already cut it to one window of the model, and its `split`
+is the set, such as the test, that the user has put it in. A request has a `design` if it trains an
+existing module again, whose architecture is then fixed.
 """
 
 from __future__ import annotations
@@ -41,7 +45,8 @@ BACKGROUND_NAME = "background"
 _LOG_PARTS = 8  # about how many parts a log is cut into, so that some can be held out
 _EXCERPTS = 32  # about how many parts `draw_excerpts` takes of long recordings
 _MIN_EXCERPT_WINDOWS = 4
-# With fewer events or groups, a quarter is too small a test, and too much to lose for training.
+# Usually a quarter of the data is held out as the test. With fewer events or groups than these,
+# that is too small a test and too much to lose for training, so cross-validation is used.
 _MANY_EVENTS = 60
 _MANY_GROUPS = 5
 
@@ -151,7 +156,8 @@ def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
     """
     data = request.data
     unknown = [name for name in request.background if name not in data.classes]
-    if unknown and request.design is None:  # a kept module's background may be gone
+    # When a module is trained again, the new data may lack its earlier background classes.
+    if unknown and request.design is None:
         raise UsageError(
             f"--background: there is no class {name_list(unknown)}; "
             f"the recordings have {name_list(data.classes)}"
@@ -168,7 +174,7 @@ def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
         )
     classes = (BACKGROUND_NAME, *events)
     numbers = [classes.index(name) if name in events else BACKGROUND for name in data.classes]
-    numbers.append(BACKGROUND)  # at the index UNLABELLED
+    numbers.append(BACKGROUND)  # UNLABELLED is -1, so as an index it selects this last entry
     recordings = [_renumber(recording, numbers) for recording in data.recordings]
     sources = [name_list(background)] if background else []
     if UNLABELLED in list_classes(data.recordings):
@@ -178,6 +184,7 @@ def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
 
 
 def _renumber(recording: Recording, numbers: Sequence[int]) -> Recording:
+    """Return `recording` with each label `n` replaced by `numbers[n]`."""
     labels = labels_of(recording)
     new = np.array(numbers, np.int32)[labels if is_continuous(recording) else labels[-1]]
     return replace(recording, labels=np.broadcast_to(new, len(labels)))
@@ -190,6 +197,10 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
 
     With `may_fold`, a small data set is divided into folds, unless the user has given a test.
 
+    The work is done by `split_recordings`, which cuts logs into runs, and needs class numbers
+    without gaps. So the recordings are first converted for it, and `restore` converts each
+    resulting set back.
+
     Raises:
         UsageError: the recordings are too few, or one side would lack events.
     """
@@ -199,33 +210,42 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
     has_groups = has_named_groups(request.data)
     # If only one source has a class of events, its logs are divided so that parts can be held out.
     has_split = len({recording.split for recording in data.recordings}) > 1
-    if not has_split and (of_one_group := _find_classes_of_one_group(data, logs)):
-        undivided = [log for log in logs if of_one_group.isdisjoint(list_classes([log]))]
-        divided = [log for log in logs if not of_one_group.isdisjoint(list_classes([log]))]
+    if not has_split and (single_source_classes := _find_classes_of_one_group(data, logs)):
+        undivided = [log for log in logs if single_source_classes.isdisjoint(list_classes([log]))]
+        divided = [log for log in logs if not single_source_classes.isdisjoint(list_classes([log]))]
         logs = undivided + [part for log in divided for part in _divide_log(log)]
-        names = name_list([data.classes[label] for label in sorted(of_one_group)])
+        names = name_list([data.classes[label] for label in sorted(single_source_classes)])
         notes.append(Code.CLASS_FROM_ONE_GROUP(classes=names))
-    # The split returns stretches of one class. Their file's name leads back to their log.
+    # The split returns runs, which keep their log's file name. Make these names unique, so that
+    # `restore` can tell which log a run is from.
     logs = [replace(log, file=f"{log.file}, part {index + 1}") for index, log in enumerate(logs)]
-    # The split numbers the classes that occur from 0. `restore` gives them their numbers back.
-    present = sorted(list_classes(data.recordings))
-    split_numbers = np.searchsorted(present, range(len(data.classes))).tolist()
-    classes = tuple(data.classes[label] for label in present)
+    # Number the classes that occur from 0. `split_numbers` maps a class of `data` to its new
+    # number, and `original_numbers` maps it back.
+    original_numbers = sorted(list_classes(data.recordings))
+    split_numbers = np.searchsorted(original_numbers, range(len(data.classes))).tolist()
+    classes = tuple(data.classes[label] for label in original_numbers)
     renumbered = replace(
         data, recordings=[_renumber(x, split_numbers) for x in takes + logs], classes=classes
     )
-    parts = split_recordings(replace(request, data=renumbered, design=None), has_groups=has_groups)
-    if len(list_classes(parts.training.recordings)) < len(present):
+    main_split = split_recordings(
+        replace(request, data=renumbered, design=None), has_groups=has_groups
+    )
+    if len(list_classes(main_split.training.recordings)) < len(original_numbers):
         raise UsageError(
             f"a class has nothing to train on. Each class needs events of at least {MIN_READINGS} "
             "successive readings outside the test split; in a log, label all rows of an event"
         )
 
     def restore(side: DataSet, other: Sequence[Recording]) -> DataSet:
-        """Return `side` with each log whole again, unless `other` has a part or a copy of it."""
+        """Return one `side` of a split with the original class numbers, and its logs whole again.
+
+        A log stays in runs if the `other` side has a run of it, or a copy of one of its events.
+        """
         files = {x.file for x in side.recordings} - {x.file for x in other}
         other_events = (
-            _hash_events(_renumber(recording, present) for recording in other) if logs else set()
+            _hash_events(_renumber(recording, original_numbers) for recording in other)
+            if logs
+            else set()
         )
         whole_logs = {
             x.file: x
@@ -233,27 +253,40 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
             if x.file in files and other_events.isdisjoint(_hash_events([x]))
         }
         rest = [
-            _renumber(recording, present)
+            _renumber(recording, original_numbers)
             for recording in side.recordings
             if recording.file not in whole_logs
         ]
         return replace(side, recordings=[*whole_logs.values(), *rest], classes=data.classes)
 
     # `pooled` has all recordings unless the user gave a test. Few events are tested in folds.
-    events = [recording for recording in parts.pooled if present[class_of(recording)] != BACKGROUND]
+    events = [
+        recording
+        for recording in main_split.pooled
+        if original_numbers[class_of(recording)] != BACKGROUND
+    ]
     is_small = len(events) < _MANY_EVENTS or len({x.group for x in events}) < _MANY_GROUPS
-    folds = [parts]
-    everything = add_test_to_training(parts)
-    if may_fold and parts.pooled and is_small:
-        everything, folds = split_into_folds(parts, request.seed)
-    pairs = [
+    folds = [main_split]
+    # This split holds nothing out: it trains on the test recordings too.
+    unheld_split = add_test_to_training(main_split)
+    if may_fold and main_split.pooled and is_small:
+        unheld_split, folds = split_into_folds(main_split, request.seed)
+    restored_folds = [
         (restore(x.training, x.test.recordings), restore(x.test, x.training.recordings))
         for x in folds
     ]
-    if all(list_classes(test.recordings) <= {BACKGROUND} for _, test in pairs):
+    if all(list_classes(test.recordings) <= {BACKGROUND} for _, test in restored_folds):
         raise UsageError("no event is left to test the detector with: record more events")
-    training = pairs[0][0] if request.has_test or not may_fold else restore(everything.training, ())
-    return StreamSplit(training, pairs, (*notes, *parts.notes), by_time=parts.by_time)
+    # With `may_fold` the delivered model learns from all recordings, unless the user gave a test.
+    # Otherwise it learns from the training set of the only fold.
+    training = (
+        restored_folds[0][0]
+        if request.has_test or not may_fold
+        else restore(unheld_split.training, ())
+    )
+    return StreamSplit(
+        training, restored_folds, (*notes, *main_split.notes), by_time=main_split.by_time
+    )
 
 
 def _find_classes_of_one_group(data: DataSet, logs: Sequence[Recording]) -> set[int]:
@@ -268,6 +301,7 @@ def _find_classes_of_one_group(data: DataSet, logs: Sequence[Recording]) -> set[
 
 
 def _hash_events(recordings: Iterable[Recording]) -> set[str]:
+    """Return a hash of each event's readings, by which copies of an event are recognised."""
     return {
         hash_samples([recording.readings[None, start:end]])[0]
         for recording in recordings
@@ -279,6 +313,7 @@ def _hash_events(recordings: Iterable[Recording]) -> set[str]:
 def _divide_log(log: Recording) -> Iterator[Recording]:
     """Cut a long recording between its events, into parts that can be held out separately."""
     runs = find_runs(log)
+    # Cut in the middle of the pauses or, if there are none, where the class changes.
     cuts = [(start + end) // 2 for start, end, label in runs[1:-1] if label == BACKGROUND]
     cuts = cuts or [start for start, _, _ in runs[1:]]
     step = -(-len(cuts) // _LOG_PARTS)
@@ -302,12 +337,12 @@ def draw_excerpts(data: DataSet, max_readings: int, window: int, seed: int) -> D
         for label in list_classes([excerpt])
     }
     required = set(one_of_class.values())
-    room = max_readings - sum(len(parts[position].readings) for position in required)
+    readings_left = max_readings - sum(len(parts[position].readings) for position in required)
     excerpts = []
     for index, part in enumerate(parts):
         if index not in required:
-            room -= len(part.readings)
-        if index in required or room >= 0:
+            readings_left -= len(part.readings)
+        if index in required or readings_left >= 0:
             excerpts.append(part)
     return replace(data, recordings=excerpts)
 

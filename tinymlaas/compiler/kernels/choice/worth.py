@@ -7,6 +7,11 @@ turns at once, before the loop. A *tile* is the rows that a fast kernel computes
 `isa.pie` and `isa.p4_pie` are the vector units of the ESP32-S3 and of the ESP32-P4. The bare
 numbers in comparisons below are the fewest MACs, or results, at which a fast kernel pays. MVE is
 Helium, Arm's vector extension.
+
+Three choices are made here, each against a layer's smaller generic kernel. A *fast* kernel is
+tuned for the core's instructions, including those of the two vector units. The *SIMD* kernels are
+a separate family, which computes one channel in each lane of a vector. The *soft-float* kernels
+compute floats with integer instructions.
 """
 
 from __future__ import annotations
@@ -54,7 +59,8 @@ _SMALL_LAYER_FACTOR = 8  # if small layers dominate, each counts as this many ti
 # with our own copy loops, and for an SVDF on Helium.
 _MIN_SIZE = 512
 _MIN_OWN_COPY = 64
-# The generic kernel of two tensors is hardly smaller, and that of a softmax ten times as slow.
+# Two layers gain sooner than at `_MIN_SIZE`. The generic kernel of an elementwise operation on two
+# tensors is hardly smaller than the fast one, and that of a softmax is ten times as slow.
 _MIN_SIZES: dict[type, int] = {layers.ElementwiseLayer: 128, layers.SoftmaxLayer: 64}
 _MIN_SIZES[MatMulLayer] = 4096  # MACs
 # The vector unit's kernels gain more than scalar ones, and layers share most of their code.
@@ -86,11 +92,12 @@ def is_worth_fast_kernel(layer: Layer, context: KernelContext, times: int = 1) -
     if isinstance(layer, _Image):
         return _is_large_convolution(layer, family, times)
     if isinstance(layer, transposed.Transposed):
-        dual_mac = family is Family.DSP or context.isa.mac16
-        simd = family is Family.MVE or (dual_mac and isinstance(layer, TransposeConvLayer))
+        # `mac16` is Xtensa's unit for 16-bit multiply-accumulates.
+        has_dual_mac = family is Family.DSP or context.isa.mac16
+        has_simd = family is Family.MVE or (has_dual_mac and isinstance(layer, TransposeConvLayer))
         # On a tiny image the fast kernel mostly multiplies padding, which only SIMD makes up for.
-        wasteful = not simd and transposed.is_mostly_border(layer)
-        return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not wasteful
+        is_wasteful = not has_simd and transposed.is_mostly_border(layer)
+        return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not is_wasteful
     if isinstance(layer, DenseLayer):
         return times * _count_macs(layer) >= 8192
     if isinstance(layer, PoolLayer | PoolS16Layer):
@@ -106,8 +113,8 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
     """
     isa = context.isa
     total_macs = sum(map(_count_macs, network))
-    helium = isa.family is Family.MVE  # its convolutions gain most, and are short
-    candidates = (layer for layer in network if isinstance(layer, _Image) or not helium)
+    has_helium = isa.family is Family.MVE  # its convolutions gain most, and are short
+    candidates = (layer for layer in network if isinstance(layer, _Image) or not has_helium)
 
     def is_small(layer: Layer) -> bool:
         # Most other layers of an int16 network stay scalar on the ESP32-S3, and need the factor.
@@ -119,12 +126,18 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
     small_macs = sum(map(_count_macs, filter(is_small, candidates)))
     # They dominate if they have a third of all MACs and, except on Helium, many in total.
     small_layers_dominate = (
-        turns * small_macs >= (1 if helium else _MIN_SMALL_MACS) and 3 * small_macs >= total_macs
+        turns * small_macs >= (1 if has_helium else _MIN_SMALL_MACS)
+        and 3 * small_macs >= total_macs
     )
+    # `long_multiply` is a quick 32 × 32 → 64-bit product, which cores such as ARMv6-M lack.
     return turns * (_SMALL_LAYER_FACTOR if small_layers_dominate and isa.long_multiply else 1)
 
 
 def _count_macs(layer: Layer) -> int:
+    """Return the MACs of an integer convolution or dense layer, and 0 for any other layer.
+
+    The imported `macs_of` counts those of every kind of layer, including whole loops.
+    """
     if isinstance(layer, _Image):
         return layer.weights.size * prod(layer.output_shape[:3])
     return layer.weights.size * layer.batch if isinstance(layer, DenseLayer) else 0
@@ -137,8 +150,11 @@ def _is_large_convolution(layer: _Image, family: Family, times: int) -> bool:
     if family is Family.MVE:  # its kernels are shorter, and gain more
         return macs >= (4096 if isinstance(layer, ConvLayer) else 1024)
     if isinstance(layer, ConvLayer) and family is Family.DSP and results >= 1024:
-        return True  # with few taps the gain is that in scaling, and the code is short
-    # Other windows than 3×3 have more weights than the compact kernels have registers.
+        # Even with few MACs for each result, the fast kernel gains by rescaling so many sums to
+        # int8 more quickly, and its code is short.
+        return True
+    # A depthwise window other than 3×3 gains sooner: the smaller kernels that it would otherwise
+    # get have too few registers for its weights.
     unusual = isinstance(layer, DepthwiseLayer) and layer.weights.shape[1:3] != (3, 3)
     return macs >= (8192 if unusual else 32_768)
 
@@ -154,15 +170,20 @@ def _is_worth_vector_unit(layer: Layer, macs: int) -> bool:
 
 
 def _count_channel_macs(layer: DepthwiseLayer) -> int:
+    """Return the MACs of one channel: the output's pixels times the window's size."""
     return prod(layer.output_shape[1:3]) * prod(layer.weights.shape[1:3])
 
 
 def _has_many_elements(layer: Layer, context: KernelContext, times: int) -> bool:
     """Return whether `layer` has a fast kernel, and if it is so many `times` as large, gains."""
     isa = context.isa
-    moves = isinstance(layer, layers.MoveLayer) and (isa.rv32 or movement.has_own_copy(layer, isa))
-    vectors = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
-    min_elements = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
+    is_own_copy = isinstance(layer, layers.MoveLayer) and (
+        isa.rv32 or movement.has_own_copy(layer, isa)
+    )
+    is_helium_svdf = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
+    min_elements = (
+        _MIN_OWN_COPY if is_own_copy or is_helium_svdf else _MIN_SIZES.get(type(layer), _MIN_SIZE)
+    )
     return times * count_fast_elements(layer, context) >= min_elements
 
 
@@ -193,6 +214,7 @@ def is_worth_leaving_loop(product: Product, loop: Loop, *, context: KernelContex
 
 
 def _has_faster_integer_tiles(rows: int, context: KernelContext) -> bool:
+    """Return whether the core computes `rows` rows of integers faster in tiles than singly."""
     if context.isa.family is Family.DSP:  # its tiles gain little, so the last must not waste much
         return round_up(rows, _TILE_ROWS) <= _MAX_TILE_WASTE * rows
     return context.isa.family is Family.MVE or context.traits.pie
@@ -216,6 +238,7 @@ def is_worth_simd_kernel(layer: Layer) -> bool:
 
 
 def _count_simd_macs(layer: Weighted) -> int:
+    """Return the MACs of a convolution or dense layer; unlike `_count_macs`, of floats too."""
     pixels = layer.batch if isinstance(layer, DenseLayer) else prod(layer.output_shape[:3])
     return layer.weights.size * pixels
 
@@ -229,6 +252,8 @@ def is_worth_soft_float(network: Sequence[Layer], context: KernelContext) -> boo
     macs = sum(
         _count_float_macs(layer) for layer in network if has_soft_float_kernel(layer, context)
     )
+    # `StoredPoints` are the layers that compare their input with stored vectors: distances, and
+    # support vector machines. They and recurrent layers need the C library's routines in any case.
     links_library = any(
         isinstance(layer, RecurrentF32Layer | StoredPoints)
         or not has_soft_float_kernel(layer, context)

@@ -2,6 +2,10 @@
 
 That is TFLite's ``representative_dataset`` function, a generator, ``tf.data``, Keras's
 ``PyDataset``, and PyTorch's ``Dataset`` and ``DataLoader``. None of the libraries is imported.
+
+The *truth* of a sample is its label, or another expected answer. The arrays are named as in a file
+of samples: "x" (`naming.ANONYMOUS`) feeds a model's only input, "y" or "labels" holds the truth,
+and "labels:NAME" (`naming.OF_OUTPUT`) holds that of the output NAME.
 """
 
 from __future__ import annotations
@@ -53,8 +57,9 @@ def is_iterable_source(source: Any) -> bool:
 
 
 def _holds_arrays(item: object) -> bool:
-    """Return whether `item` is a dictionary, or a pair of a sample and its label."""
+    """Return whether a list's `item` looks like a loader's: a dictionary, or (sample, label)."""
     if isinstance(item, tuple | list) and len(item) == 2:
+        # A sample has more axes than its label.
         shapes = [getattr(part, "shape", ()) for part in item]
         return len(shapes[0]) > len(shapes[1])
     return isinstance(item, Mapping)
@@ -87,7 +92,8 @@ def collect_samples(
             break
         item = _read_item(raw_item, name, len(inputs), from_loader=is_loader)
         if not parts and (batched is None or hasattr(source, "element_spec")):
-            # The first item decides. tf.data also makes the windows of a sample with `batch`.
+            # The first item's shape decides. It does for tf.data (`element_spec`) too, where
+            # `batch` may have been used to join time steps into one sample, and not into a batch.
             batched = _is_batch(item, inputs[0] if inputs else None, usually=batched)
         if parts and parts.keys() != item.arrays.keys():
             raise UsageError(f"{name}: its items differ in their parts: give items of one kind")
@@ -185,26 +191,32 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
 
     `count` is the number of the model's inputs, or 0 if unknown. An empty item raises UsageError.
     `from_loader` says that the source is a framework's loader or data set, and no plain generator.
+
+    `contents` is narrowed in three steps: from the whole item to its inputs, to a dictionary of
+    them, and then to a dictionary that has the truth too.
     """
     if isinstance(contents, tuple | list | Mapping) and not contents:
         raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
     is_batch = False
     truth = None
+    # Step 1: move the truth to `truth`, so that `contents` is a list or dictionary of inputs.
     if isinstance(contents, tuple) and len(contents) == 2 and isinstance(contents[0], str):
         contents = contents[1]  # TFLite's (signature, inputs)
     if isinstance(contents, tuple | list) and not all(map(np.isscalar, contents)):
         # The item is (inputs, truth) with nested inputs, or a flat list of inputs and then truth.
         if isinstance(contents[0], tuple | list | Mapping) and _has_arrays(contents[0]):
-            contents, truth = contents[0], contents[1] if len(contents) > 1 else None
+            contents, truth = contents[0], (contents[1] if len(contents) > 1 else None)
         else:
             # TFLite's list has only inputs, but a DataLoader turns a tuple into a list too.
             has_label = len(contents) > 1 and len(getattr(contents[-1], "shape", ())) < 2
             only_inputs = isinstance(contents, list) and not from_loader and not has_label
+            # If the number of inputs is unknown, guess it: all the parts, or else only the first.
             count = count or (len(contents) if only_inputs else 1)
             is_batch = only_inputs
-            contents, truth = contents[:count], contents[count] if len(contents) > count else None
+            contents, truth = contents[:count], (contents[count] if len(contents) > count else None)
     elif not isinstance(contents, Mapping):
-        contents = [contents]
+        contents = [contents]  # a bare array or a row of numbers is one input
+    # Step 2: name the inputs of a list. Several are named by position, and a single one is "x".
     if not isinstance(contents, Mapping):
         names = map(naming.name_by_position, range(len(contents)))
         contents = (
@@ -212,19 +224,21 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
             if contents[1:]
             else {naming.ANONYMOUS: contents[0]}
         )
-    # Labels go last, so that the first array is an input.
+    # Step 3: add the truth. Labels go last, so that the first array is an input.
     named_parts = dict(sorted(contents.items(), key=lambda pair: naming.is_label(str(pair[0]))))
     if isinstance(truth, Mapping) and len(truth) > 1:
         named_parts |= {
             f"{naming.OF_OUTPUT}{key}": output_truth for key, output_truth in truth.items()
         }
     elif truth is not None:
+        # The truth is called "y", unless the item already has a part of that name.
         label = naming.LABELS if "y" in named_parts else "y"
         named_parts[label] = next(iter(truth.values())) if isinstance(truth, Mapping) else truth
     return _Item({str(key): _to_array(part, name) for key, part in named_parts.items()}, is_batch)
 
 
 def _has_arrays(parts: Any) -> bool:
+    """Return whether an item's first element is a group of inputs, and not a row of numbers."""
     return isinstance(parts, Mapping) or any(getattr(part, "shape", ()) for part in parts)
 
 
