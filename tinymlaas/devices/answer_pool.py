@@ -89,6 +89,8 @@ class AnswerPool:
 
         `expected` is the change that labelled samples showed before the rollout.
         """
+        # `_all` includes devices that have compared nothing; `_answering` has only those with
+        # answers of the same size. `_situations` has the weight of each of the latter.
         self._all = comparisons
         self.expected = expected or ExpectedChange()
         self.inputs = sum(comparison.compared for comparison in comparisons)
@@ -108,6 +110,7 @@ class AnswerPool:
         self._changed = counts[-1]
         # Devices sum element n of the output in row n modulo 4.
         self.values = [self._pool_row(row) for row in range(min(self.elements, 4))]
+        # The coarsest quantisation step of the output, or 0 if the output is a float.
         self._step = max((comparison.step for comparison in self._answering), default=0.0)
         # One site may see mostly those inputs on which two good models differ. As with any sample
         # of a finite population, that doubt ends once the whole fleet has been seen.
@@ -220,6 +223,7 @@ class AnswerPool:
         if (limit := limits.get(Signal.CLASSES)) is not None:
             words = f"{self._changed / total:.0%} of the same inputs get another class"
             explained = max(repaired.sum(), self.expected.changed)
+            # First all inputs, then the confident ones, whose limit is half as large.
             for count, among, share in (
                 (self._changed, total, limit),
                 (confident - self.kept.sum(), confident, limit / 2),
@@ -340,6 +344,7 @@ class AnswerPool:
             distance > noticeable * unit and deviation_excess > 1
         ):
             return None
+        # The row differs. The rest decides whether that is proven, in a more cautious unit.
         hidden = self._estimate_hidden_spread(row) if yardstick.steady else 0.0
         # After a few situations, the true spread may be a good part of the mean.
         wider_unit = max(unit, abs(row.former_mean) / self.situations, 2 * _HIDDEN_SHARE * hidden)

@@ -103,6 +103,7 @@ def judge_answers(
     if pool.inputs:
         findings = _check_task(pool, task, meaning, limits, classes)
         has_classes = _has_classes(pool, task, meaning)
+        # A classifier that has predicted two classes in any of its inferences is not dead.
         if stops_if_dead and not (has_classes and sum(map(bool, classes)) > 1):
             dead = pool.find_dead_output(has_classes=has_classes)
     failures = pool.compare_failures(limits, min_failed).differences
@@ -112,6 +113,7 @@ def judge_answers(
         default=None,
     )
     verdict = AnswerVerdict(len(useful), pool, findings.signals, worst, findings.missing)
+    # Nothing was compared, so more inputs can matter only for finding a dead output.
     if not (findings.signals or findings.needs_more or worst):
         return replace(
             verdict, awaited=stops_if_dead and pool.is_running and pool.situations < MIN_SITUATIONS
@@ -136,6 +138,7 @@ def judge_answers(
 
 
 def _has_classes(pool: AnswerPool, task: TaskName | None, meaning: Meaning | None) -> bool:
+    """Return whether the output is judged by the classes that it predicts."""
     if meaning is Meaning.SCORE and pool.elements == 1 and task is None:
         return _may_be_probability(pool)
     task = task or (_TASK_OF_MEANING.get(meaning) if meaning else None)

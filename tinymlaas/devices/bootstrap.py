@@ -60,6 +60,7 @@ async def provision(context: aiocoap.Context, peer: Peer, preferred: str) -> Non
             await write(f"0/{free}", _security_object_settings(peer))
             # Object 1 (Server): short id, lifetime, storing of notifications, binding (UDP).
             await write("1/0", {0: _SHORT_ID, 1: _LIFETIME, 6: False, 7: "U"})
+            # This is Bootstrap-Finish.
             await ask(Code.POST, "bs")
     except (aiocoap.error.Error, TimeoutError):
         raise NoAnswer("it has stopped answering") from None

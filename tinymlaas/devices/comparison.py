@@ -28,6 +28,8 @@ MIN_INFERENCES = 50
 """The inferences that each version needs before saturation, confidence or classes are compared."""
 MIN_CONTROL_DEVICES = 3
 
+# The least evidence for a regression: errors of all updated devices, extra resets of one device,
+# timed inferences of each module, and the growth of the mean inference time.
 _MIN_ERRORS = 3
 _MIN_RESETS = 3
 _MIN_TIMED = 10
@@ -43,7 +45,9 @@ _FEW_DEVICES = 5  # too few to show how devices vary
 # its limit, so those two signals have the stricter threshold.
 _SUSPICIOUS = 0.1
 _SUSPICIOUS_EVENTS = 0.02
+# The p-value at which a permutation test confirms a t-test.
 _PERMUTATION_LEVEL = 0.005
+# The sizes of the two histograms that a device keeps.
 CLASS_BINS = 16
 _CONFIDENCE_BINS = 8
 WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
@@ -186,6 +190,8 @@ class ControlGroupComparison:
         meanings = [
             ((device.past or _ZERO_COUNTERS).meaning, device.latest.meaning) for device in every
         ]
+        # These masks select the devices whose class histograms (`_classifying`), confidences
+        # (`_confident`) and rates of unsettled classes (`_with_rates`) can be compared.
         self._classifying: Mask = np.array(
             [old not in WITHOUT_CLASSES and new not in WITHOUT_CLASSES for old, new in meanings],
             bool,
@@ -304,6 +310,7 @@ class ControlGroupComparison:
         new = usable & self._updated
         if not new.any():
             return None
+        # Here and below, an excess of 0 with a p-value of 1 means that nothing is worse.
         if period.errors[new].sum() < _MIN_ERRORS or (period.errors[new] > 0).sum() < min_failed:
             return Regression(Signal.ERRORS, 0, 1, "")
         before, after = (_safe_ratio(counts.errors, counts.inferences) for counts in (past, period))
@@ -398,6 +405,7 @@ class ControlGroupComparison:
         return bool(min(then[new].sum(), now[new].sum()) >= MIN_INFERENCES)
 
     def _compare_input_saturation(self, limit: float) -> Regression | None:
+        """Return the rise in the share of saturated inputs, or None with too few inferences."""
         past = self._past
         period = self._period
         usable = self._ran_in_both
@@ -415,6 +423,7 @@ class ControlGroupComparison:
         )
 
     def _bin_shares(self, then: Floats, now: Floats, usable: Mask) -> _Histograms | None:
+        """Normalise each device's two histograms; return None with too few inferences."""
         count_then = then.sum(1)
         count_now = now.sum(1)
         usable = usable & (count_then > 0) & (count_now > 0)
@@ -437,6 +446,7 @@ class ControlGroupComparison:
         return shares._replace(then=np.where(self._updated[:, None], expected_shares, shares.then))
 
     def _compare_confidence(self, limit: float) -> Regression | None:
+        """Return the fall in the mean confidence, which is estimated from the bins' middles."""
         shares = self._bin_shares(self._past.confidence, self._period.confidence, self._confident)
         if shares is None:
             return None

@@ -56,6 +56,7 @@ class _RangeEncoder:
             self._shift_out_byte()
 
     def _shift_out_byte(self) -> None:
+        """Move the top byte out of `_low`, and write the bytes that no carry can change now."""
         if self._low < 0xFF000000 or self._low > 0xFFFFFFFF:
             carry = self._low >> 32
             for _ in range(self._pending):
@@ -67,6 +68,7 @@ class _RangeEncoder:
         self._low = (self._low & 0x00FFFFFF) << 8
 
     def finish(self) -> bytes:
+        # Flush the held byte and the four bytes of `_low`.
         for _ in range(5):
             self._shift_out_byte()
         return bytes(self.written[1:])  # the first byte is always 0

@@ -69,6 +69,7 @@ def is_spread_proven(excess: float, situations: float) -> bool:
     `excess` is the deviation divided by the limit. This is an F-test. `situations` is the number of
     independent inputs.
     """
+    # An F-test is a beta test whose two counts are half the degrees of freedom.
     half = situations / 2
     return half > 1 and exceeds_by_more_than_chance(half, half - 1, 1 / max(excess**2, 1e-30))
 

@@ -57,6 +57,7 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
         self._refusals.log_rejection(request_kind, name, peer.hostinfo, reason)
 
     async def _route_request(self, request: Message) -> Message:
+        """Carry out a request by its method and path. Raises aiocoap's errors to refuse it."""
         registry = self._registry
         peer = request.remote
         query = _parse_uri_query(request)
@@ -70,6 +71,7 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
                 registry.deregister(location, peer)
                 return Message(code=Code.DELETED)
             case Code.POST, ["bs"]:
+                # "pct" is the device's preferred content format.
                 self._start_bootstrap(registry.authorise(query, peer), peer, query.get("pct", ""))
             case Code.POST, ["dp"]:
                 self._handle_send_operation(request)
@@ -95,6 +97,8 @@ class RegistrationEndpoints(resource.Resource):  # type: ignore[misc]
         facts.record_sent(self._registry, device, sent)
 
     def _start_bootstrap(self, name: str, peer: Peer, preferred: str) -> None:
+        """Bootstrap the device `name` in the background, and cancel its earlier attempt."""
+
         async def run() -> None:
             try:
                 await bootstrap.provision(self._server.context, peer, preferred)

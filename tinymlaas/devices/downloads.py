@@ -28,7 +28,8 @@ _POLL_SECONDS = 0.25
 class Offer:
     """An update package that a device may download from the URI `base`.
 
-    The device has requested its first `fetched` bytes so far.
+    The device has requested its first `fetched` bytes so far, and `whole` is set once it has asked
+    for the last block. A `secure` offer is served only over DTLS.
     """
 
     base: str
@@ -74,6 +75,7 @@ class Downloads:
 
     async def serve_block(self, name: str, request: Message) -> Message:
         """Answer a device's request for one block of an update package. Raises aiocoap's errors."""
+        # The Block2 option holds the block's number, whether more follow, and the size exponent.
         number, _, size_exponent = request.opt.block2 or (0, False, _MAX_BLOCK_SZX)
         name_match = _NAME.fullmatch(name)
         token, resume_offset = (name_match[1], int(name_match[2] or 0)) if name_match else ("", 0)
@@ -88,6 +90,7 @@ class Downloads:
         total = package.resume_payload_size(resume_offset)
         if size_exponent > _MAX_BLOCK_SZX or start >= total or resume_offset >= len(package.data):
             raise error.BadRequest("the package has no such block")
+        # The transport may need smaller blocks. The same offset then has another block number.
         size_exponent = min(size_exponent, request.remote.maximum_block_size_exp)
         number = start >> size_exponent + 4
         end = start + (16 << size_exponent)

@@ -124,8 +124,9 @@ class SecurePort(Port):
         self._sessions: dict[Address, Session] = {}
         self._by_identity: dict[str | None, set[Session]] = {}
         self._by_host: dict[str, dict[Session, None]] = {}  # the one last heard from is last
+        # The current second of the clock, and the trial decryptions that were charged to it.
         self._second = self._tries = 0
-        self._secret = secrets.token_bytes(32)
+        self._secret = secrets.token_bytes(32)  # the key of the cookies
         self._context = context = SSL.Context(SSL.DTLS_SERVER_METHOD)
         context.set_min_proto_version(_DTLS_1_2)
         context.set_cipher_list(_CIPHERS)
@@ -156,6 +157,7 @@ class SecurePort(Port):
         # A ClientHello is a handshake record of epoch 0 whose message has the type 1.
         hello = datagram[0] == _HANDSHAKE and datagram[3:5] + datagram[13:14] == b"\0\0\1"
         known_nonces = [peer.random for peer in (handshake, session) if peer is not None]
+        # A ClientHello with a known nonce is a repetition, and starts no new handshake.
         if hello and datagram[_RANDOM] not in known_nonces:
             self._handle_new_client(datagram, address, local_ip)
         elif handshake is not None and datagram[0] != _APPLICATION_DATA:
@@ -178,6 +180,7 @@ class SecurePort(Port):
         size = len(datagram) - _HEADER_BYTES
         if size not in _TRIED_BYTES or not datagram.startswith(_DATA_HEADER):
             return False
+        # The header's last two bytes are the record's length.
         if size != int.from_bytes(datagram[_HEADER_BYTES - 2 : _HEADER_BYTES]):
             return False
         if self._second != (second := int(time.monotonic())):
@@ -260,6 +263,7 @@ class SecurePort(Port):
         asyncio.get_running_loop().call_later(1.0, self._retransmit, session)
 
     def _continue_handshake(self, session: Session) -> None:
+        """Let OpenSSL process the handshake data received so far, and send its answer."""
         self._current = session
         try:
             session.connection.do_handshake()
@@ -281,6 +285,7 @@ class SecurePort(Port):
             self._log_refusal(session, reason)
 
     def _establish_session(self, session: Session) -> None:
+        """Accept a finished handshake, and close the sessions that it replaces."""
         if not self._has_valid_key(session):
             self._fail(session, "its key was withdrawn during the handshake")
             return
@@ -296,6 +301,7 @@ class SecurePort(Port):
         self._on_handshake(True)
 
     def _deliver_decrypted_messages(self, session: Session, datagram: bytes) -> None:
+        """Pass on the messages in a `datagram` that has already been written to OpenSSL."""
         neighbours = self._by_host[session.address[0]]
         try:
             while True:
@@ -328,6 +334,7 @@ def _max_fragment_bytes(datagram: bytes) -> int:
     Return 0 if the datagram is no ServerHello or lacks that extension. The datagram is parsed here
     because OpenSSL's Python binding does not expose the value.
     """
+    # In a record's header, bytes 3 and 4 are the epoch, and bytes 11 and 12 the length.
     message = datagram[_HEADER_BYTES : _HEADER_BYTES + int.from_bytes(datagram[11:13])]
     if datagram[0] != _HANDSHAKE or datagram[3:5] != b"\0\0" or message[0] != _SERVER_HELLO:
         return 0
@@ -338,6 +345,7 @@ def _max_fragment_bytes(datagram: bytes) -> int:
     # Each extension has two bytes for its type and two for its length.
     while offset < len(message):
         if int.from_bytes(message[offset : offset + 2]) == _MAX_FRAGMENT_LENGTH:
+            # The values 1 to 4 stand for 512 to 4,096 bytes.
             return 256 << message[offset + 4]
         offset += 4 + int.from_bytes(message[offset + 2 : offset + 4])
     return 0

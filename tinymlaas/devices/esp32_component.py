@@ -2,6 +2,10 @@
 
 The port and the examples are in esp32/, and the files that depend on the module are templates of
 the exports, in esp32-agent/.
+
+An *updatable* module keeps its code in the firmware, and takes new weights over the air. The
+*agent* is the C code that installs them, and the *port* connects it to the ESP32. The *arena* is
+the module's working RAM.
 """
 
 from __future__ import annotations
@@ -125,6 +129,7 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
     linked = linked_weights(archive)
     board = _find_board(archive, hardware.board)
     warnings: list[str] = []
+    # `measure_room` gives the arena in which a device can compare new weights with former ones.
     comparison = _plan_arena(board, manifest, measure_room(linked, linked.arena_bytes), warnings)
     needs = FlashNeeds(
         image_bytes=_estimate_image_bytes(archive),
@@ -159,6 +164,7 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
 
 
 def _find_board(archive: Archive, profile: DeviceProfile | None) -> Esp32Board | None:
+    """Return the memory of the board `profile` if that is an ESP32, or else of the module's."""
     module_board = find_board(archive)
     profile_board = find_esp32_board(profile.capability_class(), profile) if profile else None
     # Only the module says whether its arena is in PSRAM.

@@ -55,6 +55,7 @@ class PartitionTable:
     @property
     def flash_megabytes(self) -> int:
         """The smallest flash size, in megabytes, that holds all partitions."""
+        # This rounds the end up to a power of two of megabytes.
         return max(FLASH_MEGABYTES[0], 1 << (self.end - 1 >> 20).bit_length())
 
 

@@ -7,7 +7,8 @@ If the two modules agree on those inputs, nothing is done. If no such input was 
 with a lower rate is not called no worse. A module that gives a single class for 12 hours, where the
 former one gave others for an eighth of its inputs, is taken back as dead.
 
-A *situation* is an input that counts as independent; see `count_situations`.
+A *situation* is an input that counts as independent; see `count_situations`. An *event* is an
+inference that gives a rare class.
 """
 
 from __future__ import annotations
@@ -75,6 +76,7 @@ class ClassHistory:
         for device_index, (before, after) in enumerate(rows):
             self._past_counts[device_index, : len(before.classes)] = before.classes
             new_counts[device_index, : len(after.classes)] = after.classes
+        # How long each device has run the new module; 0 if its start is unknown.
         seconds = np.array([new.until - (new.since or old.until or new.until) for old, new in rows])
         inferences = new_counts.sum(1)
         situations = np.array([*map(count_situations, inferences, seconds)])
@@ -171,14 +173,19 @@ class ClassHistory:
     def _test_rate(
         self, number: int, former_share: float, new_share: float, is_confirmed: bool
     ) -> ModuleDifference:
-        past = self._past_counts.sum()
+        """Describe the change in the share of the class `number`, and decide whether it is proven.
+
+        That takes a significant Poisson test. The change must also show on the same inputs
+        (`is_confirmed`), or be a rise that has lasted for half a day.
+        """
+        past_inferences = self._past_counts.sum()
         new_events = new_share * self._situations
-        before = former_share * past
-        ratio = self._situations / past
+        past_events = former_share * past_inferences
+        ratio = self._situations / past_inferences
         if new_share > former_share:
-            proven = exceeds_by_more_than_chance(new_events, before, ratio)
+            proven = exceeds_by_more_than_chance(new_events, past_events, ratio)
         else:
-            proven = exceeds_by_more_than_chance(before, new_events, 1 / ratio)
+            proven = exceeds_by_more_than_chance(past_events, new_events, 1 / ratio)
         proven = proven and max(former_share, new_share) * self._situations >= MIN_SITUATIONS
         # A quiet day is ordinary, and so is a busy hour.
         is_lasting_rise = new_share > former_share and self._seconds >= FULL_WATCH_SECONDS

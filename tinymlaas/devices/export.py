@@ -2,6 +2,7 @@
 
 The *port* (``port.c``) connects the agent to the board's flash, network and clock. The agent keeps
 downloaded images in two *slots* of the flash, and records in a *journal* which one runs.
+An *updatable* module keeps its code in the firmware, so its images hold only weights.
 """
 
 from __future__ import annotations
@@ -55,11 +56,13 @@ MEMORY
 {{
 {regions}}}
 """
+# The values for port.c's template if neither a board nor a module is given.
 _NO_BOARD = {"board": "", "core": "cortex-m4", "fpu": 0, "mve": 0, "dsp": 0, "float_abi": 0}
 _USE_THE_COMPONENT = (
     "compile the model with --updatable, and give that module with --for, and --esp32 for a "
     "finished component"
 )
+# The values for that template without and with an updatable module's code in the firmware.
 _WITHOUT_CODE = {
     "code_include": "",
     "code_field": "",
@@ -154,6 +157,7 @@ def flash_layout_notes(
             f"the second slot is at {second:#x}, and ends before the board's boot loader at "
             f"{second + layout.slot_bytes:#x}"
         )
+    # If the journal splits the firmware's flash, the range before it is for the vector table.
     *vectors, code = _find_firmware_room(device, bin_safe)
     room_note = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
     if vectors:
@@ -246,6 +250,7 @@ def _flash_template_values(device: DeviceProfile | None, bin_safe: bool) -> dict
 def check_agent_board(board: str, module: Archive | None = None) -> None:
     """Raise a UsageError unless the agent can run on `board`, with `module` if one is given."""
     device = catalog.get(board)
+    # A `small` core is one whose int has 16 bits.
     if record_of(device.core).small:
         raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
     if module is not None:
@@ -283,6 +288,7 @@ def _board_template_values(
 def _core_template_values(target: CapabilityClass) -> dict[str, object]:
     return {
         "core": target.core.value,
+        # The agent reports each of these enumerations as the position of its member.
         "fpu": tuple(Fpu).index(target.fpu),
         "mve": tuple(Mve).index(target.mve),
         "dsp": int(target.dsp),

@@ -71,6 +71,7 @@ Reader = Callable[[Value | None], object]
 
 
 def _enum_reader(kind: type[StrEnum]) -> Reader:
+    """Return a decoder from a position in `kind` to its member; unknown ones give the first."""
     members = dict(enumerate(kind))
     return lambda value: members.get(to_int(value), members[0])
 
@@ -148,6 +149,7 @@ async def read_object(server: Server, device: Device, object_id: int) -> None:
 
 
 async def _read_report(server: Server, device: Device) -> DeviceState | None:
+    """Return the device's report, or None; `device.has_report` is cleared if it serves none."""
     if not (device.has_report and device.has(MODULE)):
         return None
     try:
@@ -160,6 +162,7 @@ async def _read_report(server: Server, device: Device) -> DeviceState | None:
 
 
 async def _read_resources(server: Server, device: Device, object_id: int) -> dict[int, Value]:
+    """Read the resources of an object's instance 0, by id; empty if the device lacks it."""
     fact_resources = _FACTS[object_id]
     texts, opaque = (
         ((*fact_resources, _COMPRESSION), _OPAQUE) if object_id == MODULE else (fact_resources, ())

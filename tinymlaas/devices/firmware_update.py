@@ -97,10 +97,12 @@ class FirmwareUpdate(Update):
         await self.server.read(self.device, _OBJECT, (_STATE,))
 
     async def _transfer_package(self, package: Package, sent: Callable[[Package], None]) -> None:
+        """Push `package` to the device, or let it pull that from a URI; then call `sent`."""
         method = (await self._read(_OBJECT, (_DELIVERY,))).get(_DELIVERY)
         pull = self._uses_pull() or (method is not None and to_int(method) == _PULL_ONLY)
 
         async def fetching() -> int | None:
+            """Return the State while the download may still go on, and else None."""
             state, result = await self._read_state()
             return state if state <= _DOWNLOADING and result not in _FAILURE_REASONS else None
 
@@ -133,7 +135,9 @@ class FirmwareUpdate(Update):
         `is_just_sent` is True if the complete package has just been sent.
         """
         # A device that restarts before the request may report an earlier update's result again.
-        seconds = _FIRST_POLL_SECONDS
+        poll_seconds = _FIRST_POLL_SECONDS
+        # `started`: the device has accepted Update. `is_requested`: Update was sent, in this call
+        # or before it, so the reported result may be this update's.
         started = False
         is_requested = not is_just_sent
         restart_seconds_left = _RESTART_SECONDS
@@ -151,22 +155,23 @@ class FirmwareUpdate(Update):
                 if changed or not succeeded or restart_seconds_left <= 0:
                     return changed or succeeded
                 # Other devices report success before they restart, so wait for the new version.
-                seconds = min(seconds, restart_seconds_left)
-                restart_seconds_left -= seconds
+                poll_seconds = min(poll_seconds, restart_seconds_left)
+                restart_seconds_left -= poll_seconds
             elif state == _DOWNLOADED and result != _DEFERRED and not started:
                 started = await self._execute_update()
                 is_requested = True
             elif state == _DOWNLOADING and not is_just_sent:
                 return False
-            elif state == _DOWNLOADING and seconds == _STUCK_SECONDS:
+            elif state == _DOWNLOADING and poll_seconds == _STUCK_SECONDS:
                 # Wakaama's example stays in this state. One that still checks the package refuses.
                 with contextlib.suppress(CoapError):
                     started = await self._execute_update()
                     is_requested = True
-            await self.device.wait_for_registration(seconds)
-            seconds = min(2 * seconds, _MAX_POLL_SECONDS)
+            await self.device.wait_for_registration(poll_seconds)
+            poll_seconds = min(2 * poll_seconds, _MAX_POLL_SECONDS)
 
     async def _execute_update(self) -> bool:
+        """Tell the device to update; return False if it is busy or does not answer."""
         self.activating()
         try:
             await self.server.execute(self.device, _UPDATE)

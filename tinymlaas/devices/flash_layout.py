@@ -39,6 +39,7 @@ class Layout:
         return self.page_bytes < self.erase_bytes == self.slots - second
 
 
+# The layout for a board whose flash is not known: slots of 128 KiB, and pages of 4 KiB.
 EXAMPLE = Layout(0x0808_0000, 0x2_0000, 0x1000, 0x080C_0000, 0x1000, 8)
 EXAMPLE_ORIGIN = 0x0800_0000
 # Devices keep their slots where they were before these profiles left out the boot loader. The
@@ -84,6 +85,7 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     journal_page = max(page, _MIN_JOURNAL_PAGE_BYTES)
     journal_offset = slots_offset - 2 * journal_page
     lowest_journal = max(page_offsets[-1], page)
+    # Move the journal into the last two adjacent small pages of equal size, if there are any.
     if not bin_safe:
         for index in range(1, len(first_pages) - 1):  # the first page has the firmware's vectors
             if first_pages[index] == first_pages[index + 1]:

@@ -61,9 +61,12 @@ class Gatekeeper:
         self._order = members.order
         detail = before.detail or RolloutDetail()
         self.state = before.state
+        # Whether the wait for devices has outlasted the plan's timeout.
         self.overdue = detail.overdue
         self.changed = False
         self.held: Held = (detail.hold, detail.why) if detail.hold else None
+        # The stored progress: `cleared` counts the gates passed. `soak_ends`, `answers_due` and
+        # `judged_until` are deadlines, which are 0 while they are not set.
         self.gates = before.gates or Gates(finished=before.state is State.DONE)
 
     @property
@@ -138,6 +141,10 @@ class Gatekeeper:
         self._halt_if_counters_worse(now)
 
     def _halt_if_counters_worse(self, now: float, *, at_gate: bool = False) -> None:
+        """Compare the module with the former one if there are new counts, and halt if it is worse.
+
+        A finished rollout is still judged until `judged_until`.
+        """
         needs_comparison = self._judgement.aggregate_counters(now, at_gate=at_gate)
         if 0 < self.gates.judged_until <= now:
             self._update_gates(judged_until=0.0)

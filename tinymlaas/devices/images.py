@@ -1,4 +1,9 @@
-"""Links a compiled module into an image that devices can load over the air, and signs it."""
+"""Links a compiled module into an image that devices can load over the air, and signs it.
+
+An image holds a module's code and weights. An *updatable* module keeps its code in the firmware,
+so its image has only weights, and a `code_id` that names the code they belong to. A stream's *hop*
+is the time between two inferences.
+"""
 
 from __future__ import annotations
 
@@ -210,6 +215,7 @@ def sign_and_write(
         version=versioned.version,
         bytes=len(data),
         digest=sha256(data),
+        # This digest leaves out the fields that `describe_image` adds.
         unsigned_digest=sha256(
             image.encode(
                 replace(module_image, task=0, stateless=False, short_hop=False, takes_frame=False)

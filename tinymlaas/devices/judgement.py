@@ -88,6 +88,7 @@ class RolloutEvaluator:
         self.changed = False
         self._expected: ExpectedChange | None = None
         self.evidence = before.detail.evidence if before.detail else None
+        # The earliest time at which the counters are summed again.
         self._due = -math.inf
         self._is_current = False  # whether the last comparison still stands, given the counters
         # The last comparison's outcome: a signal may be beyond its limit (`_suspects`), more counts
@@ -163,6 +164,7 @@ class RolloutEvaluator:
             Signal.CLASSES in gates.waived or order.worse.get(Signal.CLASSES, 0) is None
         )
         stops_if_dead = not (ignores_classes or order.returns_to)
+        # Gather three kinds of evidence: answers on the same inputs, rare classes, and counters.
         answers = self._judge_answers(limits, stragglers, stops_if_dead=stops_if_dead)
         events = self._judge_events(limits, stragglers, answers, stops_if_dead=stops_if_dead)
         unsettled = self._find_unsettled_classes(answers, events)
@@ -185,6 +187,7 @@ class RolloutEvaluator:
                 self.evidence = self.evidence.model_copy(update={"events": events.rates})
                 return None
             signals += (signal for signal in self.evidence.signals if signal not in ANSWER_SIGNALS)
+        # Find the reason, if any, why the module cannot be called no worse.
         if finding or suspected:
             reason = finding.why if finding else _describe_doubt(suspected)
             self._within_limits = False
@@ -252,6 +255,10 @@ class RolloutEvaluator:
     def _judge_answers(
         self, limits: Mapping[Signal, float], stragglers: set[str], *, stops_if_dead: bool
     ) -> AnswerVerdict | None:
+        """Judge the devices that run both modules on the same inputs; None if there are none.
+
+        With `stops_if_dead`, a constant output counts against the module whatever the `limits`.
+        """
         members = self._members
         order = self._order
         pairs = {
@@ -283,6 +290,7 @@ class RolloutEvaluator:
         *,
         stops_if_dead: bool,
     ) -> EventVerdict:
+        """Judge the updated devices' rare classes, and a constant output, by their own past."""
         rows = (self._members.progress[name] for name in self._members.at[Step.DONE] - stragglers)
         history = ClassHistory([(r.before, r.after) for r in rows if r.before and r.after])
         events = EventVerdict()
@@ -315,6 +323,7 @@ class RolloutEvaluator:
     def _limits_for_counters(
         self, limits: Mapping[Signal, float], gates: Gates, comparison: ControlGroupComparison
     ) -> dict[Signal, float]:
+        """Return those of `limits` by which the counters can be judged at this stage."""
         disabled_signals = set[Signal]()
         if self.watch.controlled and not comparison.controls:  # an earlier group has settled these
             disabled_signals.update(_NEED_A_CONTROL)
@@ -357,6 +366,7 @@ class RolloutEvaluator:
         return "nearly all inferences had one class" if comparison.predicts_single_class() else ""
 
     def _explain_uncompared_answers(self) -> str:
+        """Return a sentence for the user on why the two modules' answers were not compared."""
         order = self._order
         pairs = self._members.comparisons
         stragglers = self._members.find_stragglers()

@@ -1,4 +1,7 @@
-"""Sends devices the key lists that they lack, and knows which keys those lists revoke."""
+"""Sends devices the key lists that they lack, and knows which keys those lists revoke.
+
+A *key list* names the keys whose signatures a device accepts on images. It is itself signed.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ class KeyUpdates:
         self._lists: list[key_list.SignedList] = []
         self._revoked: set[str] = set()
         self._signers: dict[str, tuple[str, ...]] = {}  # signing key ids, by image digest
-        self._count = 0
+        self._count = 0  # the stored lists read so far, including damaged ones
 
     async def read_key_lists(self) -> list[Device]:
         """Load new key lists, and return the devices that now need one.

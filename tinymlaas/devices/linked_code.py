@@ -158,9 +158,11 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     `linked` is the image of its own weights, without their `constants` or a self-test.
     """
     linked_id = compute_linked_id(linked, constants)
+    # The linked image is not signed. Its signature field carries the fingerprint instead.
     data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=linked_id))
     lines = (data[offset : offset + _BYTES_A_LINE] for offset in range(0, len(data), _BYTES_A_LINE))
     comparison_arena_bytes = measure_room(linked, linked.arena_bytes)
+    # Below, `n + -n % ALIGNMENT` rounds n up to a multiple of the alignment.
     without_frame = ""
     if linked.takes_frame:
         frameless_arena_bytes = measure_room_without_frame(linked)

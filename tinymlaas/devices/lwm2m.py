@@ -136,6 +136,7 @@ class Server:
         """
         # `size` is a size exponent (SZX), not a number of bytes.
         (offset, size) = start or (0, device.block_size)
+        # How often in a row a block got no answer, although a short request did.
         silences = 0
         while offset < len(data):
             peer = await self.wait_until_awake(device)
@@ -199,6 +200,7 @@ class Server:
         await device.wait_for_registration(_PAUSE_SECONDS if device.silent else 0.1)
 
     async def _get(self, device: Device, path: str, kind: int) -> bytes:
+        """Read `path` in the content format `kind`, block by block, and retry while it is busy."""
         data = b""
         block = None
         busy = 0
@@ -222,6 +224,7 @@ class Server:
         raise CoapError(path, Code.REQUEST_ENTITY_TOO_LARGE)
 
     async def _ask(self, device: Device, message: Message, path: str) -> Message:
+        """Send one request, and return its successful answer."""
         try:
             return await self._await_answer(device, await self._send(device, message, path), path)
         except CoapError as refusal:
@@ -232,6 +235,7 @@ class Server:
             raise
 
     async def _send(self, device: Device, message: Message, path: str) -> Any:
+        """Send `message` to `path` once the device is awake; return aiocoap's pending request."""
         message.remote = await self.wait_until_awake(device)
         root = device.registration.root if device.registration else ""
         message.opt.uri_path = tuple(filter(None, f"{root}/{path}".split("/")))
@@ -245,6 +249,7 @@ class Server:
         return request
 
     async def _await_answer(self, device: Device, request: Any, path: str) -> Message:
+        """Return the answer to `request`; mark the device offline if it stays wholly silent."""
         last_contact = device.seen
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):

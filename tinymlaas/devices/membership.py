@@ -5,6 +5,8 @@ falls silent after activating the module keeps its place, since the module may b
 
 `at` maps each step to the names of its devices. A device runs a new module *on trial* until it has
 confirmed it. A device's *mark* is its counters at the start of the present comparison period.
+An *excluded* device has failed through a fault of its own, and is tried again after a delay. An
+*unconfirmed* one fell silent after the activation.
 """
 
 from __future__ import annotations
@@ -74,9 +76,10 @@ class Membership:
         self._observe = observe
         self.changed = self.counters_changed = False
         self.going_back = before.going_back
-        self.later: Sequence[RolloutOrder] = ()
+        self.later: Sequence[RolloutOrder] = ()  # newer rollouts, which may take devices over
         self.seen: dict[str, float] = {}
         self.patience = Patience()
+        # How often a device was put back to waiting because its stored module was damaged.
         self.damaged = before.detail.damaged if before.detail else 0
         self.roster = ProgressIndex(before.progress)
         self.progress = self.roster.progress
@@ -141,6 +144,7 @@ class Membership:
         if self._has_newer_update(device) != (name in self.overtaken):
             self.overtaken ^= {name}  # adds the name, or removes it
             self.changed = True
+        # The device names this rollout's version as revoked, and now runs an older one.
         gave_up = 0 < facts.revoked_version == self.order.version > facts.version
         if (gave_up and not self.order.firmware) != (name in self.revoked):
             self.revoked ^= {name}
@@ -278,6 +282,7 @@ class Membership:
         )
 
     def _store_control_counters(self, name: str, device: DeviceStatus) -> None:
+        """Store a control device's latest counters, or drop it if it no longer just waits."""
         progress = self.progress.get(name)
         counters = device.counters
         if progress is None or progress.step is not Step.WAITING or progress.activated:
@@ -357,6 +362,7 @@ class Membership:
                 self._retry_at[name] = self._retry_time(name)
 
     def _record_success(self, name: str, now: float) -> None:
+        """Record an installed update: as on trial, as done, or as failed for a wrong firmware."""
         progress = self.progress[name]
         firmware = self.order.firmware
         reported = self._firmwares.get(name, "")
@@ -514,6 +520,7 @@ class Membership:
         self._observe(step)
 
     def _set_step(self, name: str, step: Step, now: float, reason: str = "", **fields: Any) -> None:
+        """Move a device to `step`, and reset all its progress except `_KEPT` and `fields`."""
         before = vars(self.progress.get(name) or _NEW)
         carried_fields = {field_name: before[field_name] for field_name in _KEPT}
         self.roster.put(

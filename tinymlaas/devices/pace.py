@@ -97,13 +97,13 @@ class Pace:
         # `_woken` says that a notification awaits a poll, and `_clients_wake` that the last new
         # orders came with one.
         self._woken = self._clients_wake = False
-        self._leased = 0.0
+        self._leased = 0.0  # the extra seconds of silence that the last heartbeat announced
 
     def next_look(self, activity: Activity) -> Look | None:
         """Return the poll of the store that is due, or None. It stays due until `on_looked`."""
         self._activity, now = activity, time.monotonic()
         if self._wakes.take_wake():
-            # a standby may be asking whether we are alive
+            # A standby server may be asking whether we are alive, so the announced silence ends.
             self._woken = True
             self._leased = 0.0
         every = self._intervals()

@@ -62,6 +62,7 @@ class Package:
             return self.data[start:end]
         end = self.resume_payload_size(offset) if end is None else end
         head = _REST + offset.to_bytes(4, "little")
+        # Behind the header, position p of the result is position `shift` + p of the data.
         shift = offset - _REST_HEAD_BYTES
         return head[start:end] + self.data[max(offset, shift + start) : shift + end]
 

@@ -3,6 +3,11 @@
 After a device has activated the module, the rollout also waits for the time that this device needs
 for 13 inferences. A device that sleeps, or whose reports are relayed, also gets its `lifetime`.
 Each addition is at most 14 days.
+
+Of those inferences, one comes before the *trial*, the period in which a device tests a new module
+before it confirms it, and 12 are allowed for the trial. A *relayed* device reports through a
+gateway. `progress.before` and `progress.after` are its counters under the former and the new
+module.
 """
 
 from __future__ import annotations

@@ -47,6 +47,9 @@ class Device:
     """The LwM2M server's record of one device.
 
     Attributes:
+        facts: The properties that it has reported.
+        peer: The address and session to which requests go.
+        seen: The Unix time at which it was last heard from.
         silent: Set from an unanswered request until the device is next heard from.
         known: Set once its properties have been read after it registered.
         missed: How many updates did not begin because it did not answer in time.
@@ -55,6 +58,10 @@ class Device:
         counters: Its totals, which survive its resets.
         reading: Its counters as they were last read.
         block_size: The CoAP size exponent of the largest block that it accepts.
+        takes_deltas: Whether it can install the differences from the image that it runs.
+        decompresses: Whether it can install a compressed image.
+        comparisons: Its totals from running a new and a former module on the same inputs.
+        last_report: The stamp of its last relayed report, by which older ones are refused.
         activated: The module version that it was last told to run.
         has_report: Cleared if its agent has no resource with a compact report of its state.
         standing: The part of that report which inferences do not change, as it was when all
@@ -404,6 +411,7 @@ class Registry:
             self.changed.add(device.facts.name)
 
     def _may_use_name(self, name: str, peer: Peer) -> bool:
+        """Return whether `peer` has the key of `name`, or uses plain CoAP if that has none."""
         if self._enrolled.get(name, _NOT_ENROLLED).key:
             return self._names.get(peer.identity or "") == name
         return peer.identity is None

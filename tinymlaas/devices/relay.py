@@ -63,6 +63,7 @@ class ReportInbox:
         for key in finished_keys:
             del self._applied[key]
         for key, data in new:
+            # An invalid report keeps the empty name, so it is deleted in the next turn.
             self._applied[key] = ""
             with contextlib.suppress(VerificationError):
                 report = decode_report(data)
@@ -144,6 +145,7 @@ class RelayedUpdate(Update):
                 last = report
                 received_bytes = max(received_bytes, report.received)
                 if (
+                    # A result that is a refusal counts once for each attempt, with its weight.
                     weight := count_refusal(report.state.result)
                 ) and report.attempts != last_attempt:
                     last_attempt = report.attempts

@@ -57,6 +57,7 @@ def tlv(settings: Settings) -> bytes:
             content = value.to_bytes(1 if value < 1 << 7 else 4, signed=True)
         else:
             content = value.encode() if isinstance(value, str) else value
+        # The number of bytes in the length field; `_iter_tlv_items` describes the first byte.
         lengths = 1 if len(content) < 256 else 2
         encoding += bytes([_RESOURCE << 6 | lengths << 3, resource])
         encoding += len(content).to_bytes(lengths) + content

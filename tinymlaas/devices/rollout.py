@@ -7,6 +7,9 @@ of them does I/O or has a clock: the caller passes the time.
 The *order* is a rollout's plan with its images. ``members.at[step]`` names the devices at each
 step. Of the devices, `having` run the module, `needing` are online and can install it, `away` are
 offline, and `overtaken` have been taken over by a newer update.
+
+A group is watched for a time, its *soak*, before the next one starts. A *hold* is what the rollout
+waits for. The `controls` still run the former module, for comparison.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class Rollout:
         """Start a rollout, or resume it from its stored status `before`."""
         before = before or RolloutStatus(rollout_id="", model="", version=0)
         self.order = order
-        self.commands = before.commands
+        self.commands = before.commands  # how many of the owner's commands have been applied
         self._changed = True
         self._members = Membership(order, before, observe)
         self._judgement = RolloutEvaluator(self._members, before)
@@ -140,6 +143,7 @@ class Rollout:
         roster = self._members.roster
         done = self._members.at[Step.DONE]
         target_count = min(self._gatekeeper.cumulative_group_sizes()[-1], len(self.progress))
+        # A rollout is replaced once newer updates have taken over all its devices.
         replaced = bool(self._members.overtaken) and self.progress.keys() <= self._members.overtaken
         replaced = replaced and not (self.going_back or self.busy)
         all_left = replaced and self._gatekeeper.gates.finished and not self.progress

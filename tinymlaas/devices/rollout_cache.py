@@ -1,7 +1,8 @@
 """Loads a fleet's rollouts from the store, and keeps only those in memory that have work to do.
 
 An old rollout may still have to serve a device that comes back after years. Until then only its
-order and its summary are kept.
+order and its summary are kept, and it is called *dormant*. An *order* is a rollout's plan with its
+images.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class RolloutCache:
         self._registry = registry
         self._observe = observe
         self._dormant: dict[int, _UnloadedRollout] = {}
-        self._stays: dict[int, float] = {}
+        self._stays: dict[int, float] = {}  # the monotonic time until which each stays loaded
         self._unreadable: set[int] = set()
 
     async def sync_with_store(self, commands: Mapping[int, int]) -> None:
@@ -104,6 +105,7 @@ class RolloutCache:
                 self._skip_unreadable_rollout(number, error.reasons)
 
     def _is_needed(self, number: int, device: DeviceStatus) -> bool:
+        """Return whether the dormant rollout `number` has to update or roll back `device`."""
         order = self.orders[number]
         summary = self.summaries[number]
         name = device.facts.name
@@ -121,6 +123,10 @@ class RolloutCache:
         return bool(order.firmware) or not any(rollout.claims_device(name) for rollout in newer)
 
     async def _register_new_rollout(self, number: int) -> None:
+        """Read a rollout's order and summary, and tell the registry about its module's tensors.
+
+        A rollout that has ended and is no longer judged starts out dormant.
+        """
         order = await asyncio.to_thread(self._store.read_rollout_order, number)
         stored = await asyncio.to_thread(self._store.status_of(number).current)
         if order.images:
@@ -131,6 +137,7 @@ class RolloutCache:
             self._registry.interfaces[order.version] = interface
             for rollout_image in order.images:
                 scales = rollout_image.scales
+                # The interface is a text such as int8[8]->int8[2]. Only integers have scales.
                 if not scales and "int" in interface:
                     scales = await asyncio.to_thread(
                         self._read_image, rollout_image.digest, image.scales

@@ -44,6 +44,7 @@ class ProgressIndex:
         if (before := self.progress.pop(name, None)) is not None:
             for names in self._index_sets_for(before):
                 names.remove(name)
+            # Drop a reason that no device has any more. The default skips one that is not listed.
             if not self._by_reason.get(before.reason, True):
                 del self._by_reason[before.reason]
         if progress is not None:

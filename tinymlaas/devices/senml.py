@@ -49,6 +49,10 @@ def decode_resource_values(data: bytes, content_format: int) -> dict[Path, str]:
 
 
 def _iter_senml_records(pack: Any) -> Iterator[tuple[float, Path, str]]:
+    """Yield the time, path and value of each SenML record. Raises TypeError if it is malformed.
+
+    A base name, time or value holds for all later records too, and is added to theirs.
+    """
     base: dict[str, Any] = {"bn": "", "bt": 0, "bv": 0}
     if not isinstance(pack, list) or not all(isinstance(raw_record, dict) for raw_record in pack):
         raise TypeError
@@ -65,6 +69,11 @@ def _iter_senml_records(pack: Any) -> Iterator[tuple[float, Path, str]]:
 
 
 def _leaves(tree: Any, path: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the path and value of each resource in LwM2M CBOR's nested maps, below `path`.
+
+    A key is one id or a tuple of ids. A path has the ids of object, instance, resource and perhaps
+    resource instance; any other length raises TypeError.
+    """
     if not tree or not isinstance(tree, Mapping):
         if len(path) < 3:
             raise TypeError

@@ -138,13 +138,15 @@ class DeviceService:
         # The devices whose changes are not yet in the stored list of devices.
         self._unlisted: set[str] = set()
         self._unserved: set[str] = set()  # a dormant rollout may have something for them
+        # Tasks by device name: those that read its state, observe its battery, and update it.
         self._readers: dict[str, asyncio.Task[None]] = {}
         self._observers: dict[str, asyncio.Task[None]] = {}
         self._updates: dict[str, asyncio.Task[None]] = {}
+        # The versions of the enrolment that was last applied, and of the list last written.
         self._enrolment = self._list_version = 0
         self._enrolling = asyncio.Lock()
-        self._key_readers: dict[str, asyncio.Task[None]] = {}
-        self._commands: dict[int, int] = {}
+        self._key_readers: dict[str, asyncio.Task[None]] = {}  # at most one task, under ""
+        self._commands: dict[int, int] = {}  # each rollout's number of commands at the last poll
         # When each periodic task last ran, by the monotonic clock.
         self._expired = self._field_counted = self._keys_refreshed = -math.inf
         self._changes_listed = self._seen_listed = -math.inf
@@ -186,6 +188,7 @@ class DeviceService:
                 await self.server.context.shutdown()
 
     async def _start(self, addresses: ListenAddresses) -> None:
+        """Wait until no other server has the fleet, restore its state, and open the ports."""
         # Only one process can bind this port, so a restarted server may take over at once.
         self._id = "{} ({} port {})".format(socket.gethostname(), *addresses.secure)
         await self._wait_as_standby()
@@ -199,6 +202,7 @@ class DeviceService:
         if addresses.plain is not None:
             plain = Port(self._metrics.count_bytes)
             if addresses.public and addresses.plain[0] == addresses.secure[0]:
+                # The public plain port is taken to be the one below the DTLS port, as 5683 is.
                 plain.public = addresses.public[0], addresses.public[1] - 1
             await plain.open(self.server.context, *addresses.plain)
             urls.append(f"coap://{plain.hostinfo}")
@@ -530,6 +534,10 @@ class DeviceService:
     async def _install_or_roll_back(
         self, rollout: Rollout, device: Device, progress: DeviceProgress, stall: StallWatchdog
     ) -> None:
+        """Carry out the step in `progress` on one device, and return when it has succeeded.
+
+        Raises Failed, or `_UpdatePostponed` if the device cannot or must not be updated now.
+        """
         order = rollout.order
         name = device.facts.name
 

@@ -27,6 +27,7 @@ WEIGHTS_ONLY = "TINYMLAAS_WEIGHTS_ONLY"
 """The macro with which the agent can take images of weights."""
 MAX_SENSORS = 8
 _FAULTS = ("SIGILL", "SIGSEGV", "SIGBUS", "SIGFPE", "SIGTRAP", "SIGVTALRM")  # the last: watchdog
+# The fields of `SimulatedFleet` that the simulator takes as NAME=NUMBER.
 _SWITCHES = (
     *("restart", "crash_on", "reset_every", "rebind_every", "sleeps", "stack_bytes"),
     *("trial_inferences", "noise", "bad_firmware", "commands", "keys_version"),
@@ -183,6 +184,7 @@ def run(
             finally:
                 process.terminate()
             stderr = process.communicate()[1].strip()
+        # A process that a signal has killed returns the negated number of that signal.
         if -process.returncode in [signal.Signals[name].value for name in _FAULTS]:
             stderr = (
                 "a module has crashed; add --restart to reset only the crashed device and go on"

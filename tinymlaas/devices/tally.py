@@ -1,7 +1,8 @@
 """Accumulates a device's inference counters into per-module totals that survive its resets.
 
 A *reading* is the counters as a device reports them. A *series* is a stretch of counting that
-begins at 0; a new number for it shows that the device has started again.
+begins at 0; a new number for it shows that the device has started again. A *comparison* counts
+what a device saw when it ran a new and a former module on the same inputs.
 """
 
 from __future__ import annotations
@@ -145,6 +146,7 @@ def add_comparison(
     if reading is None:
         return (*earlier, last.model_copy(update={"running": False}))
     if reading.series != last.series or reading.compared < last.compared:
+        # The device has begun to count anew, so all that it had counted becomes the earlier sum.
         earlier = [sum_comparisons(comparisons)]
     elif reading.compared == last.compared:
         end_time = last.until

@@ -118,6 +118,7 @@ class Transfer:
         The device downloads it if `pull` is set or it supports no push. Raises NoAnswer, CoapError
         or Interrupted.
         """
+        # The device may still be in the transfer that the previous server began.
         is_open = self.inherited and await target.state() == DOWNLOADING
         self.inherited = False
         if is_open and pull:
@@ -146,7 +147,11 @@ class Transfer:
     async def _push(
         self, package: Package, target: PackageResources, offset: int, start: Position | None
     ) -> bool:
-        """Write the package from byte `offset` on; False if the device supports no push."""
+        """Write the package from byte `offset` on; False if the device supports no push.
+
+        `start` is the position in a block-wise write that a previous server left open. A position
+        is the bytes acknowledged, and CoAP's exponent for the size of a block.
+        """
         data = package.resume_payload(offset)
         began = start is not None
         noted, noted_at = start[0] if start else 0, time.monotonic()

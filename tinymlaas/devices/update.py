@@ -2,6 +2,10 @@
 
 Each attempt starts from what the device reports, so that either side may be reset at any moment.
 Nothing here gives up on a silent device: the rollout times it out and cancels the task.
+
+A device runs a new module's *self-test* first, and then keeps it *on trial* until it confirms it.
+A *delta* is a package that is smaller than the image: its differences from the running one, or
+the image compressed.
 """
 
 from __future__ import annotations
@@ -171,6 +175,7 @@ class Update:
             await self._await_self_test()
         if self.device.facts.on_trial and not self._runs_new():
             await self._revert_module_on_trial()
+        # The version against which a delta is made, or None to send the whole image.
         base = (
             self.device.facts.version
             if self.device.takes_deltas and not self._uses_pull()
@@ -218,6 +223,7 @@ class Update:
                 raise self._refusal_error(result)
 
     def _refusal_error(self, result: int) -> DeviceSideFailure:
+        """Return the error for the Update Result `result`, as precise as the facts allow."""
         reported = self.device.facts
         fault = reported.fault_with(self.version)
         if reported.flash_overlap:

@@ -91,6 +91,7 @@ def find_boards(text: str) -> list[ListedBoard]:
     (exact, loose, _) = _index()
     meant_id = USUAL.get(query) or USUAL.get("".join(split_words(text)))
     boards = exact.get(normalise(meant_id or query)) or loose.get(query, [])
+    # Some boards are named after their chip. Atmel's chips may be written without "at".
     if len(text.split()) == 1 and families.find_supported(text):
         chips = (normalise(board.chip).removeprefix("at") for board in boards)
         if any(chip.startswith(query.removeprefix("at")) for chip in chips):
@@ -118,6 +119,7 @@ def find_boards_with_chip(part: families.Part, words: Sequence[str] = ()) -> lis
     for board in load_boards():
         if part.line in normalise(board.chip) and board.line == part.line:
             names = " ".join(split_words(f"{board.id} {board.name} {board.vendor}"))
+            # Multiplying by a bool adds the board only if the condition holds.
             boards += [board] * all(word in names for word in words)
     return boards
 

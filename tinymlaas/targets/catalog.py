@@ -179,6 +179,7 @@ def override_profile(
 
 
 def _resolve_file_or_name(text: str, user_overrides: Overrides) -> Board | Derived:
+    """Return the board of a file, or of a name with added memories such as ``+psram=8M``."""
     if profile_files.is_profile(text):
         return Board(load_file(Path(text)), Path(text))
     if project := profile_files.parse_platformio_spec(text):
@@ -226,6 +227,7 @@ def _read_map_file(path: Path, chip: str | None, user_overrides: Overrides) -> D
 
 
 def _resolve_board_name(text: str, user_overrides: Overrides) -> Board | Derived:
+    """Resolve `text` as it is, or else as a Zephyr target, or else by its words alone."""
     try:
         return _resolve_whole_name(text, user_overrides)
     except UnknownBoard:
@@ -366,6 +368,7 @@ def _choose_listed(
         raise UnknownBoard(_describe_ambiguity(text, map(_describe_listed, listed_boards)))
     names = [name for board in listed_boards if (name := _shipped_name_of(board.id))]
     if guess is not None and _abbreviates(guess.profile, normalise(text)):
+        # Multiplying by a bool adds the name only if the condition holds.
         names += [guess.profile.name] * all(
             _has_as_much(board, guess.profile) for board in listed_boards
         )
@@ -497,6 +500,7 @@ def _shipped_name_of(board_id: str) -> str | None:
 
 
 def _spell_board_id(board_id: str) -> set[str]:
+    """Return the normalised names that an ID may stand for, with and without its maker's name."""
     bare = {normalise(board_id).removeprefix(maker) for maker in ("", *board_names.MAKERS)}
     aliases = board_names.ALIASES | board_names.PLATFORMIO
     return {normalise(aliases.get(spelling, spelling)) for spelling in bare}
@@ -629,6 +633,7 @@ def _find_matches(query: str, boards: list[Board]) -> list[Board]:
     if by_name := [board for board in boards if normalise(board.profile.name) in names]:
         return by_name[:1]
     matches = _match_mcu_or_title(query, boards)
+    # A board in `YIELDING` loses to other matches, unless `query` begins its name or title.
     preferred = [
         board for board in matches if not board.profile.name.startswith(board_names.YIELDING)
     ]

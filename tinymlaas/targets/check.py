@@ -170,6 +170,7 @@ def _read_profile_file(path: Path) -> tuple[DeviceProfile | None, list[Problem],
 
 
 def _parse_and_validate(text: str) -> tuple[DeviceProfile | None, list[Problem]]:
+    """Return the profile in the TOML `text`, or else None and all its mistakes in line order."""
     try:
         data = load_toml(text)
     except NotToml as error:
@@ -228,6 +229,7 @@ _TABLES: dict[KeyPath, type[Model]] = {("timing",): Timing, ("flash",): FlashGeo
 
 
 def _list_validation_problems(error: ValidationError) -> Iterator[_Problem]:
+    """Yield the key path and a message for each mistake that pydantic has found."""
     for detail in error.errors():
         path = tuple(detail["loc"])
         if path[:1] == ("chip",) and len(path) > 2:  # pydantic has an error for each allowed type
@@ -240,6 +242,7 @@ def _list_validation_problems(error: ValidationError) -> Iterator[_Problem]:
 
 
 def _format_validation_error(detail: ErrorDetails, fields: list[str]) -> str:
+    """Reword one error of pydantic's for the user; `fields` are the keys that its table allows."""
     kind = detail["type"]
     value = detail["input"]
     context = detail.get("ctx", {})
@@ -275,6 +278,7 @@ def _collect_valid_values(data: dict[str, Any], wrong: set[KeyPath]) -> rules.Pr
 
     memory = data.get("memory", []) if ("memory",) not in wrong else []
     fields = MemoryRegion.model_fields
+    # Such a path is ("memory", the region's index) and perhaps the name of a field.
     inner = [path for path in wrong if path[0] == "memory" and len(path) > 1]
     malformed = {path[1] for path in inner if path[2:] in _REGION_PARTS}
     regions = tuple(

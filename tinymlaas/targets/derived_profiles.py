@@ -63,7 +63,7 @@ def from_core(
         datasheet=NO_DATASHEET,
         core=core,
         fpu=fpu,
-        # Where DSP is an option, chips that have the FPU have it too.
+        # Where DSP is an option, `record.dsp` is (False, True), and chips with the FPU have it too.
         dsp=record.dsp[-1] if uses_fpu else record.dsp[0],
         mve=Mve.FLOAT if record.mve and uses_fpu else Mve.NONE,
         float_abi=FloatAbi.HARD if uses_fpu else FloatAbi.SOFT,

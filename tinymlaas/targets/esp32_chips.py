@@ -1,4 +1,9 @@
-"""Finds out which of Espressif's chips a module is for, and how much memory its board has."""
+"""Finds out which of Espressif's chips a module is for, and how much memory its board has.
+
+The chips come from the table in `families`. A *family* shares a core and memory addresses, and a
+*row* of it lists chips with the same RAM. A *part* is one chip, and its *line* is its name without
+"esp", such as ``32c3``. The table's sizes are in KiB.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +71,7 @@ def find_esp32_board(target: CapabilityClass, profile: DeviceProfile | None) -> 
         idf_target=f"esp{part.line}",
         flash_bytes=_find_flash_bytes(part, flash.length, profile),
         mapped_bytes=part.family.mapped_flash and part.family.mapped_flash << 10,
+        # `row.ram` has the size of each RAM region, of which the first is the main one.
         ram_bytes=max(int(part.row.ram[0] * 1024), ram.length),
         allowed_ram_bytes=ram.length,
         psram_bytes=psram.length if psram else 0,
@@ -73,16 +79,24 @@ def find_esp32_board(target: CapabilityClass, profile: DeviceProfile | None) -> 
 
 
 def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> families.Part | None:
-    sizes = {region.length / 1024 for region in target.memory}
+    """Return the chip with the core of `target` whose `flash` and `ram` begin at these addresses.
+
+    The result is None if no chip of Espressif's has them.
+    """
+    region_kib = {region.length / 1024 for region in target.memory}
     rows = [
         row
         for family in families.load_family_table().family
+        # `numbering` names a scheme of part numbers, and `family.ram` has addresses by region name.
         if (family.numbering, family.core) == ("esp32", target.core)
         and (family.flash_origin, family.ram["ram"]) == (flash, ram)
         for row in family.parts
     ]
-    # The C5, C6, C61 and H2 share their addresses. The C6 is the usual one, and has the most RAM.
-    row = max(rows, key=lambda candidate: (candidate.ram[0] in sizes, candidate.ram), default=None)
+    # The C5, C6, C61 and H2 share their addresses. Prefer a chip whose RAM is as large as a region
+    # of `target`. Otherwise take the one with the most RAM: that is the C6, which is the usual one.
+    row = max(
+        rows, key=lambda candidate: (candidate.ram[0] in region_kib, candidate.ram), default=None
+    )
     return families.find(f"esp{row.lines}") if row else None
 
 
@@ -93,11 +107,13 @@ def _find_flash_bytes(part: families.Part, length: int, profile: DeviceProfile |
     # the free part of the flash, so the chip may be larger.
     if length < max(chip_bytes, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES:
         return max(chip_bytes, part.flash_kib << 10)
+    # The smallest flash that the table of real boards states for this name, or else the part's.
     listed_boards = board_table.find_boards(profile.name) if profile else []
     listed_bytes = min(
         filter(None, (board.stated.flash for board in listed_boards)), default=part.flash_kib << 10
     )
-    # A profile leaves out the flash that the core cannot address.
+    # A profile leaves out the flash that the core cannot address. So if `length` is exactly the
+    # usable share of the listed flash, the board has all of that flash.
     return (
         max(chip_bytes, listed_bytes)
         if part.family.usable_flash_bytes(listed_bytes) == length

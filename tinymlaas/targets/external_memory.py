@@ -77,6 +77,10 @@ def find_lacking_memory(
 
 
 def _lacked_by(report: CandidateReport, profile: DeviceProfile) -> list[MemoryKind]:
+    """Return the kinds of memory whose largest region is too small for one compiler's module.
+
+    The sizes come from its `report`: measured ones, or the estimates in its reasons for failing.
+    """
     needed = {MemoryKind.FLASH: report.flash_bytes or 0, MemoryKind.RAM: report.ram_bytes or 0}
     for fields in map(fields_of, filter(Code.ESTIMATED_TOO_LARGE.matches, report.reasons)):
         if isinstance(size := fields.get("needed_bytes"), int):
@@ -122,6 +126,10 @@ def add_memories(text: str, derivation: Derived, additions: Mapping[str, str | N
 
 
 def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DeviceProfile:
+    """Return `profile` with an external memory of `size` bytes, and with its wait states.
+
+    Raises UnknownBoard for a RAM that is no larger than the chip's own.
+    """
     waits = round(window.line_nanoseconds * (profile.clock_hz or 0) / 1e9)
     changes: dict[str, object] = {"wait_states": waits, "first_word_wait_states": 0}
     if window.kind is MemoryKind.RAM:

@@ -191,6 +191,11 @@ def find(text: str) -> Part | None:
 
 
 def _match_part(text: str, numbering_name: str, line: str, size: str | None) -> Part | None:
+    """Return the chip of `line` with the size code `size`, or without one the line's smallest.
+
+    The result is None if the line is not listed. An unknown code raises UnknownBoard, whose message
+    quotes the user's `text`.
+    """
     numbering = load_family_table().numbering[numbering_name]
     rows = [
         (family, row)
@@ -202,6 +207,7 @@ def _match_part(text: str, numbering_name: str, line: str, size: str | None) -> 
     if not rows:
         return None
     family, row = rows[0]
+    # The row lists no size codes. If nothing else gives a size, an external flash is assumed.
     if not row.sizes:
         internal_kib = row.flash or numbering.sizes.get(size or "")
         return Part(

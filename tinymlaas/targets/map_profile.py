@@ -1,4 +1,8 @@
-"""Gives a profile the memory regions of a linker's map file, which hold for any SDK."""
+"""Gives a profile the memory regions of a linker's map file, which hold for any SDK.
+
+A *profile* describes a board's core, clock and memory. A *derivation* is a generated profile with
+the assumptions that are shown to the user. In lists of regions, the first is the main one.
+"""
 
 from __future__ import annotations
 

@@ -109,27 +109,32 @@ def with_memory(profile: DeviceProfile, memory: tuple[MemoryRegion, ...]) -> Dev
 
 
 def _override_clock(profile: DeviceProfile, hertz: int, remarks: list[str]) -> DeviceProfile:
-    before = profile.clock_hz
+    """Return `profile` at a clock of `hertz`, with its wait states adjusted; add to `remarks`."""
+    former_hertz = profile.clock_hz
     timing = profile.timing
-    if before is not None and hertz > before:
+    if former_hertz is not None and hertz > former_hertz:
         remarks.append(
-            f"{hertz / 1e6:g} MHz is above the {before / 1e6:g} MHz of {profile.name}; "
+            f"{hertz / 1e6:g} MHz is above the {former_hertz / 1e6:g} MHz of {profile.name}; "
             "check that your chip can run at it"
         )
-    if before is not None and timing is not None:
-        waits = _wait_states(profile, timing, before, hertz, remarks)
+    if former_hertz is not None and timing is not None:
+        waits = _wait_states(profile, timing, former_hertz, hertz, remarks)
         # Power was measured at the other clock, and does not follow it in proportion.
-        changed = {"wait_states": waits, "milliwatts": None, "milliwatts_source": ""}
+        timing_changes = {"wait_states": waits, "milliwatts": None, "milliwatts_source": ""}
         if timing.wait_states:
             first = timing.first_word_wait_states * waits // timing.wait_states
-            changed["first_word_wait_states"] = first
-        timing = timing.model_copy(update=changed)
+            timing_changes["first_word_wait_states"] = first
+        timing = timing.model_copy(update=timing_changes)
     return profile.model_copy(update={"clock_hz": hertz, "timing": timing})
 
 
 def _wait_states(
     profile: DeviceProfile, timing: Timing, before: int, hertz: int, remarks: list[str]
 ) -> int:
+    """Return the flash's wait states at `hertz`; those in `timing` are for the clock `before`.
+
+    They follow the chip family's table if it has one. Otherwise they never fall.
+    """
     part = families.find_supported(profile.mcu)
     if part is not None and part.family.wait_state_mhz:
         family = part.family

@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import cache
 
+# Versions 2.1 and 2.2.
 VERSIONS = (21, 22)
 PREFIX = "esp."
 
@@ -99,6 +100,7 @@ def disassemble_p4_pie(word: int) -> tuple[str, str] | None:
 
 @cache
 def _list_patterns() -> list[tuple[str, tuple[_Operand, ...], int, int]]:
+    """List each instruction of each version as (name, operands, mask of fixed bits, their word)."""
     patterns = []
     for name, words in _WORDS.items():
         for version, word in words.items():

@@ -67,10 +67,12 @@ _FUSED = (
     *(_q(19, 24, 25), _AS, _Operand((8, 9, 10, 11, 26, 27), step=16)),
     *(_q(14, 15, 0), _q(23, 12, 13)),
 )
+# The operands of a load of one lane by index: two vectors, the base address, and two lane numbers.
 _INDEXED = (
     *(_q(16, 17, 18), _q(14, 15, 0), _AS),
     *(_Operand((19, 24), lane=True), _Operand((23, 12, 13), lane=True)),
 )
+# These tables map mnemonics to the instruction's bits with all operands 0.
 _LANEWISE = {
     "vadds.s16": 0x8E0064,
     "vadds.s32": 0x8E0074,
@@ -160,6 +162,7 @@ def decode_pie(code: bytes) -> Instruction | None:
             != form.word
         ):
             continue
+        # Pair each register with its role, and then sort them into written and read ones.
         used = [("acc", form.accumulator)]
         for operand, role in zip(form.operands, form.roles, strict=True):
             number = sum((word >> position & 1) << bit for bit, position in enumerate(operand.bits))

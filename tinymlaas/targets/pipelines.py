@@ -2,6 +2,10 @@
 
 Arm publishes no timings of the Cortex-M7 and M33. Theirs are from measurements on silicon by Jan
 Oleksiewicz (github.com/jnk0le/random, "pipeline cycle test"), called "measured" below.
+
+An `Instruction` lists its registers by their use: `reads` are plain operands, `late` ones are
+accumulated or stored, `shifted` ones pass the shifter, and `address` ones form an address.
+`updates` is a base register that is written back, and `words` counts the transfers.
 """
 
 from __future__ import annotations
@@ -91,6 +95,7 @@ class CortexM4(Pipeline):
     REFILL = 2
 
     def _cycles(self, now: Instruction) -> int:
+        """Return the cycles of `now`; a bool in a sum is one cycle of stall or of overlap."""
         last = self.last
         if now.kind is Kind.IF_THEN:
             return int(last.size != 2)  # folded into a 16-bit instruction
@@ -238,10 +243,10 @@ class CortexM7(Pipeline):
     def __init__(self) -> None:
         super().__init__()
         self._cycle = 0
-        self._slot_free = False
+        self._slot_free = False  # whether a second instruction may still issue in this cycle
         # For each register, the cycle in which it was written and the instruction that did so.
         self._results: dict[str, tuple[int, Instruction]] = {}
-        self._unblocked = 0
+        self._unblocked = 0  # the first cycle in which the `_BLOCKED` instructions may start
 
     def repeat_cycles(self, loop: Iterable[Instruction]) -> int | None:
         """Return the cycles of another iteration: a predicted branch hides no wait for a result."""

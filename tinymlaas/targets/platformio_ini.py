@@ -111,6 +111,7 @@ class _Environment:
         self.manifest = self._load_board_manifest()
 
     def _load_board_manifest(self) -> dict[str, object]:
+        """Return the board's JSON manifest from the project or PlatformIO's folders, or else {}."""
         project = self.project
         home = Path("~/.platformio")
         core = os.environ.get("PLATFORMIO_CORE_DIR") or project.get("platformio", "core_dir")
@@ -135,6 +136,7 @@ class _Environment:
         return {}
 
     def get(self, table: str, key: str) -> str:
+        """Return the option ``board_TABLE.KEY``, or else the manifest's value, or else ""."""
         manifest_table = self.manifest.get(table)
         value = manifest_table.get(key, "") if isinstance(manifest_table, dict) else ""
         return self.project.get(self.section, f"board_{table}.{key}") or str(value)
@@ -142,6 +144,7 @@ class _Environment:
     def get_number(self, table: str, key: str, read: Callable[[str], int]) -> int | None:
         text = self.get(table, key)
         try:
+            # Numbers may have C's suffixes, as in 16000000L. A 0 counts as not given.
             return (read(text.rstrip("ULul")) or None) if text else None
         except ValueError as error:
             raise InvalidBoard(f"{self.project.path}: board_{table}.{key}: {error}") from None
@@ -270,6 +273,7 @@ def _identify_chip(
     board = environment.board
     if not mcu and (profile := find_profile(board)) is not None:
         return Derived(profile, {})
+    # `cpu` and `core` are (core, FPU) pairs, or None.
     cpu = derived_profiles.parse_core_name(environment.get("build", "cpu"))
     core = cpu or derived_profiles.parse_core_name(_march(environment))
     for number in [mcu] if mcu else board_names.find_part_numbers(board):

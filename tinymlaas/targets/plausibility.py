@@ -45,6 +45,7 @@ def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
     """Yield the key and a warning for each value of `profile` that is probably unintended."""
     clock = profile.clock_hz
     if clock is not None and clock < _SLOWEST_HZ:
+        # The user probably wrote kHz or MHz.
         meant = clock * (1000 if clock >= 1000 else 1_000_000)
         yield "clock_hz", f"the clock is only {clock:,} Hz; {meant / 1e6:g} MHz are {meant:_} Hz"
     fast = profile.timing.fast_ram if profile.timing else ""

@@ -2,6 +2,8 @@
 
 Each rule looks at the values that are well formed and yields the path and the text of every
 mistake it finds; a value that is malformed is None here and has been reported already.
+
+A *hosted* core runs its code in a process, as on Linux, so it needs no clock and no memory map.
 """
 
 from __future__ import annotations
@@ -131,6 +133,7 @@ def _check_cpu(facts: ProfileValues, core: Core) -> Found:
         if not re.fullmatch("[a-z0-9][a-z0-9-]{0,31}", facts.cpu):
             yield ("cpu",), 'a custom core needs the name that its compiler knows: cpu = "acme-dsp"'
         return
+    # A `small` core has a 16-bit int, as an AVR or an MSP430 does.
     if record_of(core).small and not facts.cpu:
         yield ("cpu",), f"a board with an {core} core must name gcc's -mmcu name, as in {_EXAMPLE}"
     if not record_of(core).small and facts.cpu:

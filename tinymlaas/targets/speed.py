@@ -265,6 +265,7 @@ def wait_cycles(
     if work.flash is None or inference_work.flash is None:
         return 0
     waits = 0.0
+    # The arena waits only if it does not stay in the data cache between inferences.
     arena = work.arena_lines
     whole_arena = inference_work.arena_lines
     if (

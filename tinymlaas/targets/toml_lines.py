@@ -61,6 +61,7 @@ def _table_header_path(statement: dict[str, Any], index: dict[KeyPath, int]) -> 
     while isinstance(value, dict) and value:
         ((key, value),) = value.items()
         path = (*path, key)
+        # If `path` is an array of tables, this is how many elements it has so far.
         elements = sum(
             1
             for indexed_path in index

@@ -110,6 +110,10 @@ def _look_up_soc(soc: str) -> Derived | None:
 
 
 def _detect_core(config: _Config, table_chip: Derived | None) -> Core | None:
+    """Return the build's core, from its CPU_ symbols or RISC-V extensions; None if unknown.
+
+    Failing those, the core of `table_chip` is taken, unless it is a Cortex-M.
+    """
     names = [
         s.removeprefix("CPU_") for s in config.values if s.startswith("CPU_") and config.is_on(s)
     ]

@@ -38,6 +38,10 @@ def warn_of_covered_journal(firmware: bytes, boards: Iterable[str]) -> list[str]
 
 
 def _covers_journal(firmware: bytes, board: str) -> bool:
+    """Return whether `firmware`, written as one block, would overwrite the `board`'s journal.
+
+    The journal is in the way only if it splits the firmware's flash into two ranges.
+    """
     try:
         device = catalog.find_by_name(board).profile
         layout = flash_layout.layout_for_board(device)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError, VerificationError
 
-# unpacked from a zip file
+# The most bytes and files that are unpacked from a zip file.
 _MAX_BYTES = 64 << 20
 _MAX_MEMBERS = 1000
 _MAX_RECORDS = 2_000_000  # 32 MB in the usual records of 16 bytes
@@ -42,6 +42,8 @@ _END = 1
 _SEGMENT = 2
 _LINEAR = 4
 _SREC_ADDRESS_BYTES = {b"S1": 2, b"S2": 3, b"S3": 4}
+# A UF2 block of 512 bytes: magic, six words (flags, address, size and three that are not used
+# here), payload and closing magic.
 _UF2 = struct.Struct("<8s6I476sI")
 _UF2_START = b"UF2\nWQ]\x9e"
 _UF2_END = 0x0AB16F30
@@ -129,6 +131,11 @@ def _decode_record_line(line: bytes, skipped: int, number: int, overhead: int, t
 
 
 def _parse_intel_hex(text: bytes) -> Iterator[Record]:
+    """Yield the address and bytes of each data record of an Intel HEX file.
+
+    A record has a length byte, two bytes of address, a type, the data and a checksum. Segment and
+    linear records set the base of the addresses after them, and an end record resets it to 0.
+    """
     base = 0
     ended = False
     for number, line in enumerate(_LINE.finditer(text), 1):

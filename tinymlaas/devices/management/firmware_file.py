@@ -1,6 +1,7 @@
 """Checks a firmware file, and extracts its MCUboot image, before it is sent to devices.
 
-The layout of MCUboot's images is that of its `boot/bootutil/include/bootutil/image.h`.
+The layout of MCUboot's images is that of its `boot/bootutil/include/bootutil/image.h`: a header,
+the code, optional protected entries, and a *trailer* of entries with the hash and the signature.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from tinymlaas.devices.management import firmware_containers
 _MAGIC = struct.pack("<I", 0x96F3B83D)
 # The sizes of header, protected entries and code; flags; major, minor, revision and build number.
 _HEADER = struct.Struct("<8xHHIIBBHI4x")
-_RECORD = struct.Struct("<HH")  # of the trailer as a whole, and of each of its entries
+_RECORD = struct.Struct("<HH")  # type and length: of the whole trailer, and of each of its entries
 _TRAILER = 0x6907  # the magic number with which the trailer begins
 _ENCRYPTED = 0x04 | 0x08  # the header's flags for AES-128 and AES-256
 _HASHES = {0x10: "sha256", 0x11: "sha384", 0x12: "sha512"}  # by the type of a trailer's entry
@@ -51,6 +52,7 @@ def prepare(data: bytes, remarks: list[str], *, as_is: bool = False) -> bytes:
 
 
 def _extract_single_image(container: firmware_containers.Container) -> bytes:
+    """Return the MCUboot image that is a container's only part, or raise UsageError."""
     images = [data for data in container.parts.values() if data.startswith(_MAGIC)]
     if len(images) == len(container.parts) == 1:
         return _verify_and_strip_padding(images[0])
@@ -71,7 +73,7 @@ def _verify_and_strip_padding(data: bytes) -> bytes:
 
     If anything else follows the image, such as the trailer at the end of a slot, all is kept.
     """
-    version_of(data)
+    version_of(data)  # called only because it raises if the image is damaged
     header, protected, size, *_ = _HEADER.unpack_from(data)
     end = header + size + protected
     end += _RECORD.unpack_from(data, end)[1]
@@ -95,12 +97,12 @@ def version_of(data: bytes) -> str:
         return ""
     try:
         header, protected, size, flags, *numbers, build = _HEADER.unpack_from(data)
-        hashed = header + size + protected
-        hashes = _read_trailer_hashes(data, hashed)
+        hashed_bytes = header + size + protected
+        hashes = _read_trailer_hashes(data, hashed_bytes)
     except struct.error:
         raise VerificationError("the MCUboot image is incomplete: build or copy it again") from None
     for name, digest in () if flags & _ENCRYPTED else hashes:  # the hash is that of the plain text
-        if hashlib.new(name, data[:hashed]).digest() != digest:
+        if hashlib.new(name, data[:hashed_bytes]).digest() != digest:
             raise VerificationError("the MCUboot image was changed after it was signed")
     if not any((*numbers, build)):
         return ""
@@ -108,6 +110,7 @@ def version_of(data: bytes) -> str:
 
 
 def _read_trailer_hashes(data: bytes, offset: int) -> list[tuple[str, bytes]]:
+    """Return (algorithm, digest) for each hash in the trailer at `offset`. Raises struct.error."""
     magic, size = _RECORD.unpack_from(data, offset)
     if magic != _TRAILER or offset + size > len(data):
         raise struct.error

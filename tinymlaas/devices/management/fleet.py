@@ -137,6 +137,7 @@ class Fleet(Devices):
         warn_of_uncompared_devices(self, images, target_devices, plan)
         name = Path(model).name if isinstance(model, str | Path) else images[0].name
         while True:
+            # If another client takes this number first, the images are signed and stored again.
             number = self._store.next_rollout_number()
             used = (order.version for order in self._read_orders(self._store.read_inbox().rollouts))
             files = self._maker.sign(images, next_image_version(used, target_devices), signers)
@@ -434,6 +435,8 @@ class Fleet(Devices):
 
     def _store_rollout(self, order: RolloutOrder, files: Sequence[bytes]) -> RolloutOrder | None:
         """Store a rollout that some device can install; return None if its number is taken."""
+        # `running` has each device's module version, `obstacles` counts the devices by the reason
+        # why they cannot install the update, and `examples` names one device for each reason.
         installable_count = target_count = 0
         running: dict[str, int] = {}
         obstacles = Counter[str]()
@@ -517,9 +520,13 @@ class Fleet(Devices):
     def _read_rollout_progress(
         self, order: RolloutOrder, after: str | None
     ) -> tuple[RolloutStatus, Iterator[tuple[str, DeviceProgress]]]:
+        """Return a rollout's status, and its devices' progress after the name `after`.
+
+        Until the device server has written a status, all devices count as waiting.
+        """
         document = self._store.status_of(parse_number(order.rollout_id))
-        if (version := document.current()) is not None:
-            return version.head, document.rows(version, after)
+        if (snapshot := document.current()) is not None:
+            return snapshot.head, document.rows(snapshot, after)
         self._find_rollout_order(order.rollout_id)  # it may have been deleted
         # The orders of earlier versions have no count.
         waiting = order.devices or sum(map(order.is_for, self.each_device()[1]))
@@ -606,6 +613,7 @@ def with_class_names(plan: RolloutPlan, weights_image: Image) -> RolloutPlan:
 
 
 def _make_order(files: Sequence[bytes], plan: RolloutPlan, model: str, number: int) -> RolloutOrder:
+    """Build the order of rollout `number` from its plan and its signed image `files`."""
     images = [image.decode(data) for data in files]
     stored = tuple(
         RolloutImage(

@@ -258,6 +258,7 @@ class Devices:
         return served
 
     def _read_devices_by_name(self, names: Sequence[str]) -> list[DeviceStatus]:
+        """Return the status of each named device, in order. Raises UnknownDevice."""
         store = self._store
         device_list = store.listed.current()
         entries = store.enrolled.get(store.enrolled.current(), names)
@@ -291,6 +292,7 @@ class Devices:
         ]
 
         def every() -> Iterator[DeviceStatus]:
+            # Both tables are sorted by name, so a merge brings a device's two rows together.
             merged = heapq.merge(*sides, key=lambda item: sort_key(item[0]))
             for name, items in itertools.groupby(merged, key=lambda item: item[0]):
                 rows = {type(row): row for _, row in items}
@@ -367,6 +369,7 @@ def _device_status(
     """Merge the device server's record of a device with the labels that its owner has enrolled."""
     enrolled = entry.enrolled if entry else None
     labels = enrolled.labels if enrolled else {}
+    # A record from before the device was removed no longer counts.
     if status is None or (entry and status.seen < entry.removed):
         return DeviceStatus(facts=DeviceFacts(name=name), labels=labels) if enrolled else None
     if status.labels == labels and (served or not status.online):

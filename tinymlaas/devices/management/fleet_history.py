@@ -43,7 +43,8 @@ def find_earlier_rollout(
 ) -> str:
     """Return the first of the `orders` whose model the `new_images` bring back, if there is one.
 
-    That must have been done, and have reached a device that is now `running` another model.
+    The result is that rollout's id, or "". `running` has each device's module version, 0 for none.
+    The rollout must have been done, and have reached a device that now runs another model.
     Most devices with a module must have had the model: a try on a few proves nothing.
     """
     # A digest of only zeros identifies no model.
@@ -65,6 +66,7 @@ def find_earlier_rollout(
 
 
 def _has_model(fleet: ImageSource, order: RolloutOrder, new_images: Sequence[Image]) -> bool:
+    """Return whether the rollout `order` has sent the same model as one of the `new_images`."""
     digests = {new_image.model_digest for new_image in new_images}
     for sent in order.images:
         if sent.model_digest in digests or not sent.model_digest:  # older versions did not note it

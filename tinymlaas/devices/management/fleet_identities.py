@@ -1,5 +1,10 @@
 """Keeps the DTLS PSK identities of a fleet's devices unique, using an index of custom identities.
 
+A device's identity is its name, unless it was given a *custom* one. The table `store.enrolled` has
+the devices, and the index `store.identities` maps each custom identity to the names of its holders.
+A table's `current()` is its latest snapshot, whose ``tags[IDENTIFIED]`` counts the devices with a
+custom identity.
+
 The index only says which devices to check; the enrolment records are authoritative. An index entry
 is written before the enrolment, so a killed writer leaves a spare entry, never a missing one.
 """
@@ -22,38 +27,39 @@ _Pairs = set[tuple[str, str]]  # a device's name, and an identity
 def track_identity_change(store: FleetStore, new: Mapping[str, str | None]) -> Iterator[None]:
     """Update the PSK identity index around a change that gives devices keys and identities.
 
-    In `new`, None keeps a device's current identity.
+    `new` maps device names to identities. None keeps a device's current identity, and an empty
+    string makes its name its identity.
 
     Raises:
-        UsageError: one is malformed, or two devices would have the same.
+        UsageError: an identity is malformed, or two devices would have the same.
     """
-    version = store.enrolled.current()
-    identified = version.tags.get(IDENTIFIED, 0) if version else 0
-    if not (identified or any(new.values())):  # names cannot clash
+    enrolment = store.enrolled.current()
+    custom_count = enrolment.tags.get(IDENTIFIED, 0) if enrolment else 0
+    if not (custom_count or any(new.values())):  # all identities are names, so unique
         yield
         return
     for name, identity in new.items():
         if identity and not re.fullmatch(IDENTITY, identity):
             raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
     index = store.identities.current()
-    # An earlier version may have enrolled identities without adding them to the index.
-    if identified > (index.tags.get(IDENTIFIED, 0) if index else 0):
-        _update_identity_index(store, _pairs(store.enrolled.rows(version)), keep=True)
-    before = dict(_read_enrolled(store, new))
+    # An earlier release may have enrolled identities without adding them to the index.
+    if custom_count > (index.tags.get(IDENTIFIED, 0) if index else 0):
+        _update_identity_index(store, _pairs(store.enrolled.rows(enrolment)), keep=True)
+    former_identities = dict(_read_enrolled(store, new))
     # The identity that each device will have. A device without one of its own uses its name.
     final_identities = {
-        n: before.get(n, n) if new_identity is None else new_identity or n
+        n: former_identities.get(n, n) if new_identity is None else new_identity or n
         for n, new_identity in new.items()
     }
     _refuse_duplicate_identities(store, final_identities)
     _update_identity_index(store, {*final_identities.items()}, keep=True)
-    touched = {*before.items(), *final_identities.items()}
+    touched_pairs = {*former_identities.items(), *final_identities.items()}
     try:
         yield
     except UsageError:
-        _prune_identity_index(store, touched)
+        _prune_identity_index(store, touched_pairs)
         raise
-    _prune_identity_index(store, touched)
+    _prune_identity_index(store, touched_pairs)
 
 
 @contextlib.contextmanager
@@ -65,10 +71,13 @@ def track_device_removal(store: FleetStore, names: Iterable[str]) -> Iterator[No
 
 
 def _refuse_duplicate_identities(store: FleetStore, new_identities: Mapping[str, str]) -> None:
-    noted = store.identities.get(store.identities.current(), new_identities.values())
+    """Raise UsageError if one of `new_identities`, by device name, is another device's too."""
+    index_rows = store.identities.get(store.identities.current(), new_identities.values())
+    # These are device names. An identity may belong to a device of that name, or to one that the
+    # index lists for it.
     possible_owners = {
         *new_identities.values(),
-        *(name for row in noted.values() for name in row.names),
+        *(name for row in index_rows.values() for name in row.names),
     }
     owners: dict[str, str] = {}
     for name, identity in (
@@ -116,6 +125,7 @@ def _update_identity_index(store: FleetStore, pairs: _Pairs, *, keep: bool) -> N
 
 
 def _read_enrolled(store: FleetStore, names: Iterable[str]) -> _Pairs:
+    """Return the (device, PSK identity) pairs that are now enrolled for these device names."""
     device_names = list(names)
     return (
         _pairs(store.enrolled.get(store.enrolled.current(), device_names).items())

@@ -5,6 +5,9 @@ newest first. The agent refuses a wrong one at its header, before it erases anyt
 
 A *key list* replaces the keys that a device trusts. The device takes it only if its *root* key has
 signed it. The root signs no images.
+
+The *keyring* is the user's own record of keys. An entry's `overlap_end` is set once the key has
+been rotated, and its `builders` name those who sign with it.
 """
 
 from __future__ import annotations
@@ -206,6 +209,7 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         if signed_list.content.root in (root, authority)
     ]
     pending_device_keys = _keys_after_pending_lists(fleet_keys, lists, authority, root)
+    # Choose the keys of the new list, and check them.
     if keys or former or not own_lists:
         trusted_keys = _select_keys(user_keys, keys or [OWN], now)
     else:
@@ -220,6 +224,7 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         raise UsageError(
             "an earlier key list has revoked one of these keys, which cannot be undone"
         )
+    # No list is needed if it would repeat the last one, and all devices will have these keys.
     is_unchanged = bool(own_lists) and (
         own_lists[-1].root,
         own_lists[-1].keys,

@@ -198,6 +198,7 @@ def match_outputs(
     sizes, former_sizes = (
         [tensor.spec.size for tensor in image.decode_tensors(i)] for i in (new, running)
     )
+    # An image lists its inputs before its outputs, and `inputs` is their number.
     first_output = new.inputs
     if first_output != running.inputs or (sizes[:first_output], sizes[first_output + 1 :]) != (
         former_sizes[:first_output],
@@ -286,6 +287,7 @@ def _compare_images(
     configure_sandbox()
     loaded = _load_some_samples(data, tensors, in_order=not new.stateless)
     real = [list(map(to_real_values, sample, specs)) for sample in loaded.samples]
+    # Both images get the same real values, which each quantises by its own scales.
     before, after = (
         _run_image(module_image, real, tensors, candidate.code) for module_image in (running, new)
     )

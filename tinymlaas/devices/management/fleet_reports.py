@@ -66,6 +66,7 @@ def _choose_answer(
     """Return the next step. The server's `order` is older than the report, and may be done."""
     state = report.state
     nothing = ReportAnswer(device=report.name)
+    # It has a new module that it has not yet tested, so it is told nothing until that is over.
     if state.phase == TESTING:
         return nothing
     if order and order.action is Action.BACK and order.version == state.version:
@@ -74,6 +75,7 @@ def _choose_answer(
     lists = fleet_keys.parse_key_lists(store.key_lists()) if keys and keys.root else []
     if (due := key_list.next_accepted_list(keys, lists)) is not None:
         return ReportAnswer(device=report.name, action=Action.KEYS, key_list=due.data.hex())
+    # The version that the device has given up as faulty, or 0. It is not sent again.
     failed = state.fault_version if state.fault in _MODULE_FAULT_CODES else 0
     if not order or order.action is not Action.FETCH or order.version in (state.version, failed):
         return nothing

@@ -1,7 +1,8 @@
 """Warns, before a rollout, of devices that will not be able to compare its module with theirs.
 
 After an update, a device runs both modules on the same inputs for a while. *Room* is the arena that
-this takes.
+this takes. The *arena* is a module's working RAM. An image's `code_id` is set if it holds only
+weights, and names the code in the firmware that they belong to.
 """
 
 from __future__ import annotations
@@ -65,6 +66,7 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
     kinds = {(spec.dtype, spec.nbytes) for spec in outputs}
     if len(inputs) > 1 and any((spec.dtype, spec.nbytes) in kinds for spec in inputs):
         copied_bytes += sum(spec.nbytes for spec in outputs)  # the firmware may feed one back
+    # Modules without state can take turns in one arena. Otherwise each needs its own.
     if new.stateless:
         return max(new.arena_bytes, former_arena_bytes) + copied_bytes
     alignment = max(new.arena_alignment, 1)
@@ -134,6 +136,10 @@ def find_moved_class(former: Sequence[str], names: Sequence[str]) -> str:
 
 
 def _find_obstacle(new: Image, facts: DeviceFacts, order: RolloutOrder | None) -> str:
+    """Return why a device cannot compare `new` with the module of `order`, or "" if it can.
+
+    A device whose arena is too small even for `new` alone is not reported here.
+    """
     former = order.image_for(facts) if order else None
     if former and former.interface not in ("", image.format_interface(new)):
         return "the inputs or outputs differ"

@@ -87,6 +87,7 @@ def read(
         raise UsageError("the key table has no device below its first line")
     # A row is its line number and its cells. This looks at the first device's first and last cell.
     keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
+    # The fallbacks are for a table of two columns, 0 and 1, whose titles do not help.
     key_column = _choose_column(titles, columns.key, _KEYS, "key", fallback=int(not keys_first))
     name_column = _choose_column(titles, columns.name, _NAMES, "name", fallback=1 - key_column)
     labels = {
@@ -137,6 +138,8 @@ def read(
 
 
 def _parse_rows(data: bytes) -> list[Row]:
+    """Split the file into rows, and detect its encoding and separator. Raises UsageError."""
+    # These are the signatures of zip files (.xlsx) and of the older .xls format.
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise UsageError("this is a workbook or an archive: save the table as CSV")
     try:
@@ -174,6 +177,7 @@ def _score_separator(text: str, separator: str) -> tuple[bool, bool, int]:
 
 
 def _split(text: str, separator: str) -> Iterator[Row]:
+    """Yield each row's line number and cells, without empty rows, comments and ``sep=`` lines."""
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=True)
     for row in reader:
         # Spreadsheets keep leading zeros as ="007".
@@ -185,7 +189,8 @@ def _split(text: str, separator: str) -> Iterator[Row]:
 
 
 def _is_header_row(cells: list[str], key_format: KeyFormat | None) -> bool:
-    # A line with a misspelt key must not pass for titles: its device would be left out.
+    # A line with a misspelt key must not pass for titles: its device would be left out. So three
+    # digits in a row count as a sign of data too.
     if any(re.fullmatch(_KEYS[0], _normalise(cell)) for cell in cells):
         return True
     return not any(_is_key(cell, key_format) or re.search("[0-9]{3}", cell) for cell in cells)
@@ -244,6 +249,7 @@ def _index_of(titles: list[str], user_column: str) -> int:
 
 def _format_titles(titles: list[str]) -> str:
     # A long title may be a key, in a table whose first line was not understood.
+    # The shortest key, 16 bytes, has 22 characters in base64.
     printable_titles = (
         ascii(title) if len(title) < 22 else str(column_number)
         for column_number, title in enumerate(titles, 1)

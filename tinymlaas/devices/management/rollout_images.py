@@ -1,4 +1,9 @@
-"""Has a client make the images of a rollout: of code, or of weights for updatable modules."""
+"""Has a client make the images of a rollout: of code, or of weights for updatable modules.
+
+A *rollout* installs a model on a fleet's devices, and an *image* is the signed file that a device
+loads. An *updatable* module keeps its code in the firmware, and takes only weights. A device with
+such a module reports its `code_id`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Labels say which is better, and which of their differences devices should therefore expect.
 Without labels, the two can only be found to differ.
+
+The running module takes the role of the evaluation's *original*. A metric with an `original` value
+scores both modules against labels, and one without compares them with each other. A `loss` is how
+much worse the new module is, with a confidence interval from `low` to `high`.
 """
 
 from __future__ import annotations
@@ -88,6 +92,7 @@ def judge_samples(
     ]
     headline_metrics = main or differs or main_metrics(evaluation) or metrics
     expected = None
+    # Devices compare only the first output, so only its labels predict what they will see.
     if main and context.labelled_output == 0:
         expected = ExpectedChange()
         output = evaluation.outputs[0]
@@ -199,6 +204,7 @@ def _expect_classes(former_answers: Array, new_answers: Array, labels: Array) ->
     counts = np.zeros((2, _BINS, _BINS))
     for table, answers in zip(counts, (former_answers, new_answers), strict=True):
         np.add.at(table, (labels % _BINS, answers % _BINS), 1)
+    # Dividing by each true class's number of samples puts the recalls on the diagonals.
     samples = counts[0].sum(1)
     former, new = counts / np.maximum(samples, 1)[:, None]
     new_recall = new.diagonal()
