@@ -8,6 +8,9 @@ the rest.
 
 A *term* is one period as the active scheduler. It begins when this process gets the lock on the
 broker, and ends when it loses that lock.
+
+An *action* is a piece of work, named by its digest, and a *task* is one sending of it to a pool of
+workers. A job's *record* is its stored end. A *token* acknowledges one message of the broker.
 """
 
 from __future__ import annotations
@@ -416,6 +419,7 @@ class Core:
         self._term.heard_workers.on_heartbeat(heartbeat.worker, now, is_leaving=heartbeat.leaving)
         if heartbeat.has_store is not None:
             self.descriptions.relay_store_report(heartbeat.pool, heartbeat.has_store, now)
+        # Update what is known of the pool, unless this worker's version may be on its way out.
         if heartbeat.board is not None:
             description_to_store = self._board_pools.on_heartbeat(heartbeat, now)
         elif self.actions.is_long(heartbeat.action) and workers.count() > 1:
@@ -429,6 +433,7 @@ class Core:
             description_to_store = self.known.on_heartbeat(heartbeat, now, self._clock.utc())
         if description_to_store is not None:
             self._emit(StorePool(description_to_store))
+        # A worker's first heartbeat shows that the workers of its pool can start.
         if not heartbeat.leaving and workers.last_heartbeat_time(heartbeat.worker) is None:
             self.faults.on_worker_started(heartbeat.pool)
         self.faults.on_heartbeat(heartbeat, now)
@@ -463,6 +468,7 @@ class Core:
         end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
         awaited_action = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
+        # A wake-up call has no work and no job: it only makes an autoscaler start a worker.
         if end.action == WAKE_ACTION:
             return
         self._meter.task_ended(
@@ -471,14 +477,17 @@ class Core:
         if action is None:
             return
         # The jobs that waited for the task share its time equally, as their usage.
-        share = min(max(0.0, end.seconds), self._policy.build_seconds) / max(1, len(action.waiters))
+        seconds_per_job = min(max(0.0, end.seconds), self._policy.build_seconds) / max(
+            1, len(action.waiters)
+        )
         for key in self._current.iterate_marking_current(list(action.waiters)):
             job = self._term.jobs[key]
             plan = plan_of(job)
-            job.build_seconds += share
+            job.build_seconds += seconds_per_job
             if (note := self.faults.keyring_note(end)) is not None and note not in plan.notes:
                 plan.notes += (note,)
             self._observer.on_task_end(job, action.item, end, traceparent)
+            # A quarantined task has killed its workers. Their last log lines may show why.
             if end.status is TaskStatus.QUARANTINED:
                 last_words = last_log_lines(action.died.values())
                 plan.failures.last_words = last_words or plan.failures.last_words
@@ -500,12 +509,14 @@ class Core:
         self._term.silent_workers = self._term.heard_workers.list_silent(now)
         self._term.outages.tick(self.away)
         self._term.dropped_files.tick()
+        # Fail the jobs that have missed their deadline.
         for deadline, key in self._term.deadlines.pop_expired(now):
             job = self._term.jobs.get(key)
             if job is not None and job.deadline == deadline and job.phase is not Phase.ENDING:
                 reason = missed_deadline_message(job, self.actions, self.known)
                 with self._current.mark_in_progress(key):
                     self._term.ending.end_with_state(job, JobState.FAILED, (reason,))
+        # Some tasks are ended by the scheduler: those that kill workers, or that none begins.
         for end in self.actions.tick(now, cut_off=self.away.broker is not None):
             self.on_task_ended(end)
         for pool in self.actions.pools.values():
@@ -570,6 +581,7 @@ class Core:
         job = self._term.jobs.get(key)
         log_fields = {"tenant": key[0], "job_id": key[1]}
         if job is not None and job.traceparent is not None:
+            # A W3C traceparent is "version-trace id-span id-flags".
             _, log_fields["trace_id"], log_fields["span_id"], _ = job.traceparent.split("-")
         return log_fields
 

@@ -1,4 +1,11 @@
-"""Takes requests in: each becomes a job, joins the job that it repeats, or is refused."""
+"""Takes requests in: each becomes a job, joins the job that it repeats, or is refused.
+
+A job's *record* is its stored end. A job whose end is `repeatable`, such as a failure, may be sent
+again under the same id; each such run is a *try*. A job's `sendings` are the ids of its
+submissions, and its `mark` is the start of its order's digest. A cancellation is *doubtful* while
+only the record can tell which try it means. It is *held* while it is unacknowledged, and *saved*
+once the broker keeps a copy for later schedulers. A *term* is one period as the active scheduler.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +49,7 @@ from tinymlaas.scheduler.phases.job_end import (
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.rules.plan import Phase
 
-_MAX_BUSY_REJECTIONS = 10_000
+_MAX_BUSY_REJECTIONS = 10_000  # that are remembered
 _MAX_HELD_CANCELLATIONS = 100  # half of what the broker delivers from the control queue at a time
 _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
@@ -79,6 +86,7 @@ class RequestIntake:
         self._finished_jobs = finished_jobs
         self._admission = Admission(shared.policy, quota)
         self._backlog = TakeoverBacklog(shared.clock)
+        # Requests that wait until their job's record is read, each with its job and its files.
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
         # Retries that wait until the failure of their job's earlier try is published.
         self._deferred_retries: dict[JobKey, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
@@ -134,6 +142,10 @@ class RequestIntake:
         *,
         has_read_record: bool = False,
     ) -> None:
+        """Admit `job` if its id is new. Otherwise refuse it, start or defer a retry, or merge it.
+
+        `has_read_record` says that the store was already asked for the job's record.
+        """
         existing_job = self._shared.jobs.get(job.key)
         if existing_job is not None and existing_job.mark != job.mark:
             self._refuse_request(
@@ -203,6 +215,7 @@ class RequestIntake:
         self._shared.meter.count_invalid_request()
         for number, token in enumerate(reversed(job.tokens)):
             if job.replies:  # the same request may have come from several senders
+                # Pair the tokens with the reply queues, the newest of each first.
                 reply = job.replies[-1 - number % len(job.replies)]
                 self._emit(Refuse(token, reply, refused_event(job, (reason,))))
             else:
@@ -241,14 +254,17 @@ class RequestIntake:
             self._read_record(delivery, job, files)
             return
         refused: tuple[JobState, tuple[str, ...]] | None = None
-        again = job.redelivered or self._finished_jobs.has_ended_permanently(job.key)
+        may_have_been_accepted = job.redelivered or self._finished_jobs.has_ended_permanently(
+            job.key
+        )
         try:
-            self._admission.admit(job.tenant, job.order, again=again)
+            self._admission.admit(job.tenant, job.order, again=may_have_been_accepted)
         except FarmBusy as busy:
             # "Try later" would tell all listeners that a job which is done has failed.
             if not has_read_record and job.key not in self._rejected_as_busy:
                 self._read_record(delivery, job, files)
                 return
+            # A `promised` job must end with a stored record, so it fails instead.
             if not job.promised:
                 self._reject_as_busy(delivery, job, busy)
                 return
@@ -350,10 +366,12 @@ class RequestIntake:
             if order.token is not None:
                 self._emit(Ack(order.token))
             return
-        _, refused = self._rejected_as_busy.get(order.key, ((), None))
+        _, refused_sending = self._rejected_as_busy.get(order.key, ((), None))
         if order.token is not None:
-            self._cancellations.save(order.token, order.key, order.sent, refused)
-        self._cancellations.add(order.key, self._shared.clock.seconds(), order.sent, refused)
+            self._cancellations.save(order.token, order.key, order.sent, refused_sending)
+        self._cancellations.add(
+            order.key, self._shared.clock.seconds(), order.sent, refused_sending
+        )
 
     def _end_as_cancelled(self, job: FarmJob) -> None:
         job.cancel_requested = True  # a job that is ending may yet turn out to need a repair

@@ -16,7 +16,9 @@ from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.results.history import RaceRecord
 
+# Returns the profile of the board with this name.
 Boards = Callable[[str], DeviceProfile]
+# Is called with None once the broker has a message, or else with the error.
 Confirmed = Callable[[Exception | None], None]
 
 

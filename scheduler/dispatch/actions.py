@@ -1,7 +1,12 @@
 """Sends work to the pools in fair order, only once for all jobs that need the same work.
 
 A piece of work is an *action*, named by the digest of everything that its result depends on. Each
-time an action is sent, that is a new *task*.
+time an action is sent, that is a new *task*. An action's `waiters` are the jobs that need it.
+
+A pool queues actions in two *lanes*, one for short and one for long work. `Pool.out` has the
+digests of those that were sent to it and have not ended. A *wake-up call* is a task without work,
+which starts a worker or tests a queue. *Siblings* are the same build for different boards; one
+waits for the other, to reuse its cached steps.
 """
 
 from __future__ import annotations
@@ -46,12 +51,12 @@ from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 
-_STALLED_AFTER_OUTAGES = 2
-_SENT_MODELS_BYTES = 4 << 20
+_STALLED_AFTER_OUTAGES = 2  # tries of one action that ended because a service was away
+_SENT_MODELS_BYTES = 4 << 20  # the memory for remembering which models each pool was sent
 # The ends of a task after which the work is still to be done.
 _UNFINISHED_STATUSES = frozenset({TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT})
 _MAX_PROMPT_SENDINGS = 10  # of a task that no worker begins
-_MAX_PAUSE_DOUBLINGS = 5
+_MAX_PAUSE_DOUBLINGS = 5  # of the pause between further sendings of such a task
 _UNNEEDED_TIMES = 3  # times `unseen_seconds`: long enough for an autoscaler to see a wake-up call
 _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
 
@@ -77,10 +82,11 @@ class Actions:
         self._current = current
         self._observer = observer
         self._suspects = SuspectTasks(policy.worker_seconds)
-        self._send_from = 0.0
-        self._sendings = 0
-        self._actions: dict[str, Action] = {}
+        self._send_from = 0.0  # no task is sent before this time of the scheduler's clock
+        self._sendings = 0  # counts the tasks sent, to make their ids unique
+        self._actions: dict[str, Action] = {}  # by digest
         self._copies = TaskCopies(effects, meter)
+        # The pool, kind of task and model digest of recent builds; see `_claim_first`.
         self._sent_models = RecentValues[tuple[str, str, str], bool](_SENT_MODELS_BYTES)
         self.pools: dict[str, Pool] = {}
         self._retries = Retries(policy, self._actions, self.pools, self._requeue)
@@ -250,6 +256,7 @@ class Actions:
         return action if action is not None and action.item.pool == pool else None
 
     def _mark_running(self, action: Action, task_id: str, now: float) -> None:
+        """Record that a worker has reported working on `action`, so its task is not lost."""
         action.seen_at = now
         action.unseen = 0
         action.was_begun = True
@@ -302,6 +309,7 @@ class Actions:
         return None
 
     def _on_wake_call_taken(self, pool: Pool, task_id: str, now: float) -> None:
+        """Mark a task as overtaken if a worker has taken the wake-up call queued behind it."""
         pool.wake_calls.on_taken(now)
         for action in self.sent_to(pool):
             if make_wake_call_id(action.task_id) == task_id:
@@ -404,27 +412,28 @@ class Actions:
         pause = self._policy.unseen_seconds
         if action.waiters and not action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
             pause *= 2 ** min(action.unseen - _MAX_PROMPT_SENDINGS, _MAX_PAUSE_DOUBLINGS)
-        unseen = now - action.seen_at > pause
-        if not unseen or pool.workers.task_id_for_action(digest) is not None:
+        is_overdue = now - action.seen_at > pause
+        if not is_overdue or pool.workers.task_id_for_action(digest) is not None:
             return None
         pool.out.discard(digest)
         if not action.waiters:
             self._remove_action(digest)
             return None
-        end = partial(
+        make_end = partial(
             TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
         )
         # The empty name excludes no worker.
         capable = pool.workers.other_capable_workers(action.item, "")
         if is_dropped_by_older_workers(action.item.kind) and len(capable) < pool.workers.count():
-            return end(status=TaskStatus.STALE)
+            return make_end(status=TaskStatus.STALE)
+        # `unseen` counts the sendings in a row that no worker has begun.
         action.unseen += 1
         if action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
             reason = (
                 f"the task was sent {action.unseen} times and no idle worker of {pool.name} "
                 "started it: see the dead letters of the pool"
             )
-            return end(status=TaskStatus.FAILED, reasons=(reason,))
+            return make_end(status=TaskStatus.FAILED, reasons=(reason,))
         self._meter.count_lost_task(pool.name)
         self._requeue(action)
         return None
@@ -474,16 +483,17 @@ class Actions:
 
     def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
         """Return the lanes from which `pool` may be sent a task now, the preferred one first."""
-        running = pool.long.has_waiting() and any(map(self.is_long, pool.out))
-        if running or not pool.long.has_waiting():
+        # Short work goes first, until long work has waited for `LONG_TURN_SECONDS` while none ran.
+        is_long_running = pool.long.has_waiting() and any(map(self.is_long, pool.out))
+        if is_long_running or not pool.long.has_waiting():
             pool.long_passed_over = None
         elif pool.long_passed_over is None:
             pool.long_passed_over = now
         if not pool.long.has_waiting() or not self._has_room_for_long_task(pool):
             return (pool.short,)
         since = pool.long_passed_over
-        due = since is not None and now - since >= LONG_TURN_SECONDS
-        return (pool.long, pool.short) if due else (pool.short, pool.long)
+        is_long_due = since is not None and now - since >= LONG_TURN_SECONDS
+        return (pool.long, pool.short) if is_long_due else (pool.short, pool.long)
 
     def _has_room_for_long_task(self, pool: Pool) -> bool:
         """Return whether another long task would leave a worker for short ones.
@@ -519,6 +529,7 @@ class Actions:
         return None
 
     def _send(self, pool: Pool, action: Action, now: float) -> None:
+        """Send `action` as a new task, with a wake-up call behind it if it was often lost."""
         self._sendings += 1
         # These make the id of the task differ from that of any other sending.
         facts = f"{action.item.digest} {now!r} {self._sendings} {id(self)}"
@@ -537,7 +548,10 @@ class Actions:
         self._effects.append(SendTask(pool.name, message))
 
     def _claim_first(self, action: Action) -> bool:
-        """Note that `action` is sent, and return `PoolTask.is_new_model` for it."""
+        """Note that `action` is sent; return whether it is its kind's first for a new model.
+
+        That is `PoolTask.is_new_model`, which spares the worker looking for stored steps.
+        """
         item = action.item
         is_new = any(job.has_new_model for job in action.waiters.values())
         if (candidate := item.kind.candidate(item.work)) is None:

@@ -1,4 +1,8 @@
-"""Keeps track of the pools whose workers own a real board."""
+"""Keeps track of the pools whose workers own a real board.
+
+An *offer* is what a worker says of its board: the name, the clock, the tenants that may use it,
+and any `problem` that keeps it from working.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ class BoardPools:
 
     def __init__(self, boards: Mapping[str, str], worker_seconds: float) -> None:
         """Start with no offer. A worker counts as gone after `worker_seconds` of silence."""
-        self.boards = dict(boards)
+        self.boards = dict(boards)  # the name of each pool's board, by pool
         self._worker_seconds = worker_seconds
         # By pool and worker, each with the time of its heartbeat.
         self._offers: dict[str, dict[str, tuple[BoardOffer, float]]] = {}
@@ -33,10 +37,10 @@ class BoardPools:
         pool = heartbeat.pool
         if offer is None or pool not in self.boards:
             return None
-        before = self.offers(pool)
-        if offer.clock_hz is None and before and before[0].board == offer.board:
+        known_offers = self.offers(pool)
+        if offer.clock_hz is None and known_offers and known_offers[0].board == offer.board:
             # A worker that starts without its board must not hide the stored measurements.
-            offer = offer.model_copy(update={"clock_hz": before[0].clock_hz})
+            offer = offer.model_copy(update={"clock_hz": known_offers[0].clock_hz})
         earlier_offers = self._offers.get(pool, {}).items()
         recent = {
             name: dated_offer
@@ -44,7 +48,7 @@ class BoardPools:
             if now - dated_offer[1] <= self._worker_seconds
         }
         self._offers[pool] = recent | {heartbeat.worker: (offer, now)}
-        if _without_problem(offer) in map(_without_problem, before):
+        if _without_problem(offer) in map(_without_problem, known_offers):
             return None
         return PoolDescription(pool=pool, service=heartbeat.service, board=_without_problem(offer))
 

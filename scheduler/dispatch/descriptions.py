@@ -28,8 +28,10 @@ class Descriptions:
     def __init__(self, effects: list[Effect]) -> None:
         """Start with an empty cache. Requests for workers' heartbeats are appended to `effects`."""
         self._effects = effects
+        # By pool, and then by the description's digest.
         self._known: dict[str, dict[str, CompilerDescription]] = defaultdict(dict)
         self._roll_call_times: dict[str, float] = {}
+        # When a pool was last told that one of its workers can (True) or cannot reach the store.
         self._relay_times: dict[tuple[str, bool], float] = {}
 
     def complete(self, heartbeat: WorkerStanding, now: float) -> WorkerStanding | None:
@@ -51,6 +53,7 @@ class Descriptions:
             pool_cache[digest] = description
             if len(pool_cache) > _MAX_DESCRIPTIONS:
                 del pool_cache[next(iter(pool_cache))]
+        # While short heartbeats work, a roll call only renews them. Otherwise one is due soon.
         pause = _RENEW_SECONDS if was_short and description is not None else _MIN_PAUSE_SECONDS
         if not heartbeat.leaving and now - self._roll_call_times.get(pool, -math.inf) >= pause:
             self._roll_call_times[pool] = now

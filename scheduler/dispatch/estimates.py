@@ -17,6 +17,7 @@ from tinymlaas.scheduler.dispatch.pools import Pool
 from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.jobs.job import FarmJob
 
+# A task that has run for longer than `_OVERDUE` × usual time + slack gives no estimate.
 _OVERDUE = 2.0  # times the usual time
 _OVERDUE_SLACK_SECONDS = 5.0
 _MIN_SHARE_LEFT = 0.25  # of the usual time, for a task that still runs
@@ -69,6 +70,7 @@ def _end_in_lane(
         turns = (lane.count_jobs_ahead(job) + 1) * lane.queue.tenant_count() - 1
         if tasks_ahead := turns + len(lane.ready):
             average_seconds = _known(lane.average)
+            # Every worker gets `rounds` of these tasks, and the first to be free get one more.
             rounds, extra_tasks = divmod(tasks_ahead, len(free_at))
             free_at = [
                 free_time + average_seconds * (rounds + (n < extra_tasks))
@@ -103,6 +105,7 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
 
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:
+    """Return the seconds that `action` still needs, by the pool's average for its kind of work."""
     average_seconds = _known(pool.averages.get(action.item.label))
     spent = now - action.sent_at if action.has_task and action.begun else 0.0
     if spent > _OVERDUE * average_seconds + _OVERDUE_SLACK_SECONDS:

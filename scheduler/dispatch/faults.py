@@ -45,11 +45,15 @@ class Faults:
         """Start with no faults. A worker counts as gone after `worker_seconds` of silence."""
         self._keys = keys
         self._worker_seconds = worker_seconds
-        self.requests: dict[Hashable, Fault] = {}  # to the store; those of a job by its key
-        self._actions: dict[str, tuple[str, Fault]] = {}  # with their pool
-        self._starts: dict[str, tuple[Fault, float]] = {}  # by pool, with the time of the report
+        # The faults of the scheduler's own requests to the store; those of a job are under its key.
+        self.requests: dict[Hashable, Fault] = {}
+        # The pool and the fault of each piece of work that is being retried, by its digest.
+        self._actions: dict[str, tuple[str, Fault]] = {}
+        # Why a pool's workers cannot start, with the time of the report.
+        self._starts: dict[str, tuple[Fault, float]] = {}
         self._signers: dict[tuple[str, str], float] = {}  # when a pool's key was last reported
-        self._paused: dict[tuple[str, str], tuple[Fault, float]] = {}  # by pool and worker
+        # Why a running worker takes no tasks, with the time of the report; by pool and worker.
+        self._paused: dict[tuple[str, str], tuple[Fault, float]] = {}
 
     def __bool__(self) -> bool:
         """Whether there is a fault that may be blocking a job."""

@@ -1,4 +1,7 @@
-"""Chooses which description of a pool is stored while its workers have several versions."""
+"""Chooses which description of a pool is stored while its workers have several versions.
+
+A description says what a pool's compiler can do. Its `service` is the workers' tinymlaas version.
+"""
 
 from __future__ import annotations
 
@@ -48,5 +51,6 @@ class PoolVersions:
 
 def _identify(pool: PoolDescription) -> object:
     """Return what equal workers share. Their signatures differ, but not the key's id."""
+    # A signature is the key's id, a colon, and base64.
     key_id = (pool.signature or "").partition(":")[0]
     return pool.service, pool.description, pool.missing_extras, key_id

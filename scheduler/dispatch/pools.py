@@ -86,8 +86,9 @@ class LiveWorkers:
         # Looked up for each task and each job, which must not take longer with more workers.
         self._by_action: dict[str, dict[str, LiveWorker]] = {}
         self._blocked: dict[str, str] = {}  # what each of these workers waits for
-        self._last_join = 0.0
-        # Each one's last heartbeat, and its time. Those that are idle do not count as workers.
+        self._last_join = 0.0  # when the newest worker was first heard
+        # The workers that cannot reach the store, each with its last heartbeat and the time of
+        # that. Those that are idle do not count as workers.
         self.without_store: dict[str, tuple[WorkerStanding, float]] = {}
 
     def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
@@ -255,6 +256,8 @@ class KnownPools:
         # The pools whose description holds even while they sleep.
         self._confirmed: set[str] = set()
         self._overdue: set[str] = set()
+        # For each pool: when a job first waited for it to wake, by the scheduler's clock; when a
+        # worker last described it; and when its description was last stored.
         self._woken_at: dict[str, float] = {}
         self._heard_at: dict[str, datetime | None] = {}
         self._stored_at: dict[str, datetime] = {}
@@ -262,8 +265,8 @@ class KnownPools:
         self._described: tuple[CompilerDescription, ...] | None = None
         # When a job first waited for a missing pool.
         self._since: float | None = None
-        self._cut_off_at = -math.inf
-        self.has_read_store = False
+        self._cut_off_at = -math.inf  # when the broker or the scheduler's lock was last missing
+        self.has_read_store = False  # whether the stored descriptions have been loaded
         self.not_installed = not_installed
 
     def copy_without_descriptions(self) -> KnownPools:
@@ -358,6 +361,7 @@ class KnownPools:
         versions = self._versions[pool]
         self._heard_at[pool] = utc
         description_to_store = versions.on_heartbeat(heard, now)
+        # The description is also stored when it is first confirmed, and now and then to renew it.
         is_busy = heartbeat.action not in (None, WAKE_ACTION)
         may_be_draining = is_busy and heartbeat.service != self._own
         if not may_be_draining and pool not in self._confirmed:
@@ -395,6 +399,7 @@ class KnownPools:
                 self._woken_at.pop(pool, None)
 
     def _use(self, new: PoolDescription) -> None:
+        """Plan jobs with the description `new` from now on."""
         old = self._descriptions.get(new.pool)
         if old is None or (old.service, old.description) != (new.service, new.description):
             self._descriptions[new.pool] = new

@@ -86,6 +86,7 @@ class Retries:
 
         The wait is short, because the other worker may be draining and take no more tasks.
         """
+        # `STALE` means that the worker lacks the version or the board that the task needs.
         if end.status is not TaskStatus.STALE:
             return False
         workers = self._pools[action.item.pool].workers
@@ -121,7 +122,9 @@ class Retries:
         ):
             action.misdelivered = 0  # its job makes progress, which planning it again would discard
         idle = any(other_worker.action is None for other_worker in other_workers)
-        if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
+        # Send at once if a suitable worker is idle. But pause whenever the task has been refused
+        # once more than there are workers, since by then each should have had its turn.
+        if idle and action.misdelivered % (workers.count() + 1):
             self._requeue(action)
         else:
             self._pause(action, now + _FIRST_RETRY_SECONDS)
@@ -170,5 +173,6 @@ class Retries:
 
 
 def _backoff_seconds(tries: int, longest: float) -> float:
-    """Return a pause that doubles with each try. There may be thousands, too many for a float."""
+    """Return a pause that doubles with each try, up to `longest` seconds."""
+    # The exponent is limited because thousands of tries would overflow a float.
     return min(_FIRST_RETRY_SECONDS * 2.0 ** min(tries, 16), longest)

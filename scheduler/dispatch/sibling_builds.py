@@ -36,19 +36,20 @@ class SiblingBuilds:
         If it is not held, the caller must send it now.
         """
         job = item.kind.candidate(item.work)
+        # Only the build of a candidate, for a board with a memory map, can have siblings.
         if job is None or not job.task.target.memory:
             return False
         family = item.kind, _family_of(job)
         target = job.task.target
-        first, its_target = self._first.get(family, ("", target))
-        if first not in self._out:
-            self.forget(first)
+        sibling_digest, sibling_target = self._first.get(family, ("", target))
+        if sibling_digest not in self._out:
+            self.forget(sibling_digest)
             self._first[family] = (item.digest, target)
             self._families[item.digest] = family
             return False
-        if its_target == target:  # then something else differs, which the steps may depend on
+        if sibling_target == target:  # then something else differs, which the steps may depend on
             return False
-        self._held.setdefault(first, []).append(item.digest)
+        self._held.setdefault(sibling_digest, []).append(item.digest)
         return True
 
     def release(self) -> Iterator[str]:
@@ -63,6 +64,7 @@ class SiblingBuilds:
 
 
 def _family_of(job: CandidateJob) -> Hashable:
+    """Return what siblings share: the model, module name, variant, and target without memory."""
     task = job.task
     variant = (task.kernels, frozenset(task.options.items()))
     return job.source_digest, task.name, variant, task.target.without_memory()

@@ -1,6 +1,9 @@
 """Holds back tasks that may have crashed their workers, until it is clear whether they did.
 
-`scheduler.dispatch.worker_deaths` has the rules.
+A guilty task is *quarantined*: it fails, and is not sent again. `scheduler.dispatch.worker_deaths`
+has the rules. An *action* is the piece of work that a task carries. Its `begun` and `died` hold the
+last report of each worker that has begun it or has died on it. Its `suspicions` count how often a
+worker has returned it untried.
 """
 
 from __future__ import annotations
@@ -110,6 +113,8 @@ class SuspectTasks:
             harmless = not can_blame(
                 self._dead_workers_reports(action, pools_by_name[action.item.pool])
             )
+            # If too few have died to blame the task, it is released at once. Otherwise wait until
+            # it is known which other workers are dead, but not for ever.
             watched = now - self._listening_since >= _WATCH * self._seconds
             if harmless or (
                 watched and (no_heartbeat_overdue or seconds_past_hold > _WATCH * self._seconds)
@@ -118,7 +123,7 @@ class SuspectTasks:
         return due_actions
 
     def _hold_seconds(self, action: Action) -> float:
-        """Return how long to hold a task. The time grows with the number of workers that died."""
+        """Return how long to hold a task. Once a worker has died, each suspicion doubles that."""
         times = 2.0 ** (action.suspicions - 1) if action.died else 1.0
         return self._seconds * min(times, _MAX_HOLD_FACTOR)
 
@@ -154,6 +159,7 @@ class SuspectTasks:
             task_id=action.task_id,
             action=action.item.digest,
             pool=action.item.pool,
+            # The end is reported in the name of the last worker that died.
             worker=[*action.died][-1] if action.died else "unknown",
             status=TaskStatus.QUARANTINED,
             reasons=(explain(action.died.values(), action.deliveries, other_causes),),

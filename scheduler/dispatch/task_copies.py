@@ -25,6 +25,7 @@ class TaskCopies:
         """Start with no task."""
         self._effects = effects
         self._meter = meter
+        # The names of the workers that have ended each task, by task id, the oldest first.
         self._ended_by: OrderedDict[str, set[str]] = OrderedDict()
 
     def on_task_end(self, end: TaskEnd) -> None:
@@ -68,6 +69,7 @@ class TaskCopies:
             if name != heard:
                 self.count_second_copy(pool, worker)
                 action.begun.pop(name, None)
+                # Cancelling the shared id would stop both copies. A copy id names just one worker.
                 task_id = (
                     make_copy_id(first_task_id, name)
                     if worker.task == first_task_id

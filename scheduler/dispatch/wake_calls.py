@@ -17,9 +17,9 @@ class WakeCalls:
 
     def __init__(self) -> None:
         """Start with none, and none wanted."""
-        self.is_wanted = False
-        self.is_queued = False
-        self._due_at = -math.inf
+        self.is_wanted = False  # a job needs the pool to have a worker
+        self.is_queued = False  # a call has been sent
+        self._due_at = -math.inf  # when the next call may be sent, by the scheduler's clock
         self._pause_seconds = _FIRST_PAUSE_SECONDS
 
     def claim_if_due(self, now: float) -> bool:

@@ -143,8 +143,8 @@ class Admission:
         self._jobs: Counter[str] = Counter()
         # By tenant, the ids of the jobs whose record is stored, and so counts as usage already.
         self._recorded: dict[str, set[str]] = {}
-        self._total = 0
-        self._bytes = 0
+        self._total = 0  # the unfinished jobs of all tenants
+        self._bytes = 0  # the size of their orders together
 
     def admit(self, tenant: str, order: bytes, *, again: bool = False) -> None:
         """Count a new job.
@@ -173,6 +173,7 @@ class Admission:
         self._bytes += len(order)
 
     def _check_capacity(self, tenant: str, order: bytes) -> None:
+        """Raise FarmBusy if one more job would exceed a limit of the tenant or of the farm."""
         policy = self._policy
         tenant_jobs = self._jobs[tenant]
         if self._quota is not None:

@@ -27,7 +27,10 @@ class _Cancellation(NamedTuple):
     refused: str | None  # the sending that was refused as busy before it came
 
     def is_meant_for(self, job: FarmJob, answered: str) -> bool:
-        """Return whether it was sent after `job`, which is none of the `answered` sendings."""
+        """Return whether `job` is a new sending, and this cancellation was sent after it.
+
+        `answered` has the ids of the earlier sendings, separated by spaces.
+        """
         # A request that is sent again byte for byte still has the time of its first sending.
         is_new = job.sendings[0] not in answered.split()
         return bool(is_new and job.sent and self.sent and self.sent > job.sent)

@@ -8,6 +8,7 @@ from typing import Protocol
 
 from tinymlaas.scheduler.effects import JobKey
 
+# The heap is purged once it has this many entries more than twice the unfinished jobs.
 _MIN_STALE_ENTRIES = 1000
 
 

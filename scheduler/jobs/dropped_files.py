@@ -24,6 +24,7 @@ class DroppedFiles:
         self._jobs = jobs
         self._effects = effects
         self._clock = clock
+        # When each job's request is to be returned to the broker, by the scheduler's clock.
         self._due_times: dict[JobKey, float] = {}
         self._requested: set[JobKey] = set()  # their requests are on the way
 
@@ -55,6 +56,7 @@ class DroppedFiles:
             self._request(key)
 
     def _request(self, key: JobKey) -> None:
+        """Return a job's messages to the broker, which delivers them again with their files."""
         del self._due_times[key]
         if self._needs_files(key):
             self._requested.add(key)

@@ -64,8 +64,8 @@ class FairQueue(Generic[K]):
         self._served: dict[str, float] = {}
         self._owed: dict[str, float] = {}
         self._now = 0.0  # the virtual time
-        self._count = 0
-        self._arrivals = 0
+        self._count = 0  # of the waiting keys of all tenants
+        self._arrivals = 0  # how often a tenant has begun to wait; it numbers them
         self._purge_above = _PURGE_ABOVE
 
     def __len__(self) -> int:
@@ -171,6 +171,7 @@ class FairQueue(Generic[K]):
             self._remember_tenant_tag(tenant, lane.tag)
 
     def _remember_tenant_tag(self, tenant: str, tag: float) -> None:
+        """Keep the tag of a tenant that has become idle, while it is ahead of the virtual time."""
         if not self._lanes:  # nobody waits: continue from the latest tag
             self._now = max(self._now, tag, *self._past.values())
             self._past.clear()
@@ -189,12 +190,14 @@ class PlanningQueue:
         self._policy = policy
         self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
         self.workers = 0  # of all pools: one tenant's jobs may keep them all busy
+        # The jobs that wait for a read from the store, and those whose record is being written.
         self._reading_store: set[JobKey] = set()
         self._saving: set[JobKey] = set()
         # The jobs that were taken out of those two, because the store keeps failing their request.
         self._stuck: set[JobKey] = set()
         self._stuck_by_tenant: Counter[str] = Counter()
         self._planned: dict[JobKey, FarmJob] = {}
+        # The numbers of planned jobs: by tenant and priority, and by tenant alone.
         self._by_level: Counter[tuple[str, int]] = Counter()
         self._by_tenant: Counter[str] = Counter()
         self._parked: dict[JobKey, FarmJob] = {}
@@ -255,6 +258,7 @@ class PlanningQueue:
         return count > 0 and (count >= max_stuck // 4 or len(self._stuck) >= max_stuck)
 
     def _may_plan_another_job(self, min_weight: float, tenant: str, priority: int) -> bool:
+        """Return whether both the farm's and the tenant's limits allow one more planned job."""
         if self._stuck and self.has_too_many_stuck_jobs(tenant):
             return False
         max_planned = self._policy.planned

@@ -27,6 +27,9 @@ class FarmJob:
         order: The order as JSON, with references to its files. It lacks the reply queue, so the
             same order from two senders compares equal.
         mark: The first bytes of the order's digest.
+        tokens: What acknowledges the job's messages at the broker.
+        received: When its request arrived, in seconds on the scheduler's clock.
+        replies: The clients' queues that get its result.
         deadline: When the job expires, in seconds on the scheduler's clock.
         until: When the build budget ends, on the same clock. None until the first build begins.
         since: When the current stage began.
@@ -53,7 +56,7 @@ class FarmJob:
     tracestate: str | None
     phase: Phase = Phase.STORING_FILES
     state: JobState = JobState.QUEUED  # for clients; only the stored record says how it has ended
-    replans: int = 0
+    replans: int = 0  # how often it was planned again because no worker of its version took it
     repairs: int = 0  # how often it was planned again because a stored object could not be used
     has_packed_file: bool = False  # a worker has found that one of its files must be unpacked
     has_new_model: bool = False  # see `OrderFacts.model_is_new`

@@ -37,9 +37,9 @@ from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.targets import catalog
 
-_UNKNOWN = "unknown"
-_MAX_ID_CHARS = 200
-_EXPIRED_RETRY_SECONDS = 1
+_UNKNOWN = "unknown"  # stands for an unreadable tenant or job id in a refusal
+_MAX_ID_CHARS = 200  # of the id that a refusal repeats
+_EXPIRED_RETRY_SECONDS = 1  # after which the sender of an expired request may try again
 _REPLY: TypeAdapter[str] = TypeAdapter(ReplyQueue)
 # A process id and a key, both in base64 (`rabbit_direct_reply_to:compute_key_and_suffix_v2/1`).
 _DIRECT_REPLY = re.compile(re.escape(DIRECT_REPLY_TO) + r"[A-Za-z0-9+/=]{16,}\.[A-Za-z0-9+/=]{16,}")
@@ -93,6 +93,7 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     message = parse(delivery.body, CompileRequested)
     check_sender(delivery, message.data.tenant, "compile")
     order = _with_resolved_board(message.data.by_reference())
+    # The order as JSON without its reply queue, so that it is the same from any sender.
     encoded = order.asked("reply")
     # An order's mark may omit these. Without them it is the digest of `encoded`, which is quicker.
     omitted = (order.deadline, order.device, order.labels, order.prepared)
@@ -203,6 +204,7 @@ def find_reply_queue(delivery: Delivery, queue_name: str | None) -> Reply | None
 
 
 def _allowed_reply_queue(delivery: Delivery, name: object) -> Reply | None:
+    """Return the reply address `name`, or None unless it is valid and the sender may use it."""
     queue = (
         name if isinstance(name, str) and _DIRECT_REPLY.fullmatch(name) else _if_valid(_REPLY, name)
     )

@@ -80,8 +80,10 @@ class CancellationLog:
         repetitions: list[bytes] = []
         while self._saved:
             key, oldest = next(iter(self._saved.items()))
+            # The next message does not push this one out yet.
             if oldest.position > self._next_position - MAX_CANCELLATIONS:
                 break
+            # `key[0]` is the tenant. Its share is `RESERVED_CANCELLATIONS` ÷ the number of tenants.
             if self._tenant_counts[key[0]] * len(self._tenant_counts) > RESERVED_CANCELLATIONS:
                 self._remove(key)
                 return repetitions, key

@@ -27,6 +27,7 @@ from tinymlaas.scheduler.rules.plan import OnTaskEnd, Phase, Plan
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 
+# The size of the cache `SharedState.listed`, and the lifetime of its entries.
 _LISTED_BYTES = 8 << 20
 _LISTED_SECONDS = 60.0
 
@@ -117,6 +118,7 @@ class JobPhase:
 
     def is_waiting(self) -> bool:
         """Return whether the phase is not over yet."""
+        # `wants` has the digests of the tasks that the job waits for.
         return bool(self.plan.wants) or self.plan.reads_store
 
     @property

@@ -81,6 +81,7 @@ class TimeOnBoard(JobPhase):
             self._record_outcome(board)
 
     def _start_attempt(self, task: MeasureTask) -> None:
+        """Choose a pool for `task`; then look for stored times, or have the modules timed."""
         pools = self.shared.board_pools
         if (pool := pools.choose_pool(task.board, task.tenant, self._has_workers)) is None:
             self._give_up(TimingOutcome.NO_POOL, pools.why_no_pool(task.board, task.tenant))
@@ -123,7 +124,8 @@ class TimeOnBoard(JobPhase):
         unsigned = attempt.task.modules if self.shared.policy.signs_winners_only else ()
         signing = signing_work_items(self.plan, unsigned)
         self.wait_for_all([(item, time_if_signed) for item in signing])
-        if self.plan.core:  # it has waited its turn for builds, and must not wait again
+        # `core` is set once the job has asked for a build. It has then waited its turn already.
+        if self.plan.core:
             for item in signing:
                 self.shared.actions.send_next(self.job, item.digest)
         time_if_signed()  # in case there was nothing to sign
@@ -247,6 +249,7 @@ class TimeOnBoard(JobPhase):
 
 
 def _was_fetched_slowly(board_time: BoardTime, board: DeviceProfile | None) -> bool:
+    # A core such as an M3 or M4 fetches code from RAM over its system bus, which is slower.
     return board_time.place == "RAM" and board is not None and record_of(board.core).system_bus
 
 

@@ -141,6 +141,7 @@ class BuildCandidates(BudgetedPhase):
     ) -> None:
         """Use the cached builds, and request the others, ordered by past rankings (`races`)."""
         plan = self.plan
+        # Modules that run on the worker's own processor are timed later, in `TimeOnWorker`.
         needs_worker_timing = any(
             outcome.report.machine in NATIVE_MACHINES for outcome in outcomes.values()
         )
@@ -235,6 +236,7 @@ class BuildCandidates(BudgetedPhase):
     def _continue_race(
         self, sample_tasks: list[AwaitedTask], fallbacks: list[CandidateRow]
     ) -> None:
+        """Request the tasks that a finished one has made necessary, or end the race."""
         rows = fallbacks + self._release_held_variants()
         self.wait_for_all(
             [*sample_tasks, *((row.item, self._on_built) for row in rows if row.item)]
@@ -245,6 +247,12 @@ class BuildCandidates(BudgetedPhase):
             self.end_early()
 
     def _on_all_built(self) -> None:
+        """Take the next step once no task is pending. If there is none, the phase is over.
+
+        First the best candidates are run on the samples. Then held-back float candidates are built
+        if they may still win, or else the reserve compilers if no module will do. Last, the
+        candidates that are still held back are dropped.
+        """
         plan = self.plan
         if _may_end_early(self):
             if plan.has_held_back:

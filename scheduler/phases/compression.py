@@ -219,6 +219,7 @@ class Compress(BudgetedPhase):
         )
 
     def _on_compressed(self, item: WorkItem, end: TaskEnd) -> None:
+        """Queue the forms that a round has made, or add a row that says why it has failed."""
         plan = self.plan
         self.round_ended = True
         self.last = None
@@ -240,6 +241,7 @@ class Compress(BudgetedPhase):
     def _make_candidate_row(
         self, form: CompressedForm, step: WorkItem | CandidateReport
     ) -> CandidateRow:
+        """Return the table's row for a build of `form`, or for its rejection."""
         compression = Compression(
             name=form.form.name,
             model_digest=form.inspection.source_digest,
@@ -253,6 +255,7 @@ class Compress(BudgetedPhase):
         if isinstance(step, CandidateReport):
             row.record(step)
         else:
+            # The build gets a digest of its own, which also covers the original model.
             job = candidate_of(step)
             original = self.plan.order.model.digest
             action = compressed_action_digest(job.action_digest, original)

@@ -160,6 +160,7 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
     ]
     memories = (r.own_memory for r in uncompressed if r.own_memory)
     chip_memory = min(memories, key=lambda memory: memory.needed_bytes, default=None)
+    # Packed weights cannot be counted on in an accelerator, or with another named compiler.
     if chip_memory is not None or not (
         order.compiler in RACES or _is_named_compiler(order, sizing_compiler)
     ):
@@ -233,6 +234,7 @@ def orders_for_variant(
     max_flash = min((limit for limit in flash_limits if limit is not None), default=None)
     predicted_options = form.form.options
     variants = [predicted_options]
+    # Add the other choice of packing: packed if flash is limited, unpacked if that may fit.
     if not PACKED.items() <= predicted_options.items():
         if form.inspection.packable and max_flash is not None:
             variants.append(predicted_options | PACKED)

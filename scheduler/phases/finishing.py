@@ -177,6 +177,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         steps=_list_steps(plan, row),
     )
     outputs = row.summary.outputs if row.summary else ()
+    # The weights of an updatable module can be replaced, so it keeps what later ones must meet.
     is_updatable = has_weights_block(winner.options)
     mixed_layers = row.quantisation.layers if row.quantisation and is_updatable else None
     keeps_limits = is_updatable or plan.model.trained

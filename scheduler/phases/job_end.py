@@ -126,6 +126,7 @@ def end_event(
     log = job.plan.failures.log if job.plan else None
     order = job.plan.order if job.plan and job.plan.has_given_order else read_order(job.order)
     device = order.device.name if order.device else None
+    # Collect the notes for the user: the plan's, the winner's, and those on other candidates.
     notes = job.plan.notes if job.plan else ()
     if job.plan and job.plan.model.compared_samples:  # the conversion had only generated inputs
         notes = tuple(note for note in notes if not Code.WEAK_CHECK.matches(note))
@@ -226,6 +227,7 @@ class JobFinisher:
         self._meter = meter
         self._observer = observer
         self._finished_jobs = finished_jobs
+        # By the order's digest: the facts that a result was made from, and that result.
         self._results = RecentValues[bytes, tuple[object, CompileResult]](
             _RESULT_BYTES, _RESULT_SECONDS, clock.seconds
         )
@@ -250,6 +252,7 @@ class JobFinisher:
         """
         if plan.has_loss_limit:  # the result then depends on more than `facts`, and adds notes
             return final_state_and_result(plan)
+        # A result is reused while these are equal. It is cached only if no module was newly built.
         facts = (plan.reports(), plan.model.quantisation)
         cached = self._results.get(order_digest)
         if cached is not None and cached[0] == facts:
@@ -392,6 +395,7 @@ class FinishedJobs:
     """
 
     def __init__(self) -> None:
+        # The summaries of jobs whose record is not published yet, and of those whose record is.
         self._ending: dict[JobKey, EndLine] = {}
         self._ended: dict[JobKey, EndLine] = {}  # the oldest first
 

@@ -192,7 +192,7 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
             for report in plan.reports()
             if report.status is CandidateStatus.FAILED and report.reasons
         )
-    # Clients show it in place of `waits_for`.
+    # Clients show progress in place of `waits_for`, so a job that is held up reports none.
     progress = None if job.held_up else _latest_progress(plan)
     if progress is not None:
         status_fields |= {
@@ -266,7 +266,7 @@ class StatusMessages:
         """Start with no message. Times are those of `clock`."""
         self._effects = effects
         self._clock = clock
-        self.count = 0
+        self.count = 0  # of the messages made, which keeps their ids unique
 
     def publish_change(self, job: FarmJob) -> None:
         """Publish the state and progress of `job`."""
@@ -313,7 +313,7 @@ class StatusMessages:
         self._effects.append(PublishStatus(event, reply))
 
 
-_COUNT_SECONDS = 0.9  # less than the time between two ticks
+_COUNT_SECONDS = 0.9  # for which counts of jobs are cached; less than the time between two ticks
 _AT_THE_STORE = frozenset({Phase.STORING_FILES, Phase.ENDING})
 
 

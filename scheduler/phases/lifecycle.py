@@ -93,6 +93,7 @@ class Lifecycle:
     def __init__(self, shared: SharedState) -> None:
         """Start with no job."""
         self._shared = shared
+        # An ordered set of the jobs in the phase `WAITING_FOR_POOL`.
         self._waiting_for_pool: dict[JobKey, None] = {}
 
     def enqueue(self, job: FarmJob) -> None:
@@ -116,9 +117,11 @@ class Lifecycle:
                 self._start_planning(shared.jobs[key])
 
     def _start_planning(self, job: FarmJob) -> None:
+        """Give a job whose turn has come a plan, record its wait, and enter its first phase."""
         shared = self._shared
         job.state = JobState.PLANNING
         now = shared.clock.seconds()
+        # A job that was planned before has waited only since it was queued again.
         if job.replans or job.repairs or job.has_packed_file:
             job.waited_seconds += now - job.since
         else:

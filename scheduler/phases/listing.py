@@ -204,6 +204,7 @@ class ListCandidates(JobPhase):
         """
         pools = self.shared.pools
         compilers = pools.all_compilers()
+        # `mark` is the start of the order's digest.
         key = self.job.mark, inspection.source_digest
         cached = self.shared.listed.get(key)
         if (

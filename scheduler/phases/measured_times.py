@@ -40,6 +40,7 @@ def _rival_modules(reports: Iterable[CandidateReport], *, limited: bool = False)
 def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     """Return the work of timing the candidates, for a pool that has built one of them."""
     modules = _rival_modules(plan.reports(), limited=plan.order.race.limits.seconds is not None)
+    # There is nothing to time, or stored times already cover all the modules.
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
     # Workers too old to describe `added_cores` do not know the task of timing either.

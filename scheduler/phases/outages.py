@@ -38,16 +38,19 @@ class Outages:
         self._has_outage = is_cut_off or bool(self._faults) or shared.actions.any_blocked()
         for job in shared.jobs.values() if had_outage or self._has_outage else ():
             cause = self._find_blocking_cause(job, away)
+            # `until` is the end of the job's time budget; moving it pauses the budget.
             if cause is not None and job.until is not None:
                 job.until += seconds
-            # As for any pool without workers, the budget goes on.
+            # Workers that cannot start do not pause the budget, just as missing ones do not.
             cause = cause or self._find_worker_start_fault(job)
             if cause != job.held_up:
                 job.held_up = cause
-                if job.phase is not Phase.QUEUED and not job.saved:  # those may be 50,000
+                # Queued jobs get no event, since there may be 50,000 of them.
+                if job.phase is not Phase.QUEUED and not job.saved:
                     shared.status.publish_change(job)
 
     def _find_blocking_cause(self, job: FarmJob, away: Unreachable) -> str | None:
+        """Return the outage or fault that blocks the job's store request or its tasks, if any."""
         if job.plan is None or job.plan.reads_store:
             return self._find_store_fault(job) or away.store or away.broker
         wants = sorted(job.plan.wants)

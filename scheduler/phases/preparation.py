@@ -151,6 +151,10 @@ class PrepareModel(JobPhase):
             _fail_job(self, end.model_copy(update={"reasons": failure_reasons(end)}))
 
     def _on_quantised(self, _: WorkItem, end: TaskEnd) -> None:
+        """Have the quantised model inspected, and request int8 weights if int8 does harm.
+
+        If quantising has failed, go on without it, or end the job if the samples are at fault.
+        """
         plan = self.plan
         # Then the model may be quantised already, and a later step refuses unusable samples.
         samples_have_other_use = plan.has_loss_limit or plan.order.anomaly_score
@@ -178,6 +182,7 @@ class PrepareModel(JobPhase):
     def _on_weights_rounded(
         self, int8_report: QuantisationReport, _: WorkItem, end: TaskEnd
     ) -> None:
+        """Have the model with int8 weights inspected. `int8_report` is the fully int8 model's."""
         if end.quantisation is None:
             self._continue_without_int8_weights(end)
             return
@@ -215,6 +220,7 @@ class PrepareModel(JobPhase):
         self._report_missing_form(end)
 
     def _report_missing_form(self, end: TaskEnd, *, int8_weights: bool = False) -> None:
+        """Record the report that stands for the quantised candidates which could not be made."""
         plan = self.plan
         plan.failures.log = end.log
         if end.status is TaskStatus.QUARANTINED:

@@ -114,6 +114,7 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
     reserve_names = {
         name
         for name, option_names in supported_options.items()
+        # A proper subset: another compiler takes all of these options, and more.
         if any(option_names < other for other in supported_options.values())
     }
     for name in reserve_names:
@@ -153,6 +154,7 @@ def _emits_only_source(item: WorkItem) -> bool:
 def _not_installed_reason(
     row: CandidateRow, compilers: dict[str, CompilerDescription]
 ) -> tuple[str, str] | None:
+    """Return the name of a row's kernels and the reason if they are not installed, or None."""
     report = row.report
     compiler = compilers.get(report.compiler) if report else None
     if report is None or compiler is None:

@@ -31,6 +31,7 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
     if shared.pools.has_read_store and shared.policy.wakes_missing_pools:
         for name in shared.pools.missing_pools_for(choice):
             shared.actions.wake(name)
+    # The job waits for a task but has no candidates yet, and `prepare` has no worker to do it.
     if plan.wants and not plan.table and not shared.actions.pool(PREPARE_POOL).workers.count():
         compilers = shared.pools.all_compilers()
         likely = required_pools(predict_compiler(choice), compilers)
@@ -46,8 +47,9 @@ def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) 
     asleep.
     """
     compiler_names = {compiler.name for compiler in shared.pools.all_compilers()}
-    noted = shared.pools.overdue_pools_for(plan.order.compiler)
-    for name in sorted(compiler_names.intersection(names).difference(noted)):
+    # An overdue pool is one that did not wake in time. It is left out here.
+    overdue_pools = shared.pools.overdue_pools_for(plan.order.compiler)
+    for name in sorted(compiler_names.intersection(names).difference(overdue_pools)):
         heard_at = shared.pools.last_heard_at(name)
         workers = shared.actions.pool(name).workers
         if heard_at is None or workers.count() or workers.any_blocked():

@@ -2,6 +2,10 @@
 
 They are options, and no part of the capability class, so that they concern only the compilers that
 offer them, and stored modules still match their boards.
+
+The *arena* is a module's working memory. With `MEMORIES` set to ``two``, a module uses a second,
+*fast* RAM besides the region that holds its arena. A board's *capability class* is what a build
+must know of the board.
 """
 
 from __future__ import annotations

@@ -87,6 +87,7 @@ def list_candidates(
         raise UsageError(
             f"no compiler has an option {unknown[0]}; there are: {option_names or 'none'}"
         )
+    # These options change the module's interface, so a compiler that lacks one is left out.
     interface_options = {
         name for name, value in INTERFACE_OPTIONS.items() if user_options.get(name) == value
     }
@@ -114,6 +115,7 @@ def with_ram_limit(candidates: Iterable[Candidate], limit: str) -> list[Candidat
 def _choose_options(
     compiler: CompilerDescription, objective: Objective, user_options: Mapping[str, str]
 ) -> dict[str, str]:
+    """Return a value for each of the compiler's options: the user's, or else the default."""
     # An option's first value is its default.
     options = {name: allowed[0] for name, allowed in sorted(compiler.options.items())}
     if objective in compiler.options.get(OBJECTIVE_OPTION, ()):

@@ -1,4 +1,9 @@
-"""Chooses the compilers that compete for an order, and reports those that are missing."""
+"""Chooses the compilers that compete for an order, and reports those that are missing.
+
+`RACES` are the choices ``auto`` and ``all``, which let several compilers compete. `COMPILER_OF`
+names the compiler for each accelerator. A compiler's `can.lacking` lists the job's flags that it
+does not support.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +38,7 @@ def chosen_compilers(
 
 
 def _find_named(choice: str, compilers: Sequence[CompilerDescription]) -> list[CompilerDescription]:
+    """Return the compilers for `choice`: one of `RACES`, ``NAME`` or ``NAME/KERNELS``."""
     name, slash, kernels = choice.partition("/")
     ordered = sorted(compilers, key=lambda compiler: compiler.name)
     matches = [compiler for compiler in ordered if choice in RACES or compiler.name == name]

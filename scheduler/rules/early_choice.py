@@ -35,6 +35,8 @@ def fallbacks_last_sort_key(item: WorkItem, plan: Plan) -> tuple[bool, bool]:
 
 
 def _is_earlier_variant_pending(report: CandidateReport, plan: Plan) -> bool:
+    """Return whether an earlier row of the same compiler and model is still unfinished."""
+    # A row has an `item`, its build, only until it has a report.
     index = next(number for number, row in enumerate(plan.table) if row.report is report)
     return any(
         row.item is not None

@@ -6,6 +6,9 @@ compilers that say they cannot win this race.
 
 A *limited* candidate is one that is told the job's limit on RAM. It is built only if the same
 without the limit exceeds it, so jobs whose limits are wide enough share their modules.
+
+The *race* is the competition of a job's candidates, and `native` is our own compiler. A row of the
+table has an `item`, the task that builds it, until it has a `report`.
 """
 
 from __future__ import annotations
@@ -96,6 +99,7 @@ def activate_fallbacks(plan: Plan, finished: CandidateRow) -> list[CandidateRow]
 
 
 def _activate_ram_limited(plan: Plan, finished: CandidateRow) -> list[CandidateRow]:
+    """Add and return the RAM-limited twin of `finished`, if that has exceeded the limit on RAM."""
     row = finished.limited
     report = finished.built or finished.report
     finished.limited = None

@@ -1,4 +1,9 @@
-"""Estimates on which boards a model fits, the smallest board first."""
+"""Estimates on which boards a model fits, the smallest board first.
+
+`ESTIMATE_ERROR` is the relative error that an estimate may have. A model `FITS` if it has that much
+room to spare, and is `TIGHT` if it is within that error of the board's memory. A larger one is
+`UNLIKELY`, or gets `NO` if even its lower bound is too large.
+"""
 
 from __future__ import annotations
 
@@ -144,9 +149,15 @@ def update_fit_from_result(
     if not linked:  # rejected without linking
         return board.model_copy(update={"verdict": Verdict.NO, "reasons": result.reasons})
     capacities = (board.flash_capacity, board.ram_capacity)
-    nearest = min(linked, key=lambda r: _usage((r.flash_bytes or 0, r.ram_bytes or 0), capacities))
+    nearest_report = min(
+        linked, key=lambda r: _usage((r.flash_bytes or 0, r.ram_bytes or 0), capacities)
+    )
     return board.model_copy(
-        update={**_fit_fields_of_report(nearest), "verdict": Verdict.NO, "reasons": result.reasons}
+        update={
+            **_fit_fields_of_report(nearest_report),
+            "verdict": Verdict.NO,
+            "reasons": result.reasons,
+        }
     )
 
 

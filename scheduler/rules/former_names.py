@@ -1,7 +1,7 @@
 """Serves orders that name a compiler the way that earlier releases did.
 
-Our own compiler used to run under the names of three vendors. This is the only part of the
-scheduler that knows compilers by their names; all else reads their descriptions.
+Our own compiler, `native`, used to run under the names of three vendors. This is the only part of
+the scheduler that knows compilers by their names; all else reads their descriptions.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription
 
 def is_outdated(compiler: CompilerDescription) -> bool:
     """Return whether a pool's workers are old ones that run `native` under a vendor's name."""
+    # `FORMER_POOLS` gives, for each such name, the kernels by which the old workers are known.
     return FORMER_POOLS.get(compiler.name) in compiler.kernels
 
 
@@ -49,12 +50,14 @@ def _is_renamed(choice: str, compilers: Sequence[CompilerDescription]) -> bool:
     """Return whether `choice` is a former compiler name that no pool serves in the old way."""
     name = choice.partition("/")[0]
     if name == TFLM:
-        as_before = not any(
+        is_served_as_before = not any(
             compiler.name == TFLM and TFLM_SOURCE in compiler.kernels for compiler in compilers
         )
     else:
-        as_before = any(compiler.name == name and is_outdated(compiler) for compiler in compilers)
-    return is_former_compiler_name(choice) and not as_before
+        is_served_as_before = any(
+            compiler.name == name and is_outdated(compiler) for compiler in compilers
+        )
+    return is_former_compiler_name(choice) and not is_served_as_before
 
 
 def resolve_compiler_choices(choice: str, compilers: Sequence[CompilerDescription]) -> list[str]:

@@ -8,6 +8,7 @@ from tinymlaas.contract.results.quantisation import Activations, QuantisationRep
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.limits import check_default_limits
 
+# The quantiser's warnings that the int8 model may have lost accuracy.
 _SUSPICIONS = (Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.DOUBTFUL_LOSS)
 _WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
 
@@ -32,6 +33,7 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
         return True
     if order.first:  # the integer model is usable, and the job wants no more
         return False
+    # The model is usable. `mixed` says that it needed higher precision in some layers for that.
     if report.evaluation.with_state:
         is_suspect = any(
             code.matches(warning) for code in _SUSPICIONS for warning in report.warnings

@@ -34,12 +34,14 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     if result.chosen is None:
         return
     winner = result.candidates[result.chosen]
+    # Options of the order that the winner's compiler does not have.
     for name, value in sorted(plan.order.options.items()):
         if name not in winner.options:
             yield Code.OPTION_NOT_USED(name=name, value=value, compiler=winner.compiler)
     board = next((row.board for row in plan.table if row.board), None)
     if board is not None and (npu := find_unused_npu(board)):
         yield Code.NPU_NOT_USED(board=board.name, npu=npu)
+    # The board's accelerator is unused because its compiler is missing or has failed.
     accelerator = board.accelerator if board else ""
     accelerator_compiler = COMPILER_OF.get(accelerator)
     unusable = [
@@ -50,6 +52,7 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     if accelerator_compiler and unusable and winner.compiler != accelerator_compiler:
         reason = shorten_first_reason(unusable[-1])
         yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=accelerator_compiler, why=reason)
+    # The names of the other failed candidates, grouped by reason.
     failed: dict[str, list[str]] = {}
     for candidate in result.candidates:
         is_for_other_chip = (
@@ -69,6 +72,7 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
 
 def _is_farm_fault(report: CandidateReport) -> bool:
     """Return whether a candidate is missing because of the farm or machine, not the model."""
+    # A report without kernels stands for a compiler that is not installed or has no pool.
     return report.status is CandidateStatus.FAILED or not report.kernels
 
 

@@ -35,6 +35,7 @@ _FLAG_OF_SIZE = {
     "instructions": "--max-instructions",
 }
 _TIME = "milliseconds"
+# A *form* is one compressed variant of the model.
 _WON_BY_LOSS = "of the compressed forms that fit, it has the least expected loss"
 _WON_BY_SPEED = "the fastest compressed form whose expected and measured loss are within the limit"
 _USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
@@ -94,6 +95,7 @@ class _Distance(NamedTuple):
 
 
 def _measure_distance(row: CandidateRow, limits: Limits) -> _Distance:
+    """Return how far a finished candidate is from fitting the board and meeting the limits."""
     report = row.report
     assert report is not None  # noqa: S101 - for the type checker
     loss = report.loss.value if report.loss else inf
@@ -183,6 +185,7 @@ def _explain_no_gain(plan: Plan, too_lossy: CandidateReport | None) -> str:
 
 
 def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
+    """Yield lines on what a candidate misses, on its sizes, and on the flags that would pass it."""
     broken = broken_limits(report, limits) if report.status in _USABLE else report.reasons
     yield Code.NEAREST_MISS(candidate=name_of(report), why="; ".join(broken))
     if report.status not in _USABLE:

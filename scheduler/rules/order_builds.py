@@ -1,4 +1,10 @@
-"""Turns an order and its board into the tasks that build its candidates."""
+"""Turns an order and its board into the tasks that build its candidates.
+
+A *candidate* is one compiler with one choice of kernels and options; candidates compete in a
+*race*. An *updatable* module (``--updatable``) has weights that can be replaced later. A
+compiler's `can` lists its capabilities, and a board's *capability class* is what a build must know
+of the board.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +41,7 @@ from tinymlaas.scheduler.rules.former_names import means_native, without_slower
 from tinymlaas.scheduler.rules.updatable import choose_for_updatable, wants_updatable
 from tinymlaas.scheduler.work_items import WorkItem
 
-_CODE_BYTES = 64 << 10  # few modules have more
+_CODE_BYTES = 64 << 10  # the flash allowed for code besides the weights; few modules have more
 
 
 def make_build_work_items(
@@ -110,6 +116,7 @@ def make_build_work_items(
 def _make_module_settings(
     order: CompileOrder, inspection: Inspection, device: DeviceProfile
 ) -> ModuleSettings:
+    # Without names for its classes, a binary classifier still has two.
     class_count = len(order.classes or ()) or (2 if inspection.binary else 0)
     return ModuleSettings(
         classes=order.classes or (),
@@ -149,20 +156,22 @@ def _header_detector_settings(order: CompileOrder, summary: ModelSummary) -> Hea
     """Return the event detector's settings for the C header; refuse them if they do not suit."""
     if order.detector is None:
         return None
-    number = scores_index(summary.outputs)
-    if number is None or not is_continuous(summary.stream, summary.front_end):
+    scores_output = scores_index(summary.outputs)
+    if scores_output is None or not is_continuous(summary.stream, summary.front_end):
         raise UsageError("--detector needs a model with class scores, and --stream or --state")
     # Called only for its check of the classes to ignore.
-    order.detector.mask(summary.outputs[number].size, order.classes or (), "--detector")
+    order.detector.mask(summary.outputs[scores_output].size, order.classes or (), "--detector")
     return order.detector
 
 
 def _picks_a_variant(order: CompileOrder, compilers: Sequence[CompilerDescription]) -> bool:
     """Return whether the user's options already select one variant of the compiler."""
-    varied = {OBJECTIVE_OPTION, RAM_LIMIT, *PACKED}
+    variant_options = {OBJECTIVE_OPTION, RAM_LIMIT, *PACKED}
     for compiler in compilers:
-        varied.update(*compiler.variants, *(v.options for v in compiler.conditional_variants or ()))
-    return not varied.isdisjoint(order.options)
+        variant_options.update(
+            *compiler.variants, *(v.options for v in compiler.conditional_variants or ())
+        )
+    return not variant_options.isdisjoint(order.options)
 
 
 @lru_cache(maxsize=64)

@@ -94,6 +94,7 @@ class QualityChecks:
                 limit for limit in user_limits if limit.name not in AGAINST_ORIGINAL
             )
             compared, quantiser_evaluation = None, compared and _original_metrics(compared)
+        # An anomaly detector raises an alarm when its score exceeds `threshold`.
         is_threshold_untested = False
         if threshold is not None:
             # The quantiser's alarms are at another threshold than the one that the device will use.
@@ -104,6 +105,7 @@ class QualityChecks:
                     if not _is_of_alarms(m, quantiser_evaluation)
                 ]
             )
+            # Without a run on samples, only the alarms on those that set the threshold are known.
             if is_threshold_untested := evaluation is None:
                 evaluation = _evaluation_of_threshold(threshold, quantiser_evaluation)
         findings = check_by_default(
@@ -203,6 +205,7 @@ def _compare(original: Evaluation, evaluation: Evaluation) -> Evaluation:
     metrics = []
     for metric in evaluation.all_metrics:
         if (old := before.get((metric.name, metric.output, metric.part))) is not None:
+            # Order the two so that `good` - `bad` is positive if the module is the worse.
             good, bad = (
                 (old, metric.module) if metric.name.higher_is_better else (metric.module, old)
             )

@@ -62,6 +62,7 @@ def make_record(results: Sequence[tuple[ModelSummary, CandidateReport]]) -> Race
 
 
 def _raced_variant(summary: ModelSummary, reports: Iterable[CandidateReport]) -> PastVariantResults:
+    """Return the record of one form of the model, with the results of its candidates."""
     entries = (
         PastCandidateResult(
             compiler=report.compiler,
@@ -92,11 +93,13 @@ def merge_race_records(old: RaceRecord, new: RaceRecord) -> RaceRecord:
     if (old.model_digest, len(old.forms)) != (new.model_digest, len(new.forms)):
         return new
     forms = []
-    for before, now in zip(old.forms, new.forms, strict=True):
-        names = [_candidate_identity(entry) for entry in now.entries]
-        left = [entry for entry in before.entries if _candidate_identity(entry) not in names]
-        entries = tuple(sorted([*now.entries, *left], key=_candidate_identity))
-        forms.append(now.model_copy(update={"entries": entries}))
+    for old_form, new_form in zip(old.forms, new.forms, strict=True):
+        new_identities = [_candidate_identity(entry) for entry in new_form.entries]
+        old_entries = [
+            entry for entry in old_form.entries if _candidate_identity(entry) not in new_identities
+        ]
+        entries = tuple(sorted([*new_form.entries, *old_entries], key=_candidate_identity))
+        forms.append(new_form.model_copy(update={"entries": entries}))
     return new.model_copy(update={"forms": tuple(forms)})
 
 
@@ -117,15 +120,15 @@ def rank_by_history(
 def _score_from_history(
     job: CandidateJob, records: Sequence[RaceRecord], weights: Mapping[Objective, float]
 ) -> float:
-    total = weight = 0.0
+    weighted_costs = total_similarity = 0.0
     for record in records:
         for form, costs in _relative_costs(record, weights):
             similarity = model_similarity(job.task.summary, form)
             for entry, cost in zip(form.entries, costs, strict=True):
                 if _is_same_candidate(entry, job):
-                    total += similarity * cost
-                    weight += similarity
-    return total / weight if weight else _UNTRIED_COST
+                    weighted_costs += similarity * cost
+                    total_similarity += similarity
+    return weighted_costs / total_similarity if total_similarity else _UNTRIED_COST
 
 
 def _is_same_candidate(entry: PastCandidateResult, job: CandidateJob) -> bool:
@@ -153,6 +156,7 @@ def _relative_costs(
 
 
 def _cost(entry: PastCandidateResult, weights: Mapping[Objective, float]) -> float | None:
+    """Return Σ weight × log(time, flash or RAM), or None if the candidate cannot be compared."""
     if entry.status is not CandidateStatus.VERIFIED:
         return None
     cost = 0.0

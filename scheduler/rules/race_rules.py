@@ -41,6 +41,7 @@ def broken_limits(report: CandidateReport, limits: Limits, *, unsampled: bool = 
 
 
 def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator[str]:
+    """Yield a reason for each limit on flash, RAM, instructions or time that is not met."""
     for quantity, number, limit in (
         ("bytes of flash", report.flash_bytes, limits.flash_bytes),
         ("bytes of RAM", report.ram_bytes, limits.ram_bytes),
@@ -65,6 +66,7 @@ def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator
 
 
 def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str]:
+    """Yield a reason for each limit on loss, output error or accuracy that is not met."""
     if limits.loss is not None:
         if report.loss is None:  # it is measured if it would win, and judged again then
             return
@@ -188,6 +190,7 @@ class _RankingMetrics:
         return cls(bool(cycle_counts) and None not in cycle_counts, measured, clocks, on_board)
 
     def value(self, report: CandidateReport, objective: Objective) -> int | None:
+        """Return a candidate's figure for `objective`, in the unit that `label` names."""
         if self.on_board and objective is Objective.LATENCY:
             return report.on_board.cycles if report.on_board else None
         if (self.measured or self.clocks) and objective is Objective.LATENCY:
@@ -223,7 +226,7 @@ _ONLY_TIMED = "the only usable candidate of those that were timed on the board"
 _NOT_TIMED = "it was not timed on the board, but the chosen one was"
 # A candidate with such a status might have worked.
 _MIGHT_HAVE = (CandidateStatus.FAILED, CandidateStatus.SKIPPED)
-_PLAIN = Race()
+_PLAIN = Race()  # the default settings of a race
 
 
 @dataclass(frozen=True)
@@ -280,6 +283,7 @@ def rank(
         lost |= dict.fromkeys(unrun, _NOT_RUN)
         remaining = [index for index in remaining if candidates[index].checked]
     # With --max-loss these stay, since the winner's loss is then measured.
+    # A candidate is undecided if its chip has its own arithmetic, and no samples could judge that.
     undecided = [index for index in remaining if candidates[index].verdict == UNDECIDED]
     if race.limits.loss is None and undecided != remaining:
         lost |= dict.fromkeys(undecided, _UNDECIDED)
@@ -574,6 +578,7 @@ def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> t
 
 
 def _is_cause(report: CandidateReport, failed: bool) -> bool:
+    """Return whether `report` helps to explain why its job has `failed`, or else was rejected."""
     if failed and report.status in _MIGHT_HAVE:
         return True
     if failed:
@@ -590,6 +595,7 @@ def _closest_to_working_key(report: CandidateReport) -> tuple[bool, bool, bool, 
     user.
     """
     return (
+        # False sorts first: usable but over a limit, then with a known size, then built at all.
         not report.lost,
         report.flash_bytes is None,
         report.action_digest is None,

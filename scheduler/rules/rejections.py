@@ -17,8 +17,10 @@ from tinymlaas.scheduler.rules.compiler_choice import suits_accelerator
 
 # Compiling may shrink weights a little, by folding constants. Larger ones cannot fit.
 _WEIGHT_SLACK = 1.25
+# A message names at most so many cores or operators.
 _LISTED_CORES = 8
 _LISTED_OPERATORS = 4
+# What is said of a compiler that lacks the capability which each option needs.
 _CANNOT = {
     "--features": "computes no features",
     "--stream": "makes no streams",
@@ -73,6 +75,7 @@ def find_rejection(
     )
     if reasons:  # no other form of the model would help
         return candidate.as_rejected(*reasons)
+    # A compiler that takes calibration samples does its own quantisation.
     if candidate.compiler.can.calibration_samples and summary.quantised:
         return candidate.as_rejected("quantises the model itself: give it the float ONNX or TFLite")
     # Source code is only run by an interpreter that reads the user's own file.

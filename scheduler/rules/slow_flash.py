@@ -2,6 +2,9 @@
 
 That is mostly ``weights=ram``. It is never chosen for the user, since firmware may have a fixed or
 shared arena.
+
+The *arena* is a module's working memory. A candidate's `work` is the trace of its simulation, and
+its `movable_weights` are the arrays that ``weights=ram`` could copy to RAM.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     rows = [row for row in plan.table if row.report is not None]
     limits = plan.order.race.limits
     untimed = limits.model_copy(update={"seconds": None})
+    # The candidates that were run and meet all limits except those on time, with their cycles.
     usable = [
         (row, report.cycles)
         for row in rows
@@ -60,6 +64,7 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
         if (speedup := best_cycles / cycles) >= min_speedup:
             yield Code.SLOW_FLASH(speedup=speedup, cycles=cycles, ram_bytes=ram_bytes)
             return
+    # Would the module be fast enough for a note if none of its weights were read from flash?
     waits_for_weights = _estimate_time_left(best, left_in_flash=0) * min_speedup <= 1
     if waits_long and waits_for_weights and (advice := _find_other_way(plan, best, row)):
         yield Code.WAITS_FOR_FLASH(share=waiting_share, advice=advice)

@@ -29,6 +29,7 @@ def smaller_module_notes(
     if winner is None or not winner.cycles:
         return
     usable = [report for report in result.candidates if _can_replace(report, winner, limits)]
+    # First case: the winner crowds a memory, and a module that was built needs much less of it.
     for memory, share in crowded_memories(winner).items():
         used = _bytes_of(winner, memory)
         if smaller := [
@@ -44,6 +45,7 @@ def smaller_module_notes(
                 option=f"--max-{memory.lower()} {_bytes_of(best, memory)}",
             )
             return
+    # Second case: any variant, even an estimated one, would save much flash.
     usable += (report for report in estimated if _can_replace(report, winner, limits))
     used = _bytes_of(winner, "flash")
     max_flash = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
@@ -62,6 +64,8 @@ def smaller_module_notes(
 
 
 def _can_replace(report: CandidateReport, winner: CandidateReport, limits: Limits) -> bool:
+    """Return whether `report` was run, is timed, keeps the limits and is as exact as `winner`."""
+    # `equal` says that a module's outputs equal the reference's.
     is_as_exact = report.equal or not winner.equal
     # A candidate that has lost was not run on the samples. The suggested limit would run it.
     broken = broken_limits(report, limits, unsampled=report.accuracy is None)

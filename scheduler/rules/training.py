@@ -82,6 +82,7 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     """
     reasons = []
     if not report.learnt:
+        # The score of a classifier, of an anomaly detector, or of a regression.
         score = report.balanced_accuracy or report.auc or report.r2
         seems_good = score is not None and score.value >= _PROMISING_SCORE
         if report.stream:  # by its F1 score: 2 × found / (events + found + false alarms)

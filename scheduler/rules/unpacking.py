@@ -1,4 +1,9 @@
-"""Lists the tasks that unpack an order's files, and puts their results into the order."""
+"""Lists the tasks that unpack an order's files, and puts their results into the order.
+
+A file's *role* says what it is for: the model, calibration samples, test data, or a *student* (a
+smaller model to train in the original's place). An order for training has *recordings* where others
+have their model.
+"""
 
 from __future__ import annotations
 

@@ -19,6 +19,7 @@ def unrun_wrapper_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     compiler = plan.left_out.own_compiler
     if result.chosen is None or compiler is None:
         return
+    # The result's candidates are the rows that have a report, so `chosen` applies to both.
     build = [row for row in plan.table if row.report is not None][result.chosen].build
     winner = result.candidates[result.chosen]
     our_reports = [

@@ -35,6 +35,7 @@ def choose_for_updatable(
     if family_of(device.core) is CoreFamily.WASM or device.capability_class().custom_core:
         raise _conflict(f"the board {device.name}, for which there are no images of weights")
     capable_compilers = [compiler for compiler in compilers if WEIGHTS_BLOCK in compiler.options]
+    # `RACES` are the choices `auto` and `all`; any other choice names a compiler.
     if not capable_compilers and order.compiler not in RACES:
         raise _conflict(f"--compiler {order.compiler}, whose pool has no option {WEIGHTS_BLOCK}")
     if not capable_compilers:

@@ -33,11 +33,13 @@ def hold_back_floats(plan: Plan) -> None:
     Those of a pruned model do not wait: a float kernel may skip its zeros.
     """
     order = plan.order
+    # `race.of` gives the objectives that count. With `measure`, a real board decides instead.
     by_time = [*order.race.of(order.objective)] == [Objective.LATENCY] and not order.measure
     wants_all = order.compiler == ALL or plan.early_end_rules.may_end_early or plan.has_loss_limit
     if not by_time or wants_all or plan.model.may_be_pruned:
         return
     rows = [row for row in plan.table if _is_large_and_on_core(row)]
+    # The quantised candidates that do not themselves wait for another variant (`after`).
     integers = [row for row in rows if row.quantisation and row.after is None]
     # A compiler that compares its variants lists the most promising one first.
     integers.sort(key=lambda row: not (row.item and row.item.abilities.compares_variants))

@@ -2,6 +2,9 @@
 
 Samples can disqualify a candidate, but seldom make it better. So the builds are ranked without
 them, and the best is run on them. If it then fails or breaks a limit, the next takes its place.
+
+While a row's run is put off, its `unsampled` holds the report of its build. A report is `checked`
+if the module was run, and `equal` (exact) if its outputs equal the reference's.
 """
 
 from __future__ import annotations
@@ -44,9 +47,11 @@ def choose_rows_to_sample(plan: Plan) -> list[CandidateRow]:
     if not waiting or (winner := find_winner(plan)) is None:
         return waiting
     needed = [winner, *(row for row in waiting if _outranks_by_exactness(plan, row))]
+    # What quantising has lost can then be measured only against one float module's results.
     if plan.needs_float_module:
         floats = (row for row in plan.table if row.quantisation is None)
         needed += [row for row in floats if row.report and row.report.checked][:1]
+    # Candidates with the very same module are run together.
     modules = {row.unsampled.module_digest for row in needed if row.unsampled}
     return [row for row in waiting if row.unsampled and row.unsampled.module_digest in modules]
 

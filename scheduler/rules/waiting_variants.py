@@ -47,6 +47,7 @@ def hold_back_variants(plan: Plan, descriptions: Sequence[CompilerDescription]) 
     if plan.order.compiler == ALL or plan.order.budget is not None:
         return
     compilers = {description.name: description for description in descriptions}
+    # For each model, compiler and kernels: the first row, and the variants that it estimates.
     firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
     for row in plan.table:
         if row.item is None or not row.item.abilities.compares_variants:
@@ -162,6 +163,7 @@ def count_avoidable_waits(
     variant: VariantEstimate, first: CandidateReport, work: Work, board: DeviceProfile
 ) -> int:
     """Return how many cycles of waiting for memory `variant` might save, of the `first` build's."""
+    # Waits for data are taken to shrink in proportion to the variant's size in flash.
     share = min(variant.flash_bytes / first.flash_bytes, 1) if first.flash_bytes else 0
     return max(wait_cycles(work, board) - scale_data_waits(work, board, share), 0)
 

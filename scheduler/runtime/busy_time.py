@@ -14,8 +14,8 @@ class BusyTime:
         self._threads = threads
         self._now = now
         self._lock = threading.Lock()
-        self._busy = 0
-        self._seconds = 0.0
+        self._busy = 0  # the threads that are inside a block now
+        self._seconds = 0.0  # the busy time of all threads together, up to `_counted_until`
         self._counted_until = now()
 
     def __enter__(self) -> None:
@@ -30,6 +30,7 @@ class BusyTime:
         return self._seconds / self._threads
 
     def _advance(self, change: int) -> None:
+        """Count the busy time up to now, then add `change` to the number of busy threads."""
         with self._lock:
             now = self._now()
             self._seconds += self._busy * (now - self._counted_until)

@@ -29,10 +29,11 @@ class FairThreads:
 
     def shutdown(self) -> None:
         """Wait for the running calls, and drop the others."""
-        self._max_per_tenant = 0
+        self._max_per_tenant = 0  # so that no thread takes another call
         self._threads.shutdown(wait=True, cancel_futures=True)
 
     def _run_waiting(self) -> None:
+        """Make waiting calls on this thread, until none is left whose tenant is below its limit."""
         while True:
             with self._lock:
                 next_call = self._waiting.pop(

@@ -34,7 +34,7 @@ class FileMemory:
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
-        self._held = 0
+        self._held = 0  # the bytes of all reservations
         self._freed = threading.Condition()
         self._next_in_line = threading.Lock()  # so that smaller files do not starve a large one
 
@@ -52,6 +52,7 @@ class FileMemory:
             reserved = needed
 
     def _reserve(self, size: int) -> None:
+        """Wait until `size` bytes are free. A file above the limit waits until it is alone."""
         with self._next_in_line, self._freed:
             self._freed.wait_for(lambda: not self._held or self._held + size <= _LARGE_BYTES)
             self._held += size
@@ -62,6 +63,7 @@ class FileMemory:
             self._freed.notify()
 
     def _read(self, room: int, key: Key, max_bytes: int) -> bytes:
+        """Read an object; raise `_NeedsRoom` if it exceeds `room` but not the limit `max_bytes`."""
         try:
             return read_at_most(self._store, key, min(room, max_bytes))
         except ObjectTooLarge as error:

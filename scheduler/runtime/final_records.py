@@ -23,7 +23,7 @@ from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 from tinymlaas.scheduler.runtime.store_queries import StoreQueries
 from tinymlaas.storage.port import ReplaceRefused
 
-_RECORD_SECONDS = 10.0
+_RECORD_SECONDS = 10.0  # the wait for the store, and for the broker, after an internal error
 _REPLY_TRIES = 15  # about a minute: a client's queue may refuse for ever
 
 # The stored record and its encoding, or why there is none.
@@ -100,6 +100,7 @@ class FinalRecords:
         return True
 
     def _on_stored(self, effect: do.SaveFinalRecord, answer: _SaveAnswer) -> None:
+        """Publish the stored record, or tell the core why none could be stored."""
         if isinstance(answer, ReplaceRefused):
             log.error("a job's result was not stored", extra=reason_field(answer))
             failure = self._core.on_record_refused(effect.key, effect.event, answer.fault.summary)
@@ -159,8 +160,8 @@ class FinalRecords:
         from another client meanwhile, that one gets the record too, as its request is not delivered
         again.
         """
-        later = self._core.reply_queues_of(effect.key, effect.received)
-        unanswered = [r for r in (*effect.replies, *later) if r not in replied_to]
+        current_replies = self._core.reply_queues_of(effect.key, effect.received)
+        unanswered = [r for r in (*effect.replies, *current_replies) if r not in replied_to]
         if not unanswered:
             self._core.on_finished(effect.key, state, effect.received)
             return
@@ -197,6 +198,7 @@ class _FinalRecordWriter:
             return error
 
     def _save_or_replace(self) -> tuple[JobEnded, bytes]:
+        """Store the record. If an earlier try's record is there and is outdated, replace it."""
         record, body = self._save()
         # An equal time shows that the stored record is this job's own, and not an earlier one's.
         if record.time == self._event.time or not self._effect.outdated(record):

@@ -106,6 +106,7 @@ class StoreWriter:
         return self.perform(work) if answer is None else parse_stored(answer, Receipt)
 
     def _store_uploads(self, work: StoreUploads) -> Receipt:
+        """Store each file in its tenant's folder, and in the folder that workers read."""
         sizes = {}
         new_digests = []
         for data in work.files:
@@ -118,6 +119,7 @@ class StoreWriter:
         return Receipt(sizes=sizes, new=tuple(new_digests))
 
     def _share_inputs(self, work: ShareInputs) -> Receipt:
+        """Check and share a tenant's uploads. If none is missing, also read the job's record."""
         sizes = {}
         missing = []
         for file in work.files:
@@ -149,6 +151,7 @@ class StoreWriter:
         return len(data)
 
     def _store_result(self, work: StoreResult) -> Receipt:
+        """Copy a job's log and module to its tenant, then store its record unless it has one."""
         if work.log_content is not None:
             self._store.put(keys.blob_of(work.log_content), work.log_content)
         if work.log is not None:

@@ -34,14 +34,15 @@ class MemorySource:
         """Start with an empty queue."""
         self.name = name
         self._lock = threading.RLock()
-        self._tags = itertools.count(1)
-        self._epoch = 0
+        self._tags = itertools.count(1)  # a tag is the number of a message
+        self._epoch = 0  # counts the consumers, so that an earlier one's tokens can be ignored
+        # Each message is its tag, its body and its reply queue.
         self._waiting: deque[tuple[int, bytes, str | None]] = deque()
         self._unacked: dict[int, tuple[bytes, str | None]] = {}
-        self._returned: set[int] = set()
+        self._returned: set[int] = set()  # the tags of waiting messages that were delivered before
         self._deliver: Callable[[Delivery], None] | None = None
         self._redelivery_thread = ThreadPoolExecutor(1, "redeliver")  # it starts when first used
-        self.dead: list[tuple[bytes, str]] = []
+        self.dead: list[tuple[bytes, str]] = []  # the body and the reason of each dead letter
 
     def __len__(self) -> int:
         """Return the number of messages that are neither acknowledged nor dead letters."""

@@ -29,7 +29,7 @@ from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.farm_status import answer_query
 from tinymlaas.scheduler.jobs.requests import check_sender, find_reply_queue
 
-BYTES = 32 * 1024 * 1024
+BYTES = 32 * 1024 * 1024  # the default limit of a `MessageMemoryBudget`
 _POLL_SECONDS = 0.5
 
 
@@ -45,7 +45,7 @@ class MessageMemoryBudget:
         self.limit = limit
         self._free = threading.Condition()
         self._closed = False
-        self.held = 0
+        self.held = 0  # the bytes of the messages that are in memory now
 
     def admit(self, size: int) -> bool:
         """Wait until a message of `size` bytes may be held in memory; return False on shutdown."""

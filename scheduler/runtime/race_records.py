@@ -1,4 +1,8 @@
-"""Reads and writes how candidates ranked in past jobs; see `rules.race_history`."""
+"""Reads and writes how candidates ranked in past jobs; see `rules.race_history`.
+
+One job's comparison of candidates is a *race*. Each kind of core has 256 *slots* for races in the
+store, and a model's digest selects the slot.
+"""
 
 from __future__ import annotations
 

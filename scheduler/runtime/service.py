@@ -46,11 +46,11 @@ from tinymlaas.system.recent_values import RecentValues
 
 _TICK_SECONDS = 1.0
 _MAX_CALLS_PER_TURN = 256
-_PLANNED_JOBS_BYTES = 4 << 20
+_PLANNED_JOBS_BYTES = 4 << 20  # for each cache of facts about recently planned jobs
 _REFUSAL_CHECKS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
 _UPLOAD_THREADS = 8  # at 75 ms a request, they store 50 models a second
 _STUCK_UPLOADS_SHARE = 0.5  # of the memory for requests
-_LETTER_SECONDS = 1.0
+_LETTER_SECONDS = 1.0  # the time given to send dead letters before stopping on an error
 
 
 class QueueRole(Enum):
@@ -115,10 +115,12 @@ class Service:
         self._other_budget = MessageMemoryBudget()
         self._request_bytes = 0  # that the core has got since the last effects
         self._refusal_checks: set[AckToken] = set()  # whose jobs' records are being read
-        self._upload_bytes = 0
+        self._upload_bytes = 0  # of the requests' files that are not stored yet
         self._stuck_upload_bytes = 0  # of those, what the store keeps failing
+        # The latest description of each pool for which a write is under way.
         self._unstored_pools: dict[str, PoolDescription] = {}
         self._pending_refusals: deque[do.ReadJobRecord] = deque()
+        # What `OrderFacts` said of each job, which spares its later reads of the store.
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         intake = MessageDispatcher(core, name)
@@ -359,6 +361,7 @@ class Service:
                 self._check_next_refusal()
 
     def _check_next_refusal(self) -> None:
+        """Read the job's record for the next request that was put aside, a few at a time."""
         if not self._pending_refusals or len(self._refusal_checks) >= _REFUSAL_CHECKS_AT_ONCE:
             return
         effect = self._pending_refusals.popleft()
@@ -384,6 +387,11 @@ class Service:
             self._queries.query(read, found, lambda _: found(None), make_room=make_room)
 
     def _store_request_files(self, effect: do.StoreFiles) -> None:
+        """Store the files of a request, which count against the memory budget until then.
+
+        An upload that the store keeps failing is *stuck*. If stuck ones already fill their share of
+        the budget, its files are dropped, and come from the broker again later.
+        """
         key = effect.key
         size = sum(map(len, effect.files))
         self.budget.add(size)

@@ -231,6 +231,10 @@ class FarmStore:
             return None
 
     def _read_inspection(self, model: str, facts: str) -> Inspection | None:
+        """Return the stored inspection of the model with the digest `model`, if it is usable.
+
+        `facts` is the digest of all else that the inspection depends on.
+        """
         key = keys.model_summary(model, facts[:40])
         cache_key = key.path, self._keyring_version()
         inspection = self._inspections.get(cache_key)
@@ -271,6 +275,7 @@ class FarmStore:
             return None
 
     def _read_outcome(self, pool: str, action: str, keyring: Hashable) -> Outcome | None:
+        """Return one usable build result, or None. `keyring` is the keyring's present version."""
         key = keys.action_outcome(pool, action)
         outcome = self._outcomes.get((key.path, keyring))
         if outcome is not None:
@@ -408,6 +413,7 @@ class FarmStore:
         if to_copy and receipt.lost is None:
             self._delivered.put(to_copy, key_state)
             self._in_burst.put(to_copy, True)
+        # The job had a record already. Return that one, unless it must be replaced.
         if not receipt.written:
             if receipt.record is None:
                 raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")

@@ -23,8 +23,8 @@ from tinymlaas.scheduler.runtime.error_log import internal_error_message, log, r
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 
 _FAULT_TRIES = 2  # earlier refusals may pass, as when a damaged record is being replaced
-_LOG_EVERY_TRIES = 6
-_STUCK_THREADS = 8
+_LOG_EVERY_TRIES = 6  # after its first failures, a query logs only one in so many
+_STUCK_THREADS = 8  # for repeating the queries that fail while the store works
 
 T = TypeVar("T")
 _Submit = Callable[[Callable[[], None]], object]
@@ -116,6 +116,7 @@ class StoreQueries:
         self._try(_Query(ask, answer, broken, job, term, submit, make_room))
 
     def _try(self, query: _Query) -> None:
+        """Run `query` once on a thread, and hand its answer or its failure to the main loop."""
         # Both keep the job's log fields. A context can be entered by only one thread at a time.
         loop_context = contextvars.copy_context()
         thread_context = contextvars.copy_context()

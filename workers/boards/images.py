@@ -56,6 +56,7 @@ def trusted_pool_keys(settings: Settings) -> Trust:
         if settings.keyring is None:
             raise no_keyring_error from None
         raise
+    # A key's `builders` are those for whom it may sign: pools, or `LOCAL_BUILDER` for a person.
     narrowed = (replace(key, builders=key.builders - {LOCAL_BUILDER}) for key in trust.trusted)
     pools = tuple(key for key in narrowed if key.builders)
     if not pools:
@@ -69,14 +70,19 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
     Code on a chip has no sandbox, and every pool can write to the store. So nothing else is run.
     """
     trust = trusted_pool_keys(settings)
+    # An envelope holds one key's signature. They are verified together, one to a line.
     envelopes = []
-    for signer in sorted({trusted_key.key.fingerprint for trusted_key in trust.trusted}):
+    for fingerprint in sorted({trusted_key.key.fingerprint for trusted_key in trust.trusted}):
         with contextlib.suppress(ObjectNotFound):
-            envelopes.append(store.get(keys.module_envelope(module, signer)).rstrip(b"\n") + b"\n")
+            envelopes.append(
+                store.get(keys.module_envelope(module, fingerprint)).rstrip(b"\n") + b"\n"
+            )
     if not envelopes:
         raise VerificationError("no key in the keyring of the board's worker has signed the module")
-    data = store.get(keys.module_archive(module))
-    verified = verify_module(data, b"".join(envelopes), trust.trusted, threshold=trust.threshold)
+    archive_bytes = store.get(keys.module_archive(module))
+    verified = verify_module(
+        archive_bytes, b"".join(envelopes), trust.trusted, threshold=trust.threshold
+    )
     digest = verified.statement.image_digest
     manifest = verified.manifest
     if digest is None:

@@ -2,6 +2,10 @@
 
 Unlike other tasks this runs in the worker's own process and is never killed: it is stopped between
 two runs, so that the board's firmware gets its registers and memory back.
+
+A module's *image* is the program that runs it on the board, and its *golden inputs* are test inputs
+with known outputs. A module is *skipped* if it cannot be timed here, and *broken* if it fails or
+gives wrong outputs. The parameter `place` is always the task's `TimingContext`.
 """
 
 from __future__ import annotations
@@ -160,6 +164,7 @@ class OwnedBoard:
             reason = f"the board's owner has not given access to the tenant {work.tenant}"
             if work.board != self._profile.name:
                 reason = f"the worker has a {self._profile.name}, not a {work.board}"
+            # `STALE` lets the scheduler offer the task to another worker of the pool.
             return make_end(task, worker, status=TaskStatus.STALE, reasons=(reason,))
         try:
             results = self._measure(work, place)
@@ -173,6 +178,7 @@ class OwnedBoard:
         return make_end(task, worker, board_times=BoardTimes(**vars(results)))
 
     def _measure(self, work: MeasureTask, place: TimingContext) -> _Results:
+        """Fetch the modules of `work`, and time those that can run here in one connection."""
         results = _Results()
         place.stage("fetching the images")
         runnable = dict(self._fetch_runnable_modules(work, place, results))
@@ -288,6 +294,7 @@ class OwnedBoard:
         """
         clocks = [conditions.clock_hz]
         if conditions.clock_hz != self._profile.clock_hz:
+            # Deviations in whole percent, the smallest first.
             steps = sorted(range(-_CLOCK_PERCENT, _CLOCK_PERCENT + 1), key=abs)
             clocks += [_round_two_digits(conditions.clock_hz * (1 + step / 100)) for step in steps]
         for clock in dict.fromkeys(clocks):

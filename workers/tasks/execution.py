@@ -34,6 +34,7 @@ def execute_task(
     task: PoolTask, worker: str, tools: BuildTools, *, is_store_distant: bool = False
 ) -> TaskEnd:
     """Run a farm `task` and return its result message, which also reports any errors."""
+    # Watch the store, to learn the kind of each failed request and the errors of refused ones.
     store_faults: set[str | None] = set()
     refusals: list[StoreFault] = []
     observed_store = ObservedStore(
@@ -59,6 +60,7 @@ def execute_task(
         }
     except TinymlaasError as error:
         runs_module = isinstance(task.work, JudgeTask)
+        # A `JudgeTask` runs a built module on the user's samples, so the module may be at fault.
         reasons = mark_defect(error) if runs_module else error.reasons
         failed = {"status": TaskStatus.FAILED, "reasons": reasons}
         end_fields = retry_fields(error, task.pool) if error.retryable else {**failed}

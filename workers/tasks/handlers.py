@@ -254,6 +254,12 @@ def _compress(work: CompressTask, task: PoolTask, tools: BuildTools) -> Compress
 
 @plans(kinds.JUDGE)
 def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> TaskPlan[SampleResults]:
+    """Plan a module's run on the user's samples, in up to three separately stored parts.
+
+    `scores` is its accuracy on labelled samples, `check` its comparison with the reference, and
+    `loss` what it loses against the original model. For a compiler that is `judged_by_loss`, the
+    `check` also gives the scores.
+    """
     service = task.service
     comparing = work.comparing
     wants_accuracy = comparing is None or not comparing.only

@@ -51,6 +51,7 @@ class MachineHealth:
         self.fault: Fault | None = None
         self._check_compiler = check_compiler
         self._lock = threading.Lock()
+        # The inode number and change time of each tool, by path.
         self._tool_stamps: dict[str, tuple[int, int]] = {}
         for name in _list_tool_names() if needs_tools else ():
             if tool_path := tool_paths.find_tool(name):
@@ -82,6 +83,7 @@ class MachineHealth:
             return first_fault
 
     def _find_fault(self, *, thorough: bool) -> Fault | None:
+        """Run the checks in order, and return the fault of the first one that fails, or None."""
         checks: list[tuple[Cause, str, Callable[[], object]]] = [
             (Cause.WORKER_DISK, "cannot write temporary files", _check_temporary_folder),
             (Cause.WORKER_TOOL, "has lost a tool", self._check_tools),
@@ -138,6 +140,7 @@ def _can_compile(compiler: str) -> bool:
 
 
 def _list_tool_names() -> list[str]:
+    """Return the names of all tools to watch: each toolchain's programs, and the emulators."""
     names = {
         compiler.replace("gcc", program)
         for compiler in tool_paths.COMPILERS

@@ -44,10 +44,10 @@ class EventKind(StrEnum):
 
     STAGE = "stage"
     STORE_CALL = "asking"  # a request to the store begins
-    STORE = "store"
+    STORE = "store"  # a request to the store has ended
     STORE_WRITE_FAILED = "unwritten"  # a write to the store has failed
     SIGNATURE = "signature"
-    STOP = "stop"
+    STOP = "stop"  # a sandbox job was stopped
     UNUSABLE_OBJECT = "unusable"
 
 
@@ -86,7 +86,9 @@ def instrument_context(tools: BuildTools, note: Notes) -> BuildTools:
         note(TaskEvent(EventKind.STORE_WRITE_FAILED, key.path, str(size)))
 
     def observe(store: ObjectStore) -> ObjectStore:
-        if isinstance(store, AuthenticatedStore):  # a signer's time and faults are not the store's
+        # The observer goes inside the layer that signs, so that a signer's time and faults do not
+        # count as the store's.
+        if isinstance(store, AuthenticatedStore):
             signer = store.signer and _ReportingSigner(store.signer, note_failure)
             return replace(store, inner=observe(store.inner), signer=signer)
         begin = partial(note, TaskEvent(EventKind.STORE_CALL, ""))

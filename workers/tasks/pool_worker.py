@@ -5,8 +5,17 @@ returns. If the worker is killed before, the broker delivers the task to another
 returns a task untried (``suspect``) on its third delivery. The scheduler then finds out what
 happened to its workers, since a delivery count cannot tell a death from a lost connection.
 
-A *roll call* is the scheduler's request for heartbeats. A worker is *cut off* if it cannot reach
-the store while another can; see `storage.health`. A *service* version is a version of tinymlaas.
+A task's `action` is the digest that identifies its work and result, and its `task_id` identifies
+one sending of that work. The scheduler *quarantines* a task that kills its workers: it fails the
+task instead of sending it again. A *roll call* is the scheduler's request for heartbeats. A
+*service* version is a version of tinymlaas.
+
+`storage.health` probes the store, and tells three states apart:
+
+- `needs_peer`: the probe fails. Heartbeats then have `has_store` false, which the scheduler passes
+  to the pool as `peer_has_store`. A peer whose probe passes answers with `has_store` true.
+- `is_cut_off`: the probe still fails after such an answer. The running task is given back.
+- `lacks_store`: the store does not answer, or the worker is cut off. It takes no new task.
 """
 
 from __future__ import annotations
@@ -66,10 +75,13 @@ from tinymlaas.workers.tasks.task_end import make_end, retry_fields, validate_ta
 from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory, run_task
 from tinymlaas.workers.tasks.task_trace import TaskTrace, Tracer, no_op_trace
 
-DELIVERIES = 2  # attempts per task; a suspect task has one
-_KILLS_REMEMBERED = 1000
+# The attempts per task; a suspect task has one. It also limits how often a worker that is cut off
+# gives the same action back.
+DELIVERIES = 2
+_KILLS_REMEMBERED = 1000  # limits both the cancelled tasks and the given-back actions in memory
 _RECENT_RESULTS_BYTES = 32 << 20  # one task's result may have up to 8 MiB
 _NO_BROKER_SECONDS = 60.0  # longer than a restart of the broker, which must not cost every build
+# The limit on the log's last line in a progress report.
 _MAX_LINE_CHARS = 400
 # The name under which `StoreHealth` tracks the store requests of the running task.
 _TASK = "the task's process"
@@ -88,6 +100,7 @@ _PERCENT = {
     "packing": 95,
 }
 _log = logging.getLogger(__name__)
+# The fork server imports these once, so that each task's process starts with them loaded.
 _TASK_MODULES = ("tinymlaas.workers.build.build_stages", "tinymlaas.workers.tasks.task_process")
 
 
@@ -146,9 +159,10 @@ class BaseWorker(ABC):
     ) -> None:
         """Set up a farm worker that looks in `store` for builds that are already finished.
 
-        `signer` returns this worker's signing key. A module signed by another key only is treated
-        as unfinished: its task just signs it again. `note` gets the observations of the task's
-        process. `authenticate` wraps a store so that it returns only authentic results.
+        `signer` is a function that asks the signing process for its public key. A module signed
+        by another key only is treated as unfinished: its task just signs it again.
+        `note` gets the observations of the task's process.
+        `authenticate` wraps a store so that it returns only authentic results.
         `store_health` says when to give a task back; it should report to `send_heartbeat`.
         """
         self._who = identity
@@ -162,11 +176,13 @@ class BaseWorker(ABC):
         self._signer = signer
         self._authenticate = authenticate
         self._key: str | None = None  # the fingerprint of the signing key
+        # The key that was last asked to sign the compiler's description, and the signature.
         self._description_key: PublicKey | None = None
         self._description_signature: str | None = None
         self._note = note
         self._trace = trace
         self._lock = threading.Lock()
+        # The ids of cancelled tasks. A cancellation may arrive before its task.
         self._killed: deque[str] = deque(maxlen=_KILLS_REMEMBERED)
         self._task: PoolTask | None = None
         self._disconnected_at: float | None = None  # during the present task
@@ -177,11 +193,12 @@ class BaseWorker(ABC):
         self._open_requests = 0  # of the task's process, to the store
         self._reported: WorkerStanding | None = None  # in the last heartbeat
         about = identity.description
+        # The digest of the compiler's description, by which a roll call says that it is known.
         self._digest = None if about is None else sha256(about.model_dump_json().encode())
         # Until this time, heartbeats leave out the description, since the scheduler knows it.
         self._short_heartbeats_until = 0.0
-        self._leaving = False
-        self._giving_up = False
+        self._leaving = False  # the process is shutting down, and takes no more tasks
+        self._giving_up = False  # it does not even finish the running task
         self.module_bytes = 0  # of the module that a task has made last
         self.outdated = False  # the compiler changed: a new process has to describe it
 
@@ -225,7 +242,9 @@ class BaseWorker(ABC):
                 self._task = None
                 if task.task_id in self._killed:
                     self._killed.remove(task.task_id)
-            if not is_done or self._has_news():  # the result tells that this worker is idle
+            # A successful result already tells the scheduler that this worker is idle. A heartbeat
+            # after it is needed only if something else has changed.
+            if not is_done or self._has_news():
                 self.send_heartbeat()
         return end
 
@@ -322,6 +341,7 @@ class BaseWorker(ABC):
             return
         task_id = parse(body, TaskKilled).data.task_id
         with self._lock:
+            # If two workers run one task, a copy id cancels only the copy of the worker it names.
             if self._task and task_id == make_copy_id(self._task.task_id, self._who.worker):
                 self._drop_reason = "another worker has begun it earlier"
             elif task_id not in self._killed:
@@ -341,7 +361,8 @@ class BaseWorker(ABC):
         self._reported = heartbeat
         if has_probed_store and not (heartbeat.leaving or self._leaving):
             heartbeat = heartbeat.model_copy(update={"has_store": True})
-        # A scheduler that lacks the description could not ask for it after the last heartbeat.
+        # A short heartbeat leaves out the compiler's description. One with `leaving` is always
+        # full: it may be the last, so a scheduler that lacks the description could not ask again.
         if self._beat_at < self._short_heartbeats_until and not heartbeat.leaving:
             short = heartbeat.model_copy(update={"description": None})
             self._try_send(WorkerAlive(id=name, source=source, data=short))
@@ -353,6 +374,11 @@ class BaseWorker(ABC):
         self._short_heartbeats_until = 0.0
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
+        """Return the content of a heartbeat while `task` runs, or while idle if it is None.
+
+        Its `leaving` means "do not count on this worker", whether that shuts down or only lacks
+        the store. Its `has_store` is None unless there is something to tell the peers.
+        """
         lacks_store = self._store_health.lacks_store
         return WorkerStanding(
             pool=self._who.pool,
@@ -416,22 +442,25 @@ class BaseWorker(ABC):
             return None
         pool = candidate.compiler
         # Asked first, because a build could not be stored while the signer is away.
-        signer = None if self._signer is None else self._signer()
+        public_key = None if self._signer is None else self._signer()
         # A new model is unlikely to have an outcome, and the task's process looks for one anyway.
         if task.is_new_model and deliveries == 1:
             return None
         try:
-            data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))
-            outcome = parse_stored(data, Outcome)
+            stored_json = self._authenticate(self._store).get(
+                keys.action_outcome(pool, task.action)
+            )
+            outcome = parse_stored(stored_json, Outcome)
             if (archive := outcome.archive_digest) is not None:
                 self._store.get(keys.module_archive(archive))
         except (ObjectUnusable, ValidationError):  # the task's process reports and replaces it
             return None
         if not outcome.is_valid_for(pool, task.action):
             return None
-        if archive is None or signer is None or task.signs_winners_only:
+        # With `signs_winners_only`, a build is unsigned: a later task signs the job's best module.
+        if archive is None or public_key is None or task.signs_winners_only:
             return outcome
-        return outcome if find_envelope(self._store, archive, signer) else None
+        return outcome if find_envelope(self._store, archive, public_key) else None
 
     def _version_mismatch(self, task: PoolTask) -> str | None:
         """Return why this worker's tinymlaas or compiler version does not fit `task`, or None."""
@@ -450,6 +479,7 @@ class BaseWorker(ABC):
         return None
 
     def _run_with_progress(self, task: PoolTask, deliveries: int, trace: TaskTrace) -> TaskEnd:
+        """Run a task while reporting its stages and sending heartbeats; return its checked end."""
         initial_report = TaskStanding(
             task_id=task.task_id,
             action=task.action,
@@ -507,6 +537,8 @@ class BaseWorker(ABC):
         """Execute a farm task, and return its result message and its log output."""
 
     def _on_event(self, note: TaskEvent) -> None:
+        """Pass an event of the task's process on to the store's health and to the metrics."""
+        # `STORE_CALL` begins a request to the store. `STORE` ends one, with any fault as `detail`.
         if note.what is EventKind.STORE:
             self._store_health.on_request_ended(_TASK, note.detail or None)
         if note.what in (EventKind.STORE_CALL, EventKind.STORE):
@@ -585,7 +617,7 @@ class PoolWorker(BaseWorker):
         self._failed_write: tuple[keys.Key, int] | None = None
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
-        """Return the heartbeat. A paused worker is `leaving`, so no scheduler counts on it."""
+        """Return the heartbeat. An idle worker on a faulty machine pauses, and says `leaving`."""
         heartbeat = super()._status(task)
         fault = self._health.fault
         if fault is None or task is not None:

@@ -56,6 +56,7 @@ def plan_by_declaration(
     """Plan to store what `handler` returns, with the key and type that its `TaskKind` declares."""
     kind = kind_of(work)
     # Each pool may write only its own folders.
+    # The pool `prepare` works on models; all others have a compiler, and use their `accuracy` key.
     if task.pool == PREPARE_POOL:
         key = make_result_key(work, task.service)
     else:
@@ -81,9 +82,10 @@ def overlap_requests(task: PoolTask, tools: BuildTools) -> Iterator[BuildTools]:
     """
     kind, work = decode_task(task.work)
     job = kind.candidate(work)
-    steps = () if job is None else (keys.references_prefix(tools.pool, job.static_digest),)
+    # The key prefix of the stored steps that builds of this model share. Other tasks have none.
+    step_prefixes = () if job is None else (keys.references_prefix(tools.pool, job.static_digest),)
     store = OverlappingStore(
-        tools.store, lambda key: key.path.startswith(steps), is_new_model=task.is_new_model
+        tools.store, lambda key: key.path.startswith(step_prefixes), is_new_model=task.is_new_model
     )
     with contextlib.closing(store):
         yield replace(tools, store=store)

@@ -42,6 +42,7 @@ def retry_fields(error: TinymlaasError, pool: str) -> dict[str, Any]:
         awaited = error.fault.waiting_status_text(pool)
         fault = error.fault
     elif error.retryable:
+        # `AWAY` has the texts for outages of the store. Any other service gets this general one.
         other = f"a service that its worker needs ({error.reasons[0][:200]})"
         awaited = AWAY.get(failure_kind(error) or "", other)
     return {
@@ -64,24 +65,26 @@ def validate_task_end(
     Reads a module's archive: it must exist and match its digest.
     """
     try:
-        wrong = _why_invalid(end, task, worker, lambda key: on_module_read(store.get(key)))
+        problem = _why_invalid(end, task, worker, lambda key: on_module_read(store.get(key)))
     except StoreError as error:  # the store is away: the result may be right
         return end.model_copy(update={**retry_fields(error, task.pool), "outcome": None})
-    if wrong is None:
+    if problem is None:
         return end
-    reasons = (f"the task's process returned {wrong}",)
+    reasons = (f"the task's process returned {problem}",)
     return make_end(task, worker, status=TaskStatus.FAILED, reasons=reasons, seconds=end.seconds)
 
 
 def _why_invalid(
     end: TaskEnd, task: PoolTask, worker: str, read_module: Callable[[keys.Key], None]
 ) -> str | None:
+    """Return what is wrong with `end`, as a noun phrase for a message, or None if it is valid."""
     claimed = (end.task_id, end.action, end.pool, end.worker)
     if claimed != (task.task_id, task.action, task.pool, worker):
         return "the result of another task"
     kind, work = decode_task(task.work)
     if has_result_of_other_kind(kind, end):
         return "a result of the wrong kind"
+    # Only the build of a candidate has more to check: its `outcome`, which names its module.
     if end.outcome is None or (candidate := kind.candidate(work)) is None:
         return None
     if not end.outcome.is_valid_for(candidate.compiler, task.action):

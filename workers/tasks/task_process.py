@@ -45,7 +45,7 @@ from tinymlaas.workers.tasks.task_end import make_end
 
 POLL_SECONDS = 0.1
 REPEAT_SECONDS = 5.0  # progress may be lost, and a scheduler that takes over has heard none
-_LOG_BYTES = 1024 * 1024
+_LOG_BYTES = 1024 * 1024  # only so much of the end of a task's log is kept
 _FORK_SERVER_DIED = 255  # the exit code that `multiprocessing` gives if nobody reports the real one
 _context = multiprocessing.get_context("forkserver")
 
@@ -96,6 +96,7 @@ def _task_process_main(
     # delete it.
     multiprocessing.current_process()._config.pop("tempdir", None)  # type: ignore[attr-defined]
     log = Path(folder) / "log"
+    # Standard output (1) and standard error (2) go to the log, also those of child processes.
     with log.open("ab", buffering=0) as sink:
         os.dup2(sink.fileno(), 1)
         os.dup2(sink.fileno(), 2)
@@ -107,6 +108,7 @@ def _task_process_main(
     tools = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
     with report_inputs_to(_log_inputs_done):
         end = execute_task(PoolTask.model_validate_json(task), worker, tools, is_store_distant=True)
+    # The parent hands these versions to later tasks, which need not ask the tools again.
     pipe.send(tool_versions.export_known())
     pipe.send(end)
 
@@ -130,7 +132,7 @@ class Monitor:
 
     `on_stage` gets each stage, and the log's tail every `tail_seconds` if it has grown, and
     the same again every few seconds. The task goes on while `wanted()` is true. `note` gets the
-    observations.
+    observations. `beat` is called at each poll, so that the worker can send its heartbeats.
     """
 
     on_stage: Callable[[str, str | None], None]
@@ -219,9 +221,9 @@ class _StoreWaitTimer:
     """How long a task has waited for the store, which does not count against its time limit."""
 
     def __init__(self) -> None:
-        self._finished_seconds = 0.0
+        self._finished_seconds = 0.0  # the time waited up to the latest event
         self._open_requests = 0
-        self._since: float | None = None
+        self._since: float | None = None  # the time of that event; None if no request is open
 
     def record_event(self, note: TaskEvent) -> None:
         if note.what in (EventKind.STORE_CALL, EventKind.STORE):
@@ -242,8 +244,9 @@ class _ProgressTracker:
         self._log = log
         self._watch = watch
         self._stage = "starting"
-        self._size = 0
-        self._next_poll = 0.0
+        self._size = 0  # of the log at the last report, in bytes
+        self._next_poll = 0.0  # in seconds since the task began
+        # When the stage began, and when it was last reported, by `time.monotonic`.
         self._since = self._reported = time.monotonic()
 
     def begin_stage(self, stage: str) -> None:
@@ -276,6 +279,7 @@ class _ProgressTracker:
 
 
 def _describe_crash(exitcode: int | None, log: Path) -> str:
+    """Return why a task's process ended without a result. A negative code is a signal's number."""
     if exitcode is not None and exitcode < 0:
         reason = f"the task was killed by {signal.Signals(-exitcode).name}"
         return MachineFault(reason).reasons[0] if is_killed_from_outside(exitcode) else reason
@@ -287,6 +291,7 @@ def _describe_crash(exitcode: int | None, log: Path) -> str:
 def _kill_process_group(process: Any) -> None:
     """Kill a task's process and its process group; its guardian kills any other children."""
     process.join(0.05)
+    # It has had a moment to exit by itself. Now kill it until it is gone, for up to five seconds.
     for _ in range(100):
         if not process.is_alive():
             break
