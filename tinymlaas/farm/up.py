@@ -508,10 +508,10 @@ class _Farm:
                 filter(None, (process.configuration_error() for process in needed)), None
             )
             ended_member = next((process for process in needed if not process.running), None)
-            if settings_error or ended_member:
-                raise settings_error or Failure(
-                    f"{ended_member.name} {ended_member.describe_exit()}"
-                )  # type: ignore[union-attr]
+            if settings_error is not None:
+                raise settings_error
+            if ended_member is not None:
+                raise Failure(f"{ended_member.name} {ended_member.describe_exit()}")
             is_report_due = time.monotonic() - reported_at > _PATIENCE_SECONDS
             for member in list(waiting):
                 try:

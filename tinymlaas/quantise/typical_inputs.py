@@ -161,7 +161,7 @@ def _infer_ranges(
             key=lambda axis: axis.spread,
         )
         for number, tensor in enumerate(inputs)
-        if tensor.dtype == FLOAT and prod(tensor.shape)
+        if tensor.dtype == FLOAT and prod(tensor.shape) > 0
     }
     effects = {number: axis for number, axis in effects.items() if axis.columns.any()}
     if not effects:

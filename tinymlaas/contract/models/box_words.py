@@ -86,7 +86,8 @@ class StatedLayout:
                 fields[name] = members[0]
                 unused_words.remove(members[0].value)
         if unused_words:
-            choices = "; ".join(", ".join(kind) for kind in (*_KINDS.values(), _PRESETS))
+            word_lists = [[member.value for member in kind] for kind in _KINDS.values()]
+            choices = "; ".join(", ".join(names) for names in (*word_lists, list(_PRESETS)))
             raise ValueError(f"write words as in xywh,objectness; they are {choices}")
         return StatedLayout(**fields)  # type: ignore[arg-type]
 
