@@ -116,7 +116,7 @@ class Transfer:
         """Make one attempt to transfer `package`, resuming where possible.
 
         The device downloads it if `pull` is set or it supports no push. Raises NoAnswer, CoapError
-        or Interrupted.
+        or TransferInterrupted.
         """
         # The device may still be in the transfer that the previous server began.
         is_open = self.inherited and await target.state() == DOWNLOADING

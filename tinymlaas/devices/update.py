@@ -350,7 +350,11 @@ class Update:
                 raise
 
     async def _await_state(self, target_state: int, before: Iterable[int]) -> bool:
-        """Wait for a state of object 9; return whether the module is active. Raises Interrupted."""
+        """Wait for a state of object 9; return whether the module is active.
+
+        Raises:
+            TransferInterrupted: the device has lost the image.
+        """
         seconds = _POLL_SECONDS / 4
         while True:
             resource_values = await self._read(

@@ -397,7 +397,6 @@ class HistoryWriter:
             yield _Batch(tenant, [], began)
         for tenant, ledger in self._ledgers.copy().items():
             if ledger.number and ledger.whole_until is None:
-                # XX
                 yield _Batch(tenant, [], began)  # its first job has ended meanwhile
 
     def _read_listed_jobs(self, tenant: str, since: datetime | None) -> dict[str, datetime | None]:
