@@ -26,6 +26,7 @@ from tinymlaas.targets import catalog, profile_text
 BOARD = catalog.get("nucleo-f446re").model_copy(update={"clock_hz": 80_000_000})
 THRESHOLD = {"value": 0.5, "output": 0, "samples": 400}
 THRESHOLD |= {"false_alarms": {"value": 0.01, "low": 0.0, "high": 0.02}}
+CHANNELS = {"output": 0, "first": 1, "count": 2, "candidate_step": 3}
 BUILT = {
     "classes": ["Öl", 'a "b"'],
     "own_classes": ["1", "3"],
@@ -46,6 +47,9 @@ BUILT = {
     "columns": [{"place": 1, "name": "grade", "categories": ["H", "L"], "takes_unknown": True}],
     "readings": {"axes": 2, "count": 8, "names": ["x", "y"], "rate": 50.0},
     "updatable": {"code_id": "d" * 64, "operators": "e" * 64, "shapes": {"x": [1, 4]}},
+    "box_meanings": {"*": "heatmap"},
+    "box_words": "channels-last",
+    "box_layout": {"candidates": 4, "grid": [2, 2], "scores": CHANNELS},
 }
 TRAINING = {"candidates": [], "training_windows": 80, "training_groups": 8, "learnt": True}
 TRAINING |= {"test_windows": 20, "test_groups": 2, "confusion": [[9, 1], [0, 10]]}
@@ -118,6 +122,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
         | beside
         | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
         | {"bounded_sums": False, "stack_is_bound": None, "input_costs": None}
+        | {"box_meanings": {}, "box_words": None, "box_layout": None}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"
