@@ -38,7 +38,7 @@ class GpuError(RuntimeError):
     """There is no device, or it reports an error."""
 
 
-class GpuModule:
+class Module:
     """A module on a `device`, which is `software` if the CPU only imitates a GPU.
 
     `caveat` says why this device may give wrong outputs, or is empty. It is also a warning.

@@ -14,7 +14,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.sandbox import job_files
 from tinymlaas.system import guardian
-from tinymlaas.verify.gpu_runner import APIS, GpuError, GpuModule
+from tinymlaas.verify.gpu_runner import APIS, GpuError, Module
 from tinymlaas.verify.replay.archive_run import verify_golden
 from tinymlaas.verify.run_job import RunResult
 
@@ -41,7 +41,7 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
             job_files.write(folder, {**archive.members, **manifest})
             # Drivers complain of a missing display; a caveat matters only if the outputs differ.
             with suppress_output(), warnings.catch_warnings(action="ignore"):
-                module = GpuModule(folder, api)
+                module = Module(folder, api)
         for sample in split_samples(golden.inputs, golden.samples):
             began = time.perf_counter()
             outputs.append(tuple(module(*sample)))
