@@ -34,7 +34,7 @@ _CONTEXT = ROOT / "deploy" / "images"
 # The variable that names each source tree, by the name of its pool and build context.
 _TREE_VARIABLES = {"cmsis-nn": "CMSIS_NN", "tflm": "TFLM"}
 _SHARED_IMAGES = {"worker-tvm": ("native", "tvm")}
-_PIP_VARIABLES = {"index-url": "PIP_INDEX_URL", "timeout": "PIP_DEFAULT_TIMEOUT"}
+_PIP_VARIABLES = ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -184,7 +184,11 @@ def _build_wheel(scratch: Path) -> Path:
 
 def _pip_options(scratch: Path) -> Iterator[str]:
     """Give the build this shell's package index and CA certificates, as secrets of no layer."""
-    settings = {key: os.environ.get(variable) for key, variable in _PIP_VARIABLES.items()}
+    # pip names each variable after its option: PIP_SOME_OPTION sets some-option.
+    settings = {
+        variable.removeprefix("PIP_").lower().replace("_", "-"): os.environ.get(variable)
+        for variable in _PIP_VARIABLES
+    }
     if certificates := os.environ.get("PIP_CERT"):
         settings["cert"] = "/run/secrets/pip-ca.crt"
         yield f"--secret=id=pip-ca.crt,src={certificates}"
