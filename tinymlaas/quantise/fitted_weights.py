@@ -46,7 +46,7 @@ from tinymlaas.quantise.input_units import (
     infer_deviations,
     infer_offsets,
     measure_columns,
-    shows_units,
+    weights_reveal_input_units,
 )
 
 Samples = Sequence[Sequence[Array]]
@@ -110,7 +110,7 @@ class FittedWeights:
         offsets = infer_offsets(layer, x.mean(axis=0) if len(x) else None) if layer else None
         deviations = infer_deviations(rows)
         inferred: Array = np.ones(rows.shape[1], np.float32)
-        if shows_units(rows, layer):
+        if weights_reveal_input_units(rows, layer):
             inferred = _infer_factors(rows, deviations)
         has_large_offset = False
         if offsets is not None:
@@ -136,7 +136,7 @@ class FittedWeights:
         # Count the matrix if samples decided its factors, its rounding or its offsets.
         self.count += factors is not inferred or rounded is not None or bool(offsets and len(x))
 
-    def correct_bias(self, layer: BiasedLayer) -> Array | None:
+    def compute_bias_correction(self, layer: BiasedLayer) -> Array | None:
         """Return what rounding takes from a layer's results at its inputs' offsets, if any."""
         if (name := name_factors(layer.rows)) not in self.offsets:
             return None

@@ -23,7 +23,8 @@ _MAX_ORDINARY_BIAS = 2.0
 # The most offsets that `_guess_spreads` lets stand out from the others.
 _MAX_LONE_OFFSETS = 16
 _MAX_SOLVED_ROWS = 1024
-# The accepted probability that `shows_units` mistakes randomly small weights for a large unit.
+# The accepted probability that `weights_reveal_input_units` mistakes randomly small weights for a
+# large unit.
 _FALSE_ALARM_PROBABILITY = 0.01
 # The size of the largest among normally distributed weights, in standard deviations.
 _PEAK_DEVIATIONS = 3
@@ -56,7 +57,7 @@ def measure_columns(rows: Array) -> Array:
     return np.asarray((sizes / sizes.max()).clip(MIN_FACTOR), np.float32)
 
 
-def shows_units(rows: Array, layer: BiasedLayer | None = None) -> bool:
+def weights_reveal_input_units(rows: Array, layer: BiasedLayer | None = None) -> bool:
     """Return whether small weights may mean large units. With few rows, some are so by chance."""
     if layer and rms(layer.bias) >= _MAX_ORDINARY_BIAS:
         return True

@@ -92,7 +92,7 @@ def round_weights(
         fitted = fit_weights(
             data, format, samples, keeps_state=boundary.has_variables, float_layers=float_layers
         )
-        data = shift_biases(data, format, fitted.correct_bias)
+        data = shift_biases(data, format, fitted.compute_bias_correction)
 
     def find_factors(rows: Array) -> Array | None:
         """Return the input factors of the matrix `rows`; None if it is to have none."""

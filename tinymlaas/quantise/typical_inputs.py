@@ -24,7 +24,12 @@ from tinymlaas.graph.operators import CLAMPS, FUSED, OPERATORS
 from tinymlaas.graph.while_loops import whiles_to_loops
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.layer_biases import BiasedLayer
-from tinymlaas.quantise.input_units import infer_deviations, infer_offsets, rms, shows_units
+from tinymlaas.quantise.input_units import (
+    infer_deviations,
+    infer_offsets,
+    rms,
+    weights_reveal_input_units,
+)
 
 _ACTIVATIONS = {
     *CLAMPS,
@@ -184,7 +189,7 @@ def _infer_ranges(
     if offsets and 2 * rms(respond_to(split(offsets.likeliest))[is_responsive]) < rms(layer.bias):
         means = split(offsets.likeliest)
         possible_means = split(offsets.possible)
-    elif not shows_units(layer.rows):
+    elif not weights_reveal_input_units(layer.rows):
         return {}
     deviations = split(infer_deviations(layer.rows))
     random = np.random.RandomState(0)

@@ -187,7 +187,7 @@ class Composer:
         # The comparison must be true for class 1, which wins if class 0 stays below its threshold.
         operator = "GreaterOrEqual" if threshold.positive else "Less"
         return self._to_place(
-            nodes.add(operator, score, nodes.constant(place_threshold(threshold)))
+            nodes.add(operator, score, nodes.constant(nudge_threshold(threshold)))
         )
 
     def _to_place(self, is_second: str) -> str:
@@ -363,7 +363,7 @@ class Composer:
         return [names[output.name] for output in graph.output]
 
 
-def place_threshold(threshold: DecisionThreshold) -> float:
+def nudge_threshold(threshold: DecisionThreshold) -> float:
     """Return a decision threshold, moved slightly so that float32 rounding cannot flip a tie."""
     value = threshold.value
     if threshold.method != "predict_proba":

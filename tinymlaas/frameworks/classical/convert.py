@@ -34,7 +34,7 @@ from tinymlaas.frameworks.classical.composition import (
     Composer,
     EstimatorInput,
     is_composite,
-    place_threshold,
+    nudge_threshold,
 )
 from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.predictions import Predictor, find_columns, list_labels
@@ -282,7 +282,7 @@ def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
             _add_scores(export, predictor, composer.add_decisions(model, source))
     # With a threshold, the label need not be the class with the highest score. The file says so.
     if (threshold := unwrap(model).threshold) and threshold.method == "predict_proba":
-        decision = class_names.Decision(threshold.positive, place_threshold(threshold))
+        decision = class_names.Decision(threshold.positive, nudge_threshold(threshold))
         export.marks += decision.encode()
     elif composer.has_threshold:  # in a member, or not on a probability: only the label shows it
         export.marks += class_names.Decision(threshold=None).encode()

@@ -118,7 +118,7 @@ def is_take(heading: str) -> bool:
     return _TAKE.fullmatch("".join(_split_words(heading))) is not None
 
 
-def is_feature(heading: str) -> bool:
+def names_window_statistic(heading: str) -> bool:
     """Return whether the heading names a statistic of a window, as ``acc_x_mean`` does."""
     return any(word.rstrip("0123456789") in _FEATURE_WORDS for word in _split_words(heading))
 

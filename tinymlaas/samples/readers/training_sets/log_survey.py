@@ -414,7 +414,7 @@ def _describe_flags(
 
 def _describe_features(table: Table, inputs: Sequence[int]) -> list[str]:
     """Return a note if most inputs are headed as features are, which suggests samples."""
-    names = [x for x in map(table.name_column, inputs) if headings.is_feature(x)]
+    names = [x for x in map(table.name_column, inputs) if headings.names_window_statistic(x)]
     if 2 * len(names) <= len(inputs):
         return []
     return [
