@@ -92,10 +92,10 @@ def with_class_names(options: Options, output: Output) -> Options:
     if options.classes is None:
         return options
     from tinymlaas.contract.models.classes import abbreviate_names
-    from tinymlaas.inputs.class_files import classes_of, encoding_note
+    from tinymlaas.inputs.class_files import classes_of, describe_guess
 
     names = classes_of(options.classes, options.classes_encoding)
-    if note := encoding_note(options.classes, options.classes_encoding):
+    if note := describe_guess(options.classes, options.classes_encoding):
         output.notices([note])
     class_summary = f"{len(names):,}: {abbreviate_names(names)}"
     if output.as_json:

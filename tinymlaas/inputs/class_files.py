@@ -27,7 +27,7 @@ def classes_of(classes: object, encoding: str | None = None) -> tuple[str, ...]:
     is_name_list = (
         isinstance(classes, str) and is_list_of_names(classes) and not os.path.exists(classes)
     )
-    if isinstance(classes, str) and _ONE_NAME.fullmatch(classes) and not os.path.exists(classes):
+    if _is_one_name(classes):
         classes = [classes]
     try:
         if isinstance(classes, str | os.PathLike) and not is_name_list:
@@ -39,8 +39,18 @@ def classes_of(classes: object, encoding: str | None = None) -> tuple[str, ...]:
         raise UsageError(f"{source_name}: {error}") from None
 
 
-def encoding_note(classes: object, encoding: str | None) -> str | None:
-    """Return a note if the encoding of the file that `classes_of` has read was a guess."""
+def _is_one_name(classes: object) -> bool:
+    return (
+        isinstance(classes, str)
+        and _ONE_NAME.fullmatch(classes) is not None
+        and not os.path.exists(classes)
+    )
+
+
+def describe_guess(classes: object, encoding: str | None) -> str | None:
+    """Return a note if `classes_of` has guessed: that a word is a name, or a file's encoding."""
+    if _is_one_name(classes):
+        return f"--labels: there is no file {classes}, so that is the name of the only class"
     if encoding is not None or not isinstance(classes, str | os.PathLike):
         return None
     if not os.path.isfile(classes):

@@ -22,11 +22,13 @@ from tinymlaas.contract.models.classes import (
     MAX_BYTES,
     MAX_CLASSES,
     as_labels_argument,
+    check_names_match_scores,
     names_json_bytes,
     read_classes,
 )
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.class_files import classes_of, encoding_note
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.inputs.class_files import classes_of, describe_guess
 from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Policy
 
 NAMES = ("cat", "big dog", "möwe")
@@ -224,11 +226,23 @@ def test_legacy_code_page_must_be_given_explicitly(tmp_path, encoding, names):
         assert ordered(options) == (names, None)
 
 
+def test_a_file_name_without_its_suffix_is_not_silently_taken_for_a_class(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "labels.txt").write_text("cat\ndog")
+    assert "there is no file labels, so that is the name of" in describe_guess("labels", None)
+    scores = TensorSpec(name="y", shape=(1, 3), dtype=DType.FLOAT32)
+    with pytest.raises(UsageError, match=r"1 name, 'labels', .* meant as a file, correct its path"):
+        check_names_match_scores(classes_of("labels"), [scores])
+    (tmp_path / "labels.txt").rename("labels")
+    assert (classes_of("labels"), describe_guess("labels", None)) == (("cat", "dog"), None)
+    assert describe_guess("cat,dog", None) is None
+
+
 def test_windows_1252_is_read_with_a_note(tmp_path):
     (file := tmp_path / "labels.txt").write_bytes("Größe\r\ncafé".encode("cp1252"))
     assert classes_of(file) == ("Größe", "café")
-    assert "labels.txt is not UTF-8, and was read as Windows-1252" in encoding_note(file, None)
-    assert encoding_note(file, "cp1252") is None
+    assert "labels.txt is not UTF-8, and was read as Windows-1252" in describe_guess(file, None)
+    assert describe_guess(file, "cp1252") is None
 
 
 @pytest.mark.parametrize("encoding", ["klingon", "", "hex", "punycode", "undefined", "a\0"])

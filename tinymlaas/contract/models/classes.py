@@ -224,8 +224,10 @@ def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]
     shapes_text = " and ".join(
         f"{output.name[:80]!a} has shape {output.shape}" for output in real_outputs[:4]
     )
-    name_count = "1 name" if len(names) == 1 else f"{len(names)} names"
-    raise UsageError(
-        f"--labels has {name_count}, but output {shapes_text}: give one name for each score, "
-        "also for a class such as background or unknown"
-    )
+    advice = "give one name for each score, also for a class such as background or unknown"
+    if len(names) == 1:  # a word that names no file is taken for a class
+        raise UsageError(
+            f"--labels has 1 name, {names[0]!r}, but output {shapes_text}: if that was meant as a "
+            f"file, correct its path, or else {advice}"
+        )
+    raise UsageError(f"--labels has {len(names)} names, but output {shapes_text}: {advice}")
