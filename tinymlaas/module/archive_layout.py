@@ -14,6 +14,7 @@ The archive's layout is the same for all compilers:
     verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
     verify/coverage.json  how thoroughly it was verified (`contract.module.coverage`)
     verify/visible.json   where an inference leaves tensors in the arena, for later comparisons
+    verify/boxes.json     a detector's made-up outputs and their boxes (`module.box_self_test`)
     verify/work.json      cycles and reads of flash, by layer (`contract.module.timing`)
     verify/weights.bin    an updatable module's constants, and in weights-layout.json their layout
     verify/classes.json … parts of the record, for earlier versions (`module.former_places`)

@@ -1,11 +1,18 @@
-"""Gives the decoder of boxes that a module has recorded."""
+"""Gives the decoder of boxes that a module has recorded, and makes the self-test of its C."""
 
 from __future__ import annotations
 
+import numpy as np
+
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.evaluate.box_decoder import BoxDecoder
+from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.evaluate.box_scenes import make_scene
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.box_self_test import BOX_TEST_PATH, BoxSelfTest, SparseOutput
 from tinymlaas.module.record import read_record
+
+_TEST_OBJECTS = 3  # objects in the self-test's made-up scene
+_TEST_LIMITS = BoxLimits(max_boxes=8)
 
 
 def find_decoder(archive: Archive) -> BoxDecoder | None:
@@ -26,3 +33,26 @@ def require_decoder(archive: Archive) -> BoxDecoder:
             "or --meaning heatmap for a grid"
         )
     return decoder
+
+
+def encode_box_test(decoder: BoxDecoder) -> dict[str, bytes]:
+    """Return the archive's member with the self-test of the C function that equals `decoder`."""
+    scene = make_scene(decoder.layout, decoder.specs, seed=0, objects=_TEST_OBJECTS)
+    outputs = []
+    for number in decoder.layout.outputs:
+        quantization = decoder.specs[number].quantization
+        zero = quantization.zero_point if quantization else 0
+        elements = scene[number].ravel()
+        places = np.union1d(np.flatnonzero(elements != zero), [0])  # C has no empty arrays
+        values = elements[places].tolist()
+        outputs.append(
+            SparseOutput(number=number, zero=zero, places=places.tolist(), values=values)
+        )
+    box_test = BoxSelfTest(
+        outputs=tuple(outputs),
+        min_score=_TEST_LIMITS.min_score,
+        max_iou=_TEST_LIMITS.max_iou,
+        room=_TEST_LIMITS.max_boxes,
+        boxes=decoder.decode(scene, _TEST_LIMITS),
+    )
+    return {BOX_TEST_PATH: box_test.model_dump_json().encode()}

@@ -50,6 +50,7 @@ from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
+from tinymlaas.evaluate.box_decoder import BoxDecoder
 from tinymlaas.models import class_names, input_columns, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
@@ -60,6 +61,7 @@ from tinymlaas.module.archive_layout import (
     library_path,
     pack,
 )
+from tinymlaas.module.boxes import encode_box_test
 from tinymlaas.module.golden_vectors import encode_golden
 from tinymlaas.module.materials import make_bill_of_materials
 from tinymlaas.module.notice import NOTICE_PATH, notice
@@ -401,6 +403,9 @@ class Stages:
             members[COVERAGE_PATH] = evidence.coverage.to_member()
         if evidence.view is not None:
             members |= evidence.view.to_members()
+        if self._box_layout is not None:
+            output_specs = [tensor.spec for tensor in manifest.outputs]
+            members |= encode_box_test(BoxDecoder(self._box_layout, output_specs))
         if self._updatable is not None:
             members |= self._updatable.members
         members |= self._model_members | encode_record(self._make_record(evidence, threshold))

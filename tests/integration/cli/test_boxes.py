@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 import zipfile
 
 import numpy as np
@@ -10,6 +11,7 @@ import pytest
 from PIL import Image
 
 import tinymlaas
+from tests.integration.docs.pages import blocks, read_page
 from tests.support.detectors import colour_detector
 from tinymlaas.contract.errors import UsageError
 
@@ -48,6 +50,20 @@ int main(void) {
 }
 """
 
+# What a farm's scheduler does, whose image has no NumPy.
+EXPORT_WITHOUT_NUMPY = """
+import sys
+from pathlib import Path
+sys.modules["numpy"] = None
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.exports.package import PackageMetadata, make_files
+from tinymlaas.module.exports.systems import SYSTEMS
+(cmake,) = (system for system in SYSTEMS if system.name == "cmake")
+archive = read_archive(Path("cam-host.zip").read_bytes())
+write_to_new_folder(make_files(archive, cmake, PackageMetadata()), Path("from-farm"))
+"""
+
 
 @pytest.fixture
 def frame(cli, monkeypatch):
@@ -63,8 +79,13 @@ def frame(cli, monkeypatch):
     return pixels
 
 
-def run_firmware(folder, frame):
-    (folder / "main.c").write_text(FIRMWARE)
+def read_files(folder):
+    paths = (path for path in folder.rglob("*") if path.is_file() and path.name != "SHA256SUMS")
+    return {path.relative_to(folder): path.read_bytes() for path in paths}
+
+
+def run_firmware(folder, frame, source=FIRMWARE):
+    (folder / "main.c").write_text(source)
     includes = {f"-I{header.parent}" for header in folder.rglob("*.h")}
     sources = ["main.c", *map(str, folder.glob("src/*.c"))]
     flags = ["-O2", "-Wall", "-Wextra", "-Werror"]
@@ -72,6 +93,14 @@ def run_firmware(folder, frame):
     return subprocess.run(
         [folder / "a.out"], input=frame.tobytes(), capture_output=True, check=False
     )
+
+
+def run_manuals_example(folder, frame):
+    (example,) = (code for code in blocks(read_page("docs/cameras.md"), "c") if "_boxes" in code)
+    example = example.replace("model_", "cam_").replace("MODEL_", "CAM_")
+    until_inference = FIRMWARE.partition("  const int32_t count")[0]
+    source = until_inference.replace("cam_box boxes[10];", "") + example + "}"
+    return run_firmware(folder, frame, source)
 
 
 def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, frame):
@@ -103,10 +132,13 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
     (header,) = (cli.home / "exported").rglob("cam.h")
     folder = header.parent.parent
     assert "cam_boxes(cam_output(CAM_BOXES_OUTPUT)" in (folder / "README.md").read_text()
+    subprocess.run([sys.executable, "-c", EXPORT_WITHOUT_NUMPY], cwd=cli.home, check=True)
+    assert read_files(cli.home / "from-farm") == read_files(folder)
     firmware = run_firmware(folder, frame)
     assert firmware.returncode == 0
     assert np.array_equal(np.array(firmware.stdout.split(), "f4"), np.float32(rows).ravel())
     assert b"from (8.000, 16.000) to (40.000, 48.000)" in firmware.stderr
+    assert b"class 0: 1.00 from (8, 16) to (40, 48)" in run_manuals_example(folder, frame).stdout
     header.write_text(header.read_text().replace("- both) * max_iou", "- both) * (max_iou + 1)"))
     assert run_firmware(folder, frame).returncode == 1  # the self-test sees the duplicates
 

@@ -6,7 +6,6 @@ import functools
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -19,6 +18,7 @@ from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.box_self_test import read_box_test
 from tinymlaas.module.bridge import add_bridge_if_missing
 from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.budget import describe_budget
@@ -143,7 +143,7 @@ def make_files(
         "digest": archive.digest,
         "budget": describe_budget(archive, calls_esp_nn=calls_esp_nn),
         "example": build_example(archive),
-        "box_test": _build_box_test(archive),
+        "box_test": read_box_test(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
         "extras": [f"extras/{path}" for path in extras],
@@ -266,15 +266,3 @@ def _jinja_environment() -> Environment:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-
-
-def _build_box_test(archive: Archive) -> object:
-    """Return the self-test of a detector's boxes; None for other modules, and without NumPy.
-
-    A farm's scheduler also makes exports, and its image has no NumPy.
-    """
-    if read_record(archive).box_layout is None or find_spec("numpy") is None:
-        return None
-    from tinymlaas.module.exports.box_test import build_box_test
-
-    return build_box_test(archive)

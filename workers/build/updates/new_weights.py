@@ -30,6 +30,7 @@ from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.box_self_test import BOX_TEST_PATH
 from tinymlaas.module.golden_files import PROVEN_FILE
 from tinymlaas.module.golden_vectors import Vectors, encode_golden
 from tinymlaas.module.image import Image
@@ -284,7 +285,7 @@ def _with_new_metadata(stored: Archive, job: CandidateJob, record: ModuleRecord)
             "front_end": summary.front_end,
         }
     )
-    outdated = {WORK_PATH, *map(PROVEN_FILE.format, range(len(first.outputs)))}
+    outdated = {WORK_PATH, BOX_TEST_PATH, *map(PROVEN_FILE.format, range(len(first.outputs)))}
     if record.updatable and record.updatable.operators != require_updatable(stored).operators:
         outdated.add(VISIBLE_PATH)  # it names tensors by their operator's place in the file
     members = {path: data for path, data in stored.members.items() if path not in outdated}
