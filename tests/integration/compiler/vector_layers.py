@@ -72,6 +72,37 @@ class Layers:
         inputs = [self._int8(shape, 0.05), _integers(axes)]
         self.add(self._pick("MEAN", "MEAN", "SUM"), inputs, result, options.ReducerOptions(True))
 
+    def mean_s16(self) -> None:
+        shape = self._image()
+        axes = self._pick((1,), (2,), (3,), (3,), (1, 2), (1, 2), (1, 3), (2, 3))
+        kept = tuple(1 if axis in axes else side for axis, side in enumerate(shape))
+        scale = 2.0**-12 * self._values.choice([1, 1, 0.37, 0.02, 9.1])
+        inputs = [_int16(*shape), _integers(axes)]
+        name = self._pick("MEAN", "MEAN", "SUM")
+        self.add(name, inputs, T(kept, "int16", float(scale)), options.ReducerOptions(True))
+
+    def pool(self) -> None:
+        """Add a pool of int8 or int16: of an image, along one axis, or global."""
+        batch = self._pick(1, 1, 2)
+        size, window = self._pick(
+            ((6, 7), (2, 2)),
+            ((7, 6), (3, 3)),
+            ((5, 9), (4, 5)),
+            ((1, 37), (1, 4)),
+            ((30, 1), (7, 1)),
+            ((5, 7), (5, 7)),
+        )
+        depth = self._pick(3, 4, 7, 8, 12, 15, 16, 24, 29, 32)
+        strides = self._pick((1, 1), (2, 2), (1, 3), window)
+        padding = self._pick(0, 1)
+        sides = zip(size, window, strides, strict=True)
+        result = (batch, *(draws.out_size(*side, 1, padding) for side in sides), depth)
+        shape = (batch, *size, depth)
+        x = self._pick(self._int8(shape, 0.05), _int16(*shape))
+        activation = self._pick(_NONE, _NONE, _RELU, _RELU6)
+        table = options.Pool2DOptions(padding, *strides[::-1], *window[::-1], activation)
+        self.add(self._pick("MAX_POOL_2D", "AVERAGE_POOL_2D"), [x], replace(x, shape=result), table)
+
     def matmul(self) -> None:
         rows, columns = self._pick(8, 13, 21), self._pick(5, 8, 12, 19)
         depth = self._pick(5, 8, 9, 16, 23, 32, 41, 64, 257)
@@ -157,6 +188,18 @@ class Layers:
         for height, depth, channels in ((46, 2, 16), (44, 16, 4)):
             weighted = map(model.add, self._weighted((channels, 3, 1, depth), channels, "int64"))
             x = model.op("CONV_2D", [x, *weighted], _int16(1, height, 7, channels), table)
+        model.outputs.append(x)
+
+    def pooled_chain_s16(self) -> None:
+        """Add convolutions and pools of int16 whose large tensors can be computed in strips."""
+        model = self.model
+        table = options.Conv2DOptions(0, 1, 1, 1, 1, _NONE)
+        x = model.input(_int16(1, 64, 12, 1))
+        for height, width, depth, kind in ((64, 12, 1, "MAX"), (32, 6, 24, "AVERAGE")):
+            weighted = map(model.add, self._weighted((24, 3, 3, depth), 24, "int64"))
+            x = model.op("CONV_2D", [x, *weighted], _int16(1, height, width, 24), table)
+            result = _int16(1, height // 2, width // 2, 24)
+            x = model.op(f"{kind}_POOL_2D", [x], result, options.Pool2DOptions(1, 2, 2, 2, 2, 0))
         model.outputs.append(x)
 
     def add(self, name: str, inputs: list[T], result: T, table: object = None) -> None:

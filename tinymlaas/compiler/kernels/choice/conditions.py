@@ -82,6 +82,11 @@ def is_int8(layer: MatMulLayer | layers.ReduceLayer, context: KernelContext) -> 
     return layer.dtype is DType.INT8
 
 
+def is_int16(layer: layers.ReduceLayer, context: KernelContext) -> bool:
+    """Return whether a layer that may have several types is of int16."""
+    return layer.dtype is DType.INT16
+
+
 def has_groups(layer: Layer, context: KernelContext) -> bool:
     """Return whether a convolution is in groups."""
     return count_groups(layer) > 1
@@ -150,7 +155,9 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
         ):
             count = layer.size
         # `kept` and `reduced` have a count and a stride for each axis.
-        case layers.ReduceLayer(dtype=DType.INT8) if any(n > 1 for n, _ in layer.reduced):
+        case layers.ReduceLayer(dtype=DType.INT16) if not context.switches.for_speed:
+            count = 0  # its generic kernel is shorter
+        case layers.ReduceLayer() if any(n > 1 for n, _ in layer.reduced):
             count = prod(n for n, _ in (*layer.kept, *layer.reduced))
         case layers.SoftmaxLayer():
             count = layer.rows * layer.size

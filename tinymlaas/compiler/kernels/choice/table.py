@@ -41,6 +41,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     has_several_rows,
     has_soft_float_kernel,
     is_int8,
+    is_int16,
     is_plain,
     is_updatable_module,
     repays_a_copy,
@@ -371,7 +372,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.PoolLayer: [
         Kernel(SIMD, pooling_vector.pool),
-        Kernel(VECTOR_UNIT, pooling_pie.max_pool),
+        Kernel(VECTOR_UNIT, pooling_pie.pool),
         Kernel(FAST, pooling_fast.pool),
         Kernel(SPECIALISED, pooling_specialised.pool),
         Kernel(GENERIC, cmsis_api(pooling_generic.pool_s8)),
@@ -404,6 +405,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.ReduceLayer: [
         Kernel(VECTOR_UNIT, reduction_pie.reduce, when=[is_int8]),
+        Kernel(VECTOR_UNIT, masked(reduction_pie.reduce_s16), when=[is_int16]),
         Kernel(FAST, masked(reduction_fast.reduce), when=[has_fast_elements]),
         Kernel(GENERIC, from_template("reduction/reduce.c.j2")),
     ],
@@ -453,6 +455,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, acc64_call),
     ],
     layers.PoolS16Layer: [
+        Kernel(VECTOR_UNIT, pooling_pie.pool),
         Kernel(FAST, pooling_fast.pool),
         Kernel(GENERIC, pooling_generic.pool_s16),
     ],

@@ -27,6 +27,7 @@ from tinymlaas.compiler.kernels.common.templates import render_kernel, render_sh
 from tinymlaas.compiler.kernels.pooling.generic import pool_s16
 from tinymlaas.compiler.kernels.pooling.specialised import has_empty_windows, with_any_bounds
 from tinymlaas.compiler.layers import PoolLayer, PoolS16Layer
+from tinymlaas.models.arrays import Array
 
 _MAX_UNROLLED_TAPS = 9
 # From this many reads of inputs on, a pool is worth the fast kernel; with Helium, from an eighth.
@@ -77,18 +78,12 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
     )
     if has_empty_windows(layer):
         return None
-    layer = _with_whole_rows_joined(layer)
+    layer = with_whole_rows_joined(layer)
     taps = prod(layer.window)
-    min_window = (_fewest_taps(layer, 0), _fewest_taps(layer, 1))
     unit, lanes = _choose_unit(layer, isa, itemsize)
     choices = (_LONG_BITS,) if unit == "vector" else (_SHORT_BITS, _LONG_BITS)
     # The n of the module's docstring; 0 if no such factor is exact.
     bits = next((n for n in choices if _is_exact(taps, itemsize, n)), 0)
-    # Padding cuts windows short. These are the numbers of inputs that a window can have, indexed by
-    # its rows and columns.
-    counts = np.outer(
-        range(min_window[0], layer.window[0] + 1), range(min_window[1], layer.window[1] + 1)
-    )
     code = render_kernel(
         "pooling/fast_pool.c.j2",
         layer,
@@ -97,20 +92,19 @@ def _write(pool_layer: PoolLayer | PoolS16Layer, isa: Isa, function: str) -> Ker
         unit=unit,
         lanes=lanes,
         dsp=isa.family is not Family.PLAIN,
-        fewest=min_window,
+        fewest=find_min_window(layer),
         unrolled=taps <= _MAX_UNROLLED_TAPS,
         bits=bits,
-        inverses=np.minimum((1 << bits) // counts + 1, (1 << 31) - 1).astype(np.int32),
+        inverses=np.minimum((1 << bits) // count_taps(layer) + 1, (1 << 31) - 1).astype(np.int32),
     )
     if unit == "vector":
         return replace(code, includes=requant.HELIUM, snippets=(types_snippet(),))
+    uses_high_multiply = layer.kind == "average" and bits == _LONG_BITS
+    snippets = requant.snippets(True, isa) if uses_high_multiply else (types_snippet(),)
     if unit == "scalar":
-        uses_high_multiply = layer.kind == "average" and bits == _LONG_BITS
-        return replace(
-            code, snippets=requant.snippets(True, isa) if uses_high_multiply else (types_snippet(),)
-        )
+        return replace(code, snippets=snippets)
     words = render_shared("pooling/fast_words.c.j2", "tk_pool_words")
-    return replace(code, snippets=(*dsp_snippets(), words))
+    return replace(code, snippets=(*snippets, *dsp_snippets(), words))
 
 
 def _is_exact(taps: int, itemsize: int, bits: int) -> bool:
@@ -129,12 +123,24 @@ def _choose_unit(layer: PoolLayer, isa: Isa, itemsize: int) -> tuple[str, int]:
         return "vector", 4 if average else 16 // itemsize
     dsp = isa.family is not Family.PLAIN
     pixel_bytes = channels * itemsize
-    gains_from_words = (
-        itemsize == 1 and _is_exact(taps, 1, _SHORT_BITS) if average else dsp or itemsize == 1
-    )
+    # Only the DSP extension adds or compares the int16 in a word without taking it apart.
+    gains_from_words = dsp if itemsize == 2 else not average or _is_exact(taps, 1, _SHORT_BITS)
+    if average and itemsize == 2 and channels % 2:
+        gains_from_words = False  # the channel that is computed twice would undo the small gain
     if gains_from_words and (pixel_bytes % 4 == 0 or (dsp and pixel_bytes > 4)):
         return "word", 4 // itemsize
     return "scalar", 1 if taps <= _MAX_UNROLLED_TAPS else min(channels, 4)
+
+
+def find_min_window(layer: PoolLayer) -> tuple[int, int]:
+    """Return how many rows and columns of the input every window has; padding cuts some short."""
+    return _fewest_taps(layer, 0), _fewest_taps(layer, 1)
+
+
+def count_taps(layer: PoolLayer) -> Array:
+    """Return the taps of each size of a window, by its rows and columns from the fewest on."""
+    rows, columns = find_min_window(layer)
+    return np.outer(range(rows, layer.window[0] + 1), range(columns, layer.window[1] + 1))
 
 
 def _fewest_taps(layer: PoolLayer, axis: int) -> int:
@@ -145,7 +151,7 @@ def _fewest_taps(layer: PoolLayer, axis: int) -> int:
     return int((np.minimum(starts + window, size) - np.maximum(starts, 0)).min())
 
 
-def _with_whole_rows_joined(layer: PoolLayer) -> PoolLayer:
+def with_whole_rows_joined(layer: PoolLayer) -> PoolLayer:
     """Reshape a pool whose windows span the image's width into a 1-D pool; leave others alone."""
     images, height, width, channels = layer.input_shape
     if layer.output_shape[2] > 1 or layer.padding[1] or layer.window[1] != width:

@@ -1,4 +1,4 @@
-"""The fast kernel of MEAN and SUM of int8."""
+"""The fast kernel of MEAN and SUM of int8 and int16."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers import ReduceLayer
+from tinymlaas.contract.tensors import DType
 
 
 def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode:
@@ -18,9 +19,11 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
     family = context.isa.family
     if family is Family.DSP and not context.switches.for_speed:
         family = Family.PLAIN  # whose code is shorter
-    code = render_kernel("reduction/fast_reduce_s8.c.j2", layer, function, family=family)
+    code = render_kernel("reduction/fast_reduce.c.j2", layer, function, family=family)
     if family is Family.PLAIN:
         return code
     pairs = dsp_snippets() if family is Family.DSP else ()
-    code = replace(code, snippets=(*pairs, *requant.snippets(True, context.isa), *code.snippets))
+    saturation = requant.int16_snippets() if layer.dtype is DType.INT16 else ()
+    rescaling = (*requant.snippets(True, context.isa), *saturation)
+    code = replace(code, snippets=(*pairs, *rescaling, *code.snippets))
     return replace(code, includes=requant.HELIUM) if family is Family.MVE else code

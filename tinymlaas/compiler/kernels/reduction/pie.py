@@ -1,6 +1,7 @@
-"""MEAN and SUM of int8 over adjacent axes on the ESP32-S3's vector unit, 16 results at a time.
+"""MEAN and SUM over adjacent axes on the ESP32-S3's vector unit, a vector of results at a time.
 
 The input is seen as three axes: [outer, terms, results], of which the second is summed.
+The sums of int8 are also rescaled by the unit, and those of int16 by scalar code.
 `context.decline` records for the user why a layer is unsuited, and returns None.
 """
 
@@ -22,19 +23,34 @@ from tinymlaas.compiler.kernels.common.pie.assembly import (
     vector_constants,
     write_statement,
 )
-from tinymlaas.compiler.kernels.common.pie.rescale import SUM_BYTES, rescale_snippets
+from tinymlaas.compiler.kernels.common.pie.rescale import rescale_snippets
 from tinymlaas.compiler.kernels.common.templates import render_kernel, render_shared
 from tinymlaas.compiler.layers import ReduceLayer
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES, pack_scale, requantisation_of
 
 _MIN_INPUTS = 96  # of 16 results; fewer do not repay the calls
 _MIN_COLUMNS = 3
-# The 16 sums, as words.
-_SCRATCH_BYTES = 2 * SUM_BYTES
+_SUM_BYTES = 4  # of each result, in scratch
 
 
 def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode | None:
-    """Return the kernel, or None if it is unsuited or over the budget."""
+    """Return the kernel for int8, or None if it is unsuited or over the budget."""
+    rescale = rescale_snippets(requantisation_of(layer), context)
+    if (code := _write(layer, function, context, rescale)) is None:
+        return None
+    scale = vector_constants(function, pack_scale, layer, context)
+    return replace(code, constants=(*scale, *code.constants))
+
+
+def reduce_s16(layer: ReduceLayer, function: str, context: KernelContext) -> KernelCode | None:
+    """Return the kernel for int16, or None if it is unsuited or over the budget."""
+    return _write(layer, function, context, rescale=())
+
+
+def _write(
+    layer: ReduceLayer, function: str, context: KernelContext, rescale: tuple[Snippet, ...]
+) -> KernelCode | None:
+    """Return the kernel, without the constants of the unit's `rescale`."""
     if (shape := _find_shape(layer)) is None:
         return context.decline("its axes are not adjacent")
     outer, terms, results = shape
@@ -45,19 +61,22 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
         outer, results = 1, outer
     # A whole vector of results gains so much in its rescaling that it needs fewer terms.
     fills_vectors = sums_columns and results >= VECTOR_BYTES and context.switches.for_speed
+    fills_vectors = fills_vectors and bool(rescale)
     min_inputs = _MIN_INPUTS // 2 if fills_vectors else _MIN_INPUTS
     few_inputs = min(results, VECTOR_BYTES) * terms < min_inputs
     if few_inputs or (sums_columns and results < _MIN_COLUMNS):
         return context.decline("it has too few channels, or too few terms")
-    if context.budget.max_bytes < _SCRATCH_BYTES:
+    itemsize = layer.dtype.itemsize
+    lanes = VECTOR_BYTES // itemsize
+    scratch_bytes = _SUM_BYTES * lanes
+    if context.budget.max_bytes < scratch_bytes:
         return None
-    rescale = rescale_snippets(requantisation_of(layer), context)
-    constants = vector_constants(function, pack_scale, layer, context)
+    constants: tuple[Constant, ...] = ()
     if not sums_columns:
         # A whole vector of ones, and one that has ones only for the terms of a row's last vector.
-        ones = np.arange(2 * VECTOR_BYTES) <= VECTOR_BYTES + (terms - 1) % VECTOR_BYTES
-        name = f"{function}_ones"
-        constants += (Constant(name, ones.astype(np.int8), alignment=VECTOR_BYTES, fixed=True),)
+        ones = (np.arange(2 * lanes) <= lanes + (terms - 1) % lanes).astype(layer.dtype.value)
+        constants = (Constant(f"{function}_ones", ones, alignment=VECTOR_BYTES, fixed=True),)
+    summing = _columns_snippet(itemsize) if sums_columns else _rows_snippet(itemsize)
     code = render_kernel(
         "reduction/fast_pie.c.j2",
         layer,
@@ -66,10 +85,11 @@ def reduce(layer: ReduceLayer, function: str, context: KernelContext) -> KernelC
         terms=terms,
         results=results,
         columns=sums_columns,
-        rescale=rescale[-1].name,
+        add_up=summing.name,
+        rescale=rescale[-1].name if rescale else "",
     )
-    snippets = (*base_snippets(), *rescale, _columns_snippet() if sums_columns else _rows_snippet())
-    return replace(code, constants=constants, snippets=snippets, scratch_bytes=_SCRATCH_BYTES)
+    snippets = (*base_snippets(), *rescale, summing)
+    return replace(code, constants=constants, snippets=snippets, scratch_bytes=scratch_bytes)
 
 
 def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
@@ -88,8 +108,23 @@ def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
 
 
 @cache
-def _columns_snippet() -> Snippet:
-    """Return the C function that adds rows of up to 16 int8 to the sums of their columns."""
+def _columns_snippet(itemsize: int) -> Snippet:
+    """Return the C function that adds rows of up to 16 bytes to the sums of their columns."""
+    statement = write_statement(
+        _add_int8_columns() if itemsize == 1 else _add_int16_columns(),
+        a2="from",
+        a3="sums",
+        a4="rows",
+        a5="bytes - 1",
+        a6="step - (bytes - 1)",
+    )
+    name = "tk_pie_sum_columns" if itemsize == 1 else "tk_pie_sum_columns_s16"
+    return render_shared(
+        "reduction/fast_pie_columns.c.j2", name, itemsize=itemsize, statement=statement
+    )
+
+
+def _add_int8_columns() -> list[str]:
     # Comparing with the zeros in q4 and zipping widens a row to 16 bits. q2 and q3 have the sums.
     row = [*load_unaligned("a2", "a5", "a6"), "ee.vcmp.lt.s8 q1, q0, q4", "ee.vzip.8 q0, q1"]
     row += ["ee.vadds.s16 q2, q2, q0", "ee.vadds.s16 q3, q3, q1"]
@@ -99,21 +134,27 @@ def _columns_snippet() -> Snippet:
         lines += [f"ee.vcmp.lt.s16 q5, {half}, q4", f"ee.vzip.16 {half}, q5"]
         lines += [f"ee.vadds.s32 q0, q0, {half}", "ee.vadds.s32 q1, q1, q5"]
         lines += ["ee.vst.128.ip q0, a3, 16", "ee.vst.128.ip q1, a3, 16"]
-    statement = write_statement(
-        lines, a2="from", a3="sums", a4="rows", a5="bytes - 1", a6="step - (bytes - 1)"
-    )
-    return render_shared(
-        "reduction/fast_pie_columns.c.j2", "tk_pie_sum_columns", statement=statement
-    )
+    return lines
+
+
+def _add_int16_columns() -> list[str]:
+    # A row is widened to 32 bits in q5 and q6, and added to q2 and q3 during the next row's load.
+    additions = ["ee.vadds.s32 q2, q2, q5", "ee.vadds.s32 q3, q3, q6"]
+    row = ["ee.ld.128.usar.xp q0, a2, a5", "ee.vld.128.xp q1, a2, a6", *additions]
+    row += ["ee.src.q q5, q0, q1", "ee.vcmp.lt.s16 q6, q5, q4", "ee.vzip.16 q5, q6"]
+    lines = ["ee.vld.128.ip q2, a3, 16", "ee.vld.128.ip q3, a3, -16"]
+    lines += ["ee.zero.q q4", "ee.zero.q q5", "ee.zero.q q6", *repeat("a4", row), *additions]
+    return [*lines, "ee.vst.128.ip q2, a3, 16", "ee.vst.128.ip q3, a3, 16"]
 
 
 @cache
-def _rows_snippet() -> Snippet:
-    """Return the C function that sums each row of int8, by a dot product with ones.
+def _rows_snippet(itemsize: int) -> Snippet:
+    """Return the C function that sums each row, by a dot product with ones.
 
     q2 has a whole vector of ones. q3 has ones only for the terms of a row's last vector.
     """
-    add = "ee.vmulas.s8.accx.ld.ip q3, a10, 0, q0"  # which loads the same last vector each time
+    # This loads the same last vector each time.
+    add = f"ee.vmulas.s{8 * itemsize}.accx.ld.ip q3, a10, 0, q0"
     row = ["ee.zero.accx", "loopnez a5, 1f", *load_unaligned("a2", "a8", "a9"), f"{add}, q2", "1:"]
     row += [*load_unaligned("a2", "a6", "a9"), f"{add}, q3"]
     row += ["ee.srs.accx a12, a11, 0", "s32i a12, a3, 0", "addi a3, a3, 4"]
@@ -130,4 +171,7 @@ def _rows_snippet() -> Snippet:
         a11=0,
         a12=0,
     )
-    return render_shared("reduction/fast_pie_rows.c.j2", "tk_pie_sum_rows", statement=statement)
+    name = "tk_pie_sum_rows" if itemsize == 1 else "tk_pie_sum_rows_s16"
+    return render_shared(
+        "reduction/fast_pie_rows.c.j2", name, itemsize=itemsize, statement=statement
+    )

@@ -319,8 +319,8 @@ _IMAGE_LAYERS = {
     "AVERAGE_POOL_2D 3x3": (*_USUAL_TYPES, "uint8"),
     "AVERAGE_POOL_2D global": _USUAL_TYPES,
     "MEAN of pixels": _USUAL_TYPES,
-    "MEAN of rows": ["int8"],
-    "SUM of channels": ["int8", "float32"],
+    "MEAN of rows": _INTEGERS,
+    "SUM of channels": _USUAL_TYPES,
     "RESIZE_BILINEAR": ["int8"],
     "RESIZE_NEAREST_NEIGHBOR": ["int8"],
     "ADD": ["int8"],
@@ -407,7 +407,7 @@ def _other_tflite_layers() -> Iterator[Series]:
     for name, dtypes in _IMAGE_LAYERS.items():
         yield from _tflite(f"{name} of an image", partial(_of_image, name), dtypes, "depth width")
     for kind in ("MAX", "AVERAGE"):
-        yield from _tflite(f"{kind}_POOL_2D 1-D", partial(_long_pool, kind), ["int8"], "count")
+        yield from _tflite(f"{kind}_POOL_2D 1-D", partial(_long_pool, kind), _INTEGERS, "count")
     yield from _tflite("SOFTMAX", _softmax, ["int16", "float32"])
     yield Series("SOFTMAX int8", _softmax_int8)
     yield from _tflite("QUANTIZE", _quantise, ["float32"])

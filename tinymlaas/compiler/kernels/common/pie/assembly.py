@@ -38,7 +38,7 @@ def uses_vector_unit(code: KernelCode) -> bool:
 
 
 def vector_constants(
-    function: str, packer: Packer, layer: object, context: KernelContext, **parameters: int
+    function: str, packer: Packer, layer: object, context: KernelContext, **parameters: object
 ) -> tuple[Constant, ...]:
     """Return a layer's packed arrays as C constants ``<function>_<key>``, aligned to 16 bytes."""
     constants = packed_constants(function, packer, layer, context, **parameters)
