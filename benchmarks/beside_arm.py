@@ -2,7 +2,7 @@
 
 Both are modules of `tinymlaas compile` for the same board, as it is shipped, and verified against
 TFLM. Arm's module calls its kernels directly, without an interpreter; layers for which Arm has no
-kernel are ours in both.
+kernel are ours in both, and the table names them.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ LIMITS = {
     "lstm": {"m4": 4.0, "m55": 1.6},
     "transformer": {"m4": 4.0},
 }
+_STAND_IN = "tinymlaas's own kernels compute"
 _LINE = "{:<12} {:<5} {:>6} {:>8} {:>6} {:>8} {:>6} {:>8} {:>8}  {}"
 HEAD = _LINE.format(
     "network", "core", "MMAC", "Mcycles", "a MAC", "Arm's", "ratio", "flash", "RAM", ""
@@ -35,7 +36,10 @@ HEAD = _LINE.format(
 
 @dataclass(frozen=True)
 class Result:
-    """The chosen module of one compiler; without one, `reason` says why."""
+    """The chosen module of one compiler; without one, `reason` says why.
+
+    In Arm's module, `stand_ins` name the layers that are not Arm's, and why.
+    """
 
     cycles: int = 0
     macs: int = 0
@@ -43,6 +47,7 @@ class Result:
     ram_bytes: int | None = None
     bit_exact: bool = False
     reason: str = ""
+    stand_ins: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -97,7 +102,10 @@ def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[st
         return Result(reason="its cycles cannot be modelled here")
     macs = sum(layer.macs for layer in profile.layers)
     exact = bool(report.bit_exact)
-    return Result(profile.cycles, macs, report.flash_bytes, report.ram_bytes, exact)
+    stand_ins = tuple(str(note) for note in report.reasons if note.startswith(_STAND_IN))
+    return Result(
+        profile.cycles, macs, report.flash_bytes, report.ram_bytes, exact, stand_ins=stand_ins
+    )
 
 
 def text(pair: Pair) -> str:
@@ -107,6 +115,7 @@ def text(pair: Pair) -> str:
     remarks = [f"MISSED: {each}" for each in pair.missed]
     if arms.cycles and not arms.bit_exact:
         remarks.append("Arm's outputs differ from TFLM's")
+    remarks += (f"in Arm's, {note}" for note in arms.stand_ins)
     return _LINE.format(
         pair.network,
         pair.core,

@@ -1,4 +1,4 @@
-"""Writes integer networks of ten families, whose sizes and weights are drawn from a seed.
+"""Writes integer networks of twelve families, whose sizes and weights are drawn from a seed.
 
 python benchmarks/networks.py FOLDER [--seed 1] [FAMILY ...]
 """
@@ -25,7 +25,7 @@ def mobilenet(g: Graph, pick: Pick) -> Tensor:
     x = g.conv(g.input(1, size, size, 3), channels, (3, 3), 2, RELU)
     for times, stride in ((2, 1), (4, 2), (4, 1), (8, 2), (8, 1), (16, 2), (16, 1)):
         x = g.conv(g.conv(x, None, (3, 3), stride, RELU), times * channels, activation=RELU)
-    return _classes(g, g.pool(x, (x.shape[1], x.shape[2]), "AVERAGE"), pick(2, 5))
+    return _classes(g, _pool_globally(g, x), pick(2, 5))
 
 
 def inverted(g: Graph, pick: Pick, *, squeeze: bool = False) -> Tensor:
@@ -142,6 +142,43 @@ def audio_16x8(g: Graph, pick: Pick) -> Tensor:
     return _classes(g, g.mean(x, 1, 2), 8)
 
 
+def raw_signal(g: Graph, pick: Pick) -> Tensor:
+    """Long filters on the raw samples of one or two leads, then separable ones and averages."""
+    channels = pick(8, 12, 16)
+    x = g.input(1, 1, pick(750, 1000, 1280), pick(1, 1, 2))
+    x = g.pool(g.conv(x, channels, (1, pick(31, 48, 63)), pick(1, 2), RELU), (1, 4))
+    for times in (2, 3):
+        x = g.conv(g.conv(x, None, (1, pick(9, 15))), times * channels, activation=RELU)
+        x = g.pool(x, (1, pick(2, 4)), "AVERAGE")
+    return _classes(g, _pool_globally(g, x), 5)
+
+
+def gated_16x8(g: Graph, pick: Pick) -> Tensor:
+    """Inverted residuals with swish and squeeze-and-excitation, and activations of int16.
+
+    So that CMSIS-NN has a kernel for every layer, means are pools, and the input of each logistic
+    function has a power of 2 as its scale.
+    """
+
+    def swish(x: Tensor) -> Tensor:
+        x = g.round_up_scale(x)
+        return g.binary("MUL", x, g.function("LOGISTIC", x))
+
+    channels = pick(16, 20, 24)
+    x = swish(g.conv(g.input(1, pick(32, 40, 48), pick(16, 20), 1), channels, (3, 3), 2))
+    for pools in (True, False):
+        y = swish(g.conv(swish(g.conv(x, pick(2, 3) * channels)), None, (3, 3)))
+        gate = g.conv(_pool_globally(g, y), channels // 2, activation=RELU)
+        gate = g.function("LOGISTIC", g.round_up_scale(g.conv(gate, y.shape[3])))
+        x = g.binary("ADD", x, g.conv(g.binary("MUL", y, gate), channels))
+        x = g.pool(x, (2, 2)) if pools else x
+    return _classes(g, _pool_globally(g, x), 8)
+
+
+def _pool_globally(g: Graph, x: Tensor) -> Tensor:
+    return g.pool(x, (x.shape[1], x.shape[2]), "AVERAGE")
+
+
 def _classes(g: Graph, x: Tensor, count: int) -> Tensor:
     return g.softmax(g.dense(x if len(x.shape) == 2 else g.reshape(x, 1, -1), count))
 
@@ -157,6 +194,8 @@ FAMILIES: dict[str, Callable[[Graph, Pick], Tensor]] = {
     "lstm": lstm,
     "transformer": transformer,
     "audio_16x8": audio_16x8,
+    "raw_signal": raw_signal,
+    "gated_16x8": gated_16x8,
 }
 
 

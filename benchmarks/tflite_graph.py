@@ -7,7 +7,7 @@ range, as the converter does it. Weights are random and dense, so that no channe
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import flatbuffers
@@ -59,6 +59,7 @@ class Graph:
     def __init__(self, random: np.random.Generator, dtype: str = "int8") -> None:
         self._random = random
         self._dtype = dtype
+        self._unit = (2.0**-15, 0) if dtype == "int16" else _UNIT  # for results from 0 to 1
         self._graph = schema.SubGraphT()
         self._graph.tensors = []
         self._graph.operators = []
@@ -176,7 +177,7 @@ class Graph:
     def function(self, name: str, x: Tensor) -> Tensor:
         """Add a function of each element."""
         made = _FUNCTIONS[name](x.samples)
-        return self._add(name, [x.number], made, None, _UNIT if name == "LOGISTIC" else None)
+        return self._add(name, [x.number], made, None, self._unit if name == "LOGISTIC" else None)
 
     def binary(self, name: str, a: Tensor, b: Tensor | float, activation: int = LINEAR) -> Tensor:
         """Add an operation on two tensors of the same rank, or with a positive constant."""
@@ -198,10 +199,8 @@ class Graph:
         """Add a softmax over the last axis."""
         powers = np.exp(x.samples - x.samples.max(-1, keepdims=True))
         made = powers / powers.sum(-1, keepdims=True)
-        steps = _UNIT
-        if self._dtype == "int16":
-            steps = 2.0**-15, 0
-        return self._add("SOFTMAX", [x.number], made, _table("SoftmaxOptions", beta=1.0), steps)
+        options = _table("SoftmaxOptions", beta=1.0)
+        return self._add("SOFTMAX", [x.number], made, options, self._unit)
 
     def reshape(self, x: Tensor, *shape: int) -> Tensor:
         """Add a reshape."""
@@ -232,6 +231,12 @@ class Graph:
         self._rescale_biases()
         options = _table("ConcatenationOptions", axis=3)
         return self._add("CONCATENATION", [part.number for part in parts], made, options, steps)
+
+    def round_up_scale(self, x: Tensor) -> Tensor:
+        """Give a result of int16 that nothing reads yet the next power of 2 as its scale."""
+        steps = 2.0 ** np.ceil(np.log2(x.steps[0])), 0
+        self._graph.tensors[x.number].quantization = _quantisation(*steps)
+        return replace(x, steps=steps)
 
     def _rescale_biases(self) -> None:
         """Give the biases of all convolutions the scale that their input now asks for."""
