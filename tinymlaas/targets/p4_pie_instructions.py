@@ -2,8 +2,12 @@
 
 No assembler of Debian knows them, so kernels contain their words. Chips before revision 3.0 have
 version 2.1 of the extension, and later ones version 2.2, which encodes every instruction anew. The
-bits are those of Espressif's binutils (``include/opcode/esp/``). Version 2.2 also has a bit for
-saturation in its products, which stays 0, as it does in esp-dl: no sum of ours overflows.
+bits are those of Espressif's binutils (``include/opcode/esp/``).
+
+In version 2.2, a product takes a further operand, ``sat`` or ``trunc``. esp-dl and esp-nn leave it
+out, and Espressif's assembler then sets the bit for saturation. So does this one: no sum of ours
+overflows, but theirs are the words that have run on chips.
+
 ``verify/harness/p4_pie_model.c`` executes the same instructions, with a decoder of its own.
 """
 
@@ -58,6 +62,8 @@ _WORDS = {
     "st.qacc.h.l.128.ip": {21: 0xE000403B, 22: 0x1810001F},
     "st.qacc.h.h.128.ip": {21: 0xC000403B, 22: 0x1800001F},
 }
+# The bit for saturation, by instruction and version.
+_SATURATION = {("vmulas.s8.qacc.ld.xp", 22): 1 << 8, ("vsmulas.s8.qacc.ld.incp", 22): 1 << 23}
 _OPERANDS: dict[str, tuple[_Operand, ...]] = {
     "vld.128.xp": (_QU, _RS1, _RS2),
     "vst.128.xp": (_QU, _RS1, _RS2),
@@ -81,7 +87,7 @@ def encode_p4_pie(line: str, version: int) -> int:
     """
     mnemonic, *values = line.replace(",", " ").split()
     name = mnemonic.removeprefix(PREFIX)
-    word = _WORDS[name][version]
+    word = _WORDS[name][version] | _SATURATION.get((name, version), 0)
     for text, operand in zip(values, _list_operands(name, version), strict=True):
         if text not in operand.spellings:
             raise ValueError(f"{text} is not allowed in '{line}'")
@@ -106,6 +112,7 @@ def _list_patterns() -> list[tuple[str, tuple[_Operand, ...], int, int]]:
         for version, word in words.items():
             operands = _list_operands(name, version)
             mask = ~sum(1 << position for operand in operands for position in operand.bits)
+            mask &= ~_SATURATION.get((name, version), 0)  # modules of tinymlaas 0.5.0 lack it
             patterns.append((name, operands, mask, word))
     return patterns
 

@@ -21,6 +21,7 @@ from tests.integration.compiler.test_vector_unit import extremes, run_on_host, s
 from tests.support.optional import optional
 from tests.unit.compiler.operators.random_cases import merged
 from tests.unit.compiler.operators.running import Oracle
+from tinymlaas.compiler.kernels.common.pie.p4 import STORE_SUMS
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.module.compiler import CompileTask
@@ -137,6 +138,40 @@ def test_a_run_finds_a_wrong_word_in_either_encoding(
     library = build_library(job_files.read(tmp_path / "out"), compiled, "net", P4)
     with pytest.raises(Failure, match=r"trap: .* \(in tk_pie_dot_16"):
         run_module(library, "net", P4, compiled, draw_samples(model), cache=cache)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("product", "saturation_bit"),
+    [
+        ("esp.vmulas.s8.qacc.ld.xp q7, a4, a5, q2, q2", 1 << 8),
+        ("esp.vsmulas.s8.qacc.ld.incp q7, a4, q2, q2, 0", 1 << 23),
+    ],
+)
+@pytest.mark.parametrize("saturates", [True, False])
+def test_the_model_saturates_as_the_word_says(
+    product: str, saturation_bit: int, saturates: bool, tmp_path: Path, cache: Path
+) -> None:
+    """2^18 products of -128 with itself add 2^32, so only a sum that wraps stays the same."""
+    model = Network(0, (1, 1, 1, 512)).conv(16).finish()
+    _, compiled = compile_for(model.to_bytes(), P4, tmp_path, {})
+    source = source_of(tmp_path)
+    for version in VERSIONS:
+        word = encode_p4_pie(product, version)
+        word &= ~saturation_bit if version == 22 and not saturates else -1
+        products = [f".word {word:#010x}"] * 8
+        loop = ["li a5, 0", "li t0, 32768", "9:", "mv a4, a1", *products, "addi t0, t0, -1"]
+        store = f".word {encode_p4_pie(STORE_SUMS[0], version):#010x}"
+        assert source.count(store) == 1
+        source = source.replace(store, "\\n".join([*loop, "bnez t0, 9b", "li a5, 16", store]))
+    (tmp_path / "out/model.c").write_text(source)
+    library = build_library(job_files.read(tmp_path / "out"), compiled, "net", P4)
+    sample = [np.full((1, 1, 1, 512), -128, np.int8)]
+    outputs = run_module(library, "net", P4, compiled, [sample] * 2, cache=cache).outputs
+    reference = np.ravel(Oracle(model.to_bytes()).run(sample, 1))
+    # One sample runs version 2.1, which always saturates, and the other 2.2.
+    wrapped_runs = sum(np.array_equal(np.ravel(output), reference) for output in outputs)
+    assert wrapped_runs == (0 if saturates else 1)
 
 
 @pytest.mark.parametrize(

@@ -31,17 +31,69 @@ PUBLISHED = {
         "esp.st.qacc.h.h.128.ip a1, -32": "1f9ce11c",
     },
 }
-# The one bit that Espressif's binutils (riscv-opc_xespv2p2.h) masks beside the operands. LLVM's
-# examples of the same instructions for other types have it 0 with `trunc`, and 1 with `sat`.
-SATURATION = {"esp.vmulas.s8.qacc.ld.xp": 1 << 8, "esp.vsmulas.s8.qacc.ld.incp": 1 << 23}
+# Espressif's binutils-gdb. MATCH and MASK are from include/opcode/esp/: espv2p1/riscv-opc.h
+# (a1893281) and riscv-opc_xespv2p2.h (bf3d84d4).
+MATCH_AND_MASK = {
+    "esp.vld.128.xp": {21: (0x8200405F, 0xFF0863FF), 22: (0x4000621B, 0xFF0863FF)},
+    "esp.vst.128.xp": {21: (0x9200405F, 0xFF0863FF), 22: (0x4200621B, 0xFF0863FF)},
+    "esp.zero.qacc": {21: (0x25B, 0xFFFFFFFF), 22: (0x21B, 0xFFFFFFFF)},
+    "esp.vmulas.s8.qacc.ld.xp": {21: (0x20022FF, 0x30863FF), 22: (0x200221F, 0x30862FF)},
+    "esp.vsmulas.s8.qacc.ld.incp": {21: (0x18063BB, 0x38063FF), 22: (0x100639F, 0x30063FF)},
+    "esp.st.qacc.l.l.128.ip": {21: (0xA000403B, 0xFF0861FF), 22: (0x1010001F, 0xFB1861FF)},
+    "esp.st.qacc.l.h.128.ip": {21: (0x8000403B, 0xFF0861FF), 22: (0x1000001F, 0xFB1861FF)},
+    "esp.st.qacc.h.l.128.ip": {21: (0xE000403B, 0xFF0861FF), 22: (0x1810001F, 0xFB1861FF)},
+    "esp.st.qacc.h.h.128.ip": {21: (0xC000403B, 0xFF0861FF), 22: (0x1800001F, 0xFB1861FF)},
+}
+# What its assembler adds if the optional operand is left out, as esp-dl and esp-nn do: SAT_16 and
+# SAT_10 in opcodes/esp/latest/riscv-opc.c and include/opcode/esp/latest/riscv.h (7091acda).
+DEFAULT_BITS = {
+    ("esp.vmulas.s8.qacc.ld.xp", 22): 1 << 8,
+    ("esp.vsmulas.s8.qacc.ld.incp", 22): 1 << 23,
+}
+# The fields of that riscv.h, without the bits of integer registers above a5. In 2.1, the step of a
+# store has the bits that its mask leaves.
+QU, QX, QY, LANE = 7 << 10, 7 << 29, 7 << 26, 15 << 19
+RS1, RS2 = 7 << 15, 7 << 20
+HIGH_RS1, HIGH_RS2 = 1 << 18, 1 << 23
+STEP = {21: 15 << 9 | 15 << 20, 22: 15 << 9 | 7 << 21 | 1 << 26}
+
+
+def find_operand_bits(name: str, version: int) -> tuple[int, int]:
+    """Return the bits that our operands may set, and those that only higher registers have."""
+    if name.startswith("esp.st.qacc"):
+        return RS1 | STEP[version], HIGH_RS1
+    return {
+        "esp.zero.qacc": (0, 0),
+        "esp.vld.128.xp": (QU | RS1 | RS2, HIGH_RS1 | HIGH_RS2),
+        "esp.vst.128.xp": (QU | RS1 | RS2, HIGH_RS1 | HIGH_RS2),
+        "esp.vmulas.s8.qacc.ld.xp": (QU | RS1 | RS2 | QX | QY, HIGH_RS1 | HIGH_RS2),
+        "esp.vsmulas.s8.qacc.ld.incp": (QU | RS1 | QX | QY | LANE, HIGH_RS1),
+    }[name]
 
 
 def encode_example(line: str, version: int) -> int:
     """Encode a line that may have q3 or `sat`, which the encoder does not allow."""
     plain = line.removesuffix(", sat")
     word = encode_p4_pie(plain.replace("q3", "q1"), version)
-    word |= encode_p4_pie(plain.replace("q3", "q2"), version)
-    return word if plain == line else word | SATURATION[line.split(maxsplit=1)[0]]
+    return word | encode_p4_pie(plain.replace("q3", "q2"), version)
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("name", NAMES)
+def test_each_bit_is_an_operand_or_what_espressifs_assembler_writes(name, version):
+    match, mask = MATCH_AND_MASK[name][version]
+    default_bits = DEFAULT_BITS.get((name, version), 0)
+    operand_bits, high_register_bits = find_operand_bits(name, version)
+    # No bit is left for a further optional operand.
+    assert mask + default_bits + operand_bits + high_register_bits == 0xFFFFFFFF
+    (line,) = (line for line in PUBLISHED[version] if line.split()[0] == name)
+    assert encode_example(line, version) & ~operand_bits == match | default_bits
+
+
+def test_the_decoder_finds_the_products_of_earlier_modules_which_do_not_saturate():
+    for name, version in DEFAULT_BITS:
+        match, _ = MATCH_AND_MASK[name][version]
+        assert disassemble_p4_pie(match)[0] == name
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -52,7 +104,7 @@ def test_every_instruction_has_the_bytes_of_espressifs_assembler(version):
     assert words == examples
 
 
-@pytest.mark.parametrize(("version", "match"), [(21, 0x18063BB), (22, 0x100639F)])
+@pytest.mark.parametrize(("version", "match"), [(21, 0x18063BB), (22, 0x100639F | 1 << 23)])
 def test_each_bit_of_the_lane_is_where_binutils_has_it(version, match):
     """One example leaves this open. See ENCODE_ESP_SELECT_16_2, and the instruction's MATCH."""
     for lane in range(16):

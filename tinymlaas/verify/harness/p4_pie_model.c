@@ -32,7 +32,7 @@ typedef union __attribute__((may_alias)) {
 
 static struct {
   vector q[8];
-  uint32_t qacc[16]; /* version 2.1 would saturate them, but no kernel's sum gets so far */
+  uint32_t qacc[16];
 } unit;
 
 /* trace_plugin.c knows a load into x0 by these offsets, and takes it for what the module did. */
@@ -51,6 +51,14 @@ INLINE vector *access(uint32_t *base, uint32_t step) {
 /* `volatile` keeps the compiler from calling memcpy or memset. */
 INLINE void copy(volatile uint32_t *to, const uint32_t *from) { LANES(4) to[i] = from[i]; }
 
+/* Adds a product to a lane's sum. Version 2.1 always saturates; in 2.2 a bit of the word says so. */
+INLINE void accumulate(int lane, int32_t product, int saturates) {
+  int32_t sum;
+  if (__builtin_expect(__builtin_add_overflow((int32_t)unit.qacc[lane], product, &sum), 0) && saturates)
+    sum = product < 0 ? INT32_MIN : INT32_MAX;
+  unit.qacc[lane] = (uint32_t)sum;
+}
+
 #define BITS(first, count) (word >> (first) & ((1u << (count)) - 1))
 #define IS(mask, in_21, in_22) ((word & (mask)) == (old ? (in_21) : (in_22)))
 #define RS1 (&x[8 + BITS(15, 3)])
@@ -61,16 +69,16 @@ INLINE void copy(volatile uint32_t *to, const uint32_t *from) { LANES(4) to[i] =
 
 /* Executes the instruction `word` of version 2.1 if `old`, else of 2.2. Returns 0 if it is none. */
 INLINE int execute(uint32_t word, uint32_t *x, int old) {
-  if (IS(0x038463FF, 0x018063BB, 0x0100639F)) { /* ESP.VSMULAS.S8.QACC.LD.INCP */
+  if (IS(old ? 0x038463FF : 0x030463FF, 0x018063BB, 0x0100639F)) { /* ESP.VSMULAS.S8.QACC.LD.INCP */
     const int8_t *const factors = QX->s8;
     const int32_t factor = QY->s8[BITS(19, 4)];
-    LANES(16) unit.qacc[i] += (uint32_t)(factors[i] * factor);
+    LANES(16) accumulate(i, factors[i] * factor, old || BITS(23, 1));
     copy(QU->u32, access(RS1, 16)->u32);
   } else if (IS(0xFF8C63FF, 0x8200405F, 0x4000621B)) { /* ESP.VLD.128.XP */
     copy(QU->u32, access(RS1, RS2)->u32);
-  } else if (IS(0x038C63FF, 0x020022FF, 0x0200221F)) { /* ESP.VMULAS.S8.QACC.LD.XP */
+  } else if (IS(old ? 0x038C63FF : 0x038C62FF, 0x020022FF, 0x0200221F)) { /* ESP.VMULAS.S8.QACC.LD.XP */
     const int8_t *const first = QX->s8, *const second = QY->s8;
-    LANES(16) unit.qacc[i] += (uint32_t)(first[i] * second[i]);
+    LANES(16) accumulate(i, first[i] * second[i], old || BITS(8, 1));
     copy(QU->u32, access(RS1, RS2)->u32);
   } else if (IS(0xFF8C63FF, 0x9200405F, 0x4200621B)) { /* ESP.VST.128.XP */
     copy(access(RS1, RS2)->u32, QU->u32);
