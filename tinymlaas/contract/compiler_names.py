@@ -34,7 +34,7 @@ PACKED = {"packing": "huffman"}
 MULTIPLIER = "multiplier"
 """The option that says whether an MSP430 multiplies in ``software`` or ``hardware``."""
 FLASH_CACHE = "flash-cache"
-FLASH_CACHE_KIB = (32, 16, 8, 4, 2, 1)
+FLASH_CACHE_KIB = (128, 64, 32, 16, 8, 4, 2, 1)
 """The option that gives the size of the cache before a serial flash, and the sizes that it has."""
 STEPS = "steps"
 """The option that says whether an inference can also run in steps: ``none`` or ``layers``."""

@@ -31,6 +31,7 @@ from tinymlaas.contract.quantities import parse_size
 from tinymlaas.contract.text import decode
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.targets import plausibility, rules
+from tinymlaas.targets.memory_waits import with_serial_flash_timing
 from tinymlaas.targets.toml_lines import KeyPath, line_index, line_of
 
 _Enum = TypeVar("_Enum", bound=StrEnum)
@@ -181,7 +182,7 @@ def _parse_and_validate(text: str) -> tuple[DeviceProfile | None, list[Problem]]
     problems += [(path, message) for path, message in errors if path not in reported_paths]
     problems += rules.find_violations(_collect_valid_values(data, {path for path, _ in problems}))
     if profile is not None and not problems:
-        return profile, []
+        return with_serial_flash_timing(profile), []
     index = line_index(text)
     mistakes = [Problem(line_of(path, index), _dotted(path), message) for path, message in problems]
     return None, sorted(mistakes, key=lambda mistake: mistake.line)

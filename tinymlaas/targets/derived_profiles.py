@@ -94,10 +94,8 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         "mcu": number.upper(),
         "datasheet": table.source[family.source].url,
         "float_abi": family.float_abi or profile.float_abi,
+        "timing": family.timing_at(mhz * 10**6),
     }
-    if family.timing is not None:
-        waits = family.timing.wait_states + family.wait_states(mhz * 10**6)
-        profile_fields["timing"] = family.timing.model_copy(update={"wait_states": waits})
     # For an AVR or an MSP430, the profile must name the exact chip.
     if record_of(family.core).small:
         profile_fields["cpu"] = cpu = row.cpu or part.line

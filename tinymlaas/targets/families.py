@@ -12,6 +12,7 @@ import re
 import tomllib
 from bisect import bisect_left
 from dataclasses import dataclass
+from math import ceil
 from pathlib import Path
 
 from tinymlaas.contract.base import Model
@@ -124,6 +125,20 @@ class ChipFamily(Model):
         if steps and hertz > steps[-1]:
             return -(-len(steps) * hertz // steps[-1]) - 1
         return bisect_left(steps, hertz)
+
+    def timing_at(self, hertz: int) -> Timing | None:
+        """Return the timing of its memory at a clock of `hertz`; None if it is not known.
+
+        An external flash has a clock of its own, so above `mhz` a read takes more cycles.
+        """
+        if self.timing is None:
+            return None
+        factor = max(hertz / (self.mhz * 10**6), 1) if self.external_flash else 1
+        waits = {
+            "wait_states": ceil(factor * self.timing.wait_states) + self.wait_states(hertz),
+            "first_word_wait_states": ceil(factor * self.timing.first_word_wait_states),
+        }
+        return self.timing.model_copy(update=waits)
 
 
 class UnsupportedChips(Model):
@@ -245,7 +260,7 @@ def find_largest(part: Part) -> Part:
         return part
     name = part.family.numbering
     variants = []
-    for code in load_family_table().numbering[name].sizes:
+    for code in {code for row in part.family.parts for code in row.sizes.split()}:
         with contextlib.suppress(UnknownBoard):
             variants.append(_match_part(part.line, name, part.line, code) or part)
     return max(variants, key=lambda variant: (variant.flash_kib, variant.row.ram))

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu, MemoryKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families, record_of
+from tinymlaas.targets.memory_waits import MAX_HZ_WITHOUT_WAITS, with_serial_flash_timing
 
 _SLOWEST_HZ = 1_000_000
-_WITHOUT_WAITING_HZ = 24_000_000  # up to here most flash needs no wait states
 
 
 def implied_defaults(raw_fields: Mapping[str, object]) -> dict[str, object]:
@@ -36,9 +36,9 @@ def implied_defaults(raw_fields: Mapping[str, object]) -> dict[str, object]:
 
 
 def fill_defaults(profile: DeviceProfile) -> DeviceProfile:
-    """Return a profile built in Python, with `implied_defaults` for the fields it left unset."""
+    """Return a profile built in Python, with the defaults that a profile's file would get."""
     explicit_fields = {key: getattr(profile, key) for key in profile.model_fields_set}
-    return profile.model_copy(update=implied_defaults(explicit_fields))
+    return with_serial_flash_timing(profile.model_copy(update=implied_defaults(explicit_fields)))
 
 
 def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
@@ -60,6 +60,6 @@ def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
             'the soft float ABI leaves the FPU unused, and floats are slow; take "hard" or "softfp"'
         )
         yield "float_abi", warning
-    if profile.timing is None and (clock or 0) > _WITHOUT_WAITING_HZ:
+    if profile.timing is None and (clock or 0) > MAX_HZ_WITHOUT_WAITS:
         warning = "flash wait states are not known, so the time is underestimated if there are any"
         yield "timing", f"{warning}; a [timing] table in the profile gives them"

@@ -37,6 +37,7 @@ from tinymlaas.contract.module.timing import (
     WorstCase,
 )
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.targets.memory_waits import leaves_out_memory
 from tinymlaas.targets.published_times import FLOATS, find_time_error
 
 _NO_WAITING = Timing()
@@ -103,12 +104,15 @@ def estimate_time_error(work: Work, board: DeviceProfile, *, in_floats: bool = F
     """Return how far to trust the time of `work`.
 
     A core's error says nothing of an NPU's, and that of integers nothing of a model `in_floats`.
+    Nor does it cover a memory whose waits are left out.
     """
     error = find_time_error(board.core)
     if work.accelerator_cycles:
         return TimeError()
     if in_floats and error.compared and FLOATS not in error.arithmetic:
         return TimeError(floats_untested=True)
+    if error.compared and leaves_out_memory(work, board):
+        return TimeError(memory_left_out=True)
     return error
 
 

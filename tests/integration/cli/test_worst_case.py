@@ -12,7 +12,7 @@ from tinymlaas.checks.fit.estimates import _verify_best_boards
 from tinymlaas.checks.fit.times import add_times
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.results.fit import Verdict
+from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.scheduler.rules.fitting import fit_from_result
 from tinymlaas.targets import catalog
@@ -101,6 +101,29 @@ def test_fit_states_the_mean_and_holds_a_time_limit_against_the_worst_case(cli):
     assert board.milliseconds == pytest.approx(mean, rel=0.02)
     assert board.verdict is Verdict.UNLIKELY
     assert "in the worst case" in board.reasons[0]
+
+
+def test_fit_gives_each_board_of_a_core_the_time_error_of_its_own_memory(cli, monkeypatch):
+    monkeypatch.setenv("TINYMLAAS_STORE", str(cli.home / "fit-store"))
+    model = cli.home / "ladder.onnx"
+    model.write_bytes(ladder())
+    # The module is built for the second board, which has more memory.
+    profiles = {name: catalog.get(name) for name in ("nucleo-l4r5zi", "mps2-an386")}
+    fits = [
+        BoardFit(
+            board=name,
+            mcu=profile.mcu,
+            core=profile.core,
+            verdict=Verdict.FITS,
+            flash_capacity=profile.memory[0].length,
+            ram_capacity=profile.memory[-1].length,
+        )
+        for name, profile in profiles.items()
+    ]
+    options = Options(compiler="native", max_time="1s").checked()
+    with_waits, without_waits = add_times(model, options, fits, profiles, Silent())
+    assert with_waits.time_error.compared
+    assert without_waits.time_error.memory_left_out
 
 
 def test_result_states_its_first_call_and_its_error_and_warns_of_a_narrow_limit(cli):

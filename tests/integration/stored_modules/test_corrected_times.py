@@ -20,6 +20,7 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.targets import catalog, speed
+from tinymlaas.workers.build.updates.weights_cost import _replace_former_timing
 
 FOLDER = Path(__file__).parent / "2026-12"
 BOARD = catalog.get("nucleo-l4r5zi")
@@ -70,6 +71,11 @@ def test_equally_fast_weights_pass_with_a_note_if_the_limit_is_now_missed() -> N
     (flash,) = list_time_notes(with_former_time(0.5, BOARD.model_copy(update={"timing": None})))
     assert flash.fields["limit_ms"] < core.fields["limit_ms"] < core.fields["took_ms"]
     assert flash.fields["took_ms"] == pytest.approx(core.fields["took_ms"], rel=1e-3)
+
+
+def test_a_serial_flash_that_the_recorded_board_left_out_counts_now() -> None:
+    board = catalog.get("ESP32-P4NRW32")
+    assert _replace_former_timing(board.model_copy(update={"timing": None})) == board
 
 
 def test_there_is_no_note_if_the_limit_still_holds() -> None:

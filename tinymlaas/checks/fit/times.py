@@ -59,6 +59,9 @@ def add_times(
         )
         timed_profile = None if module is None else profile_of(module, profile)
         if timed_profile is not None and timed_profile.milliseconds is not None:
+            # The error depends on each board's memories. Only the compile knows of the floats.
+            if not (time_error and time_error.floats_untested):
+                time_error = timed_profile.time_error
             time_fields = {
                 "milliseconds": mean_factor * timed_profile.milliseconds,
                 "time_error": time_error,

@@ -156,7 +156,8 @@ class TimeError(Model):
     `low` and `high` are the extreme errors, as shares of the chip's time: at -0.2, a chip took
     10 ms where 8 ms were modelled. They are None if nothing was compared. `arithmetic` lists the
     number types of the compared code, and `chips` what it ran on. `floats_untested` says that the
-    core was compared, but not with the floats that this model uses.
+    core was compared, but not with the floats that this model uses. `memory_left_out` says that the
+    time lacks the waits of a memory that the module reads.
     """
 
     compared: int = 0
@@ -165,6 +166,7 @@ class TimeError(Model):
     arithmetic: tuple[str, ...] = ()
     chips: tuple[str, ...] = omittable(())
     floats_untested: bool = omittable(False)
+    memory_left_out: bool = omittable(False)
 
     @property
     def span(self) -> str:
@@ -178,6 +180,8 @@ class TimeError(Model):
         """The range of errors and what it rests on, for users."""
         if self.floats_untested:
             return "unknown: estimates for floats were never compared with a real chip of this core"
+        if self.memory_left_out:
+            return "unknown: waits for this board's memory are left out, so a chip may be slower"
         if not self.compared:
             return "unknown: estimates for this core were never compared with a real chip"
         count = f"{self.compared} {'measurement' if self.compared == 1 else 'measurements'}"

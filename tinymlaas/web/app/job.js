@@ -49,7 +49,9 @@ function timeRemarks({ milliseconds, time_error: error, first_call: first }) {
   const span = [...new Set([error.low, error.high])].map(signed).join(" to ");
   const only = error.arithmetic.length === 1 ? ` for ${error.arithmetic[0]}` : "";
   const chips = error.chips?.length ? ` (${error.chips.join(", ")})` : "";
-  const unknown = `Such estimates${error.floats_untested ? " for floats" : ""} were never compared with a real chip.`;
+  const unknown = error.memory_left_out
+    ? "Waits for this board's memory are left out, so a chip may be slower."
+    : `Such estimates${error.floats_untested ? " for floats" : ""} were never compared with a real chip.`;
   const lines = [error.compared ? `On real chips${chips}, such estimates of time${only} were off by ${span}.` : unknown];
   if (first) lines.push(`The first inference takes ${time(first.milliseconds)}, with empty caches.`);
   return lines.map((line) => element("small", "", line));

@@ -24,6 +24,7 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.targets import catalog
+from tinymlaas.targets.memory_waits import with_serial_flash_timing
 from tinymlaas.targets.speed import cycles_to_milliseconds, estimate_cycles
 from tinymlaas.verify.cycles.sample_work import choose_traced_samples
 from tinymlaas.verify.harness_streams import Sample
@@ -220,7 +221,7 @@ def _replace_former_timing(board: DeviceProfile) -> DeviceProfile:
     former = _FORMER_TIMINGS.get(board.mcu)
     timing = board.timing
     if not (former and timing and timing == timing.model_copy(update=former)):
-        return board
+        return with_serial_flash_timing(board)
     current = catalog.get(board.mcu).timing or timing
     corrected = timing.model_copy(update={name: getattr(current, name) for name in former})
     return board.model_copy(update={"timing": corrected})

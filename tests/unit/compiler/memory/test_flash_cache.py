@@ -20,6 +20,7 @@ def count_tile_pixels(side=12, ram=1 << 20, cache="4k", **options):
         ("rpi-pico2", "16k"),
         ("teensy41", "32k"),
         ("esp32-s3-devkitc-1", "32k"),
+        ("ESP32-P4NRW32", "128k"),
         ("nucleo-h743zi", None),  # its flash is fast
         ("hifive1-revb", None),  # without a cache, each quad reads the weights anyway
     ],

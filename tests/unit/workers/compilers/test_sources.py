@@ -68,6 +68,7 @@ HARMLESS = (
     "targets.catalog",  # for warming a cache; a build is given its target
     "targets.esp32_chips",  # for the harness project around a finished module
     "targets.speed",  # gives the modelled time that a run through a probe is compared with
+    "targets.memory_waits",  # gives a recorded board the timing that the catalog has today
     *("targets.check", "targets.profile_text"),  # for the files beside a finished module
     "system.broken_imports",  # words a failure, which is never stored
     "module.exports.",  # writes projects around a finished module
