@@ -85,6 +85,28 @@ def decoders(g: Layers, size: int, width: int) -> Tensor:
     return g.binary("SUB", x, g.matmul(g.matmul(x, x, turned=True), x))
 
 
+def gates(g: Layers, size: int, width: int) -> Tensor:
+    """Element-wise layers, alone and in chains. A pool ends a chain."""
+    steps = (2.0**-15, 0) if g.dtype == "int16" else (1 / 256, -128)
+
+    def logistic(x: Tensor) -> Tensor:
+        return g.operator("LOGISTIC", [x], 1 / (1 + np.exp(-x.samples)), None, steps)
+
+    def swish(x: Tensor) -> Tensor:
+        return g.binary("MUL", x, logistic(x))
+
+    def gate(x: Tensor) -> Tensor:
+        return g.binary("MUL", x, logistic(g.mean(x, 1, 2, keep=True)))
+
+    def residual(x: Tensor) -> Tensor:
+        return g.binary("ADD", x, g.input(*x.shape))
+
+    x = g.input(1, size, size, width)
+    for block in (swish, gate, logistic, residual, lambda x: residual(gate(x))):
+        x = g.padded_pool(block(x), "MAX", 2, 1)
+    return swish(residual(x))
+
+
 def list_networks() -> Iterator[tuple[bytes, Mapping[str, str]]]:
     """Yield networks and options whose modules have all tiers of kernels between them."""
     for write, size, width, options in (
@@ -103,6 +125,8 @@ def list_networks() -> Iterator[tuple[bytes, Mapping[str, str]]]:
     for dtype, (size, width) in product(("int8", "int16"), ((4, 8), (12, 16))):
         layers = Layers(np.random.default_rng(size), dtype)
         yield layers.file(decoders(layers, size, width)), {}
+        layers = Layers(np.random.default_rng(size), dtype)
+        yield layers.file(gates(layers, size, width)), {}
 
 
 def trace_model(

@@ -28,6 +28,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import choose_kernel_target
 from tinymlaas.compiler.kernels.convolution import small_cores
+from tinymlaas.compiler.kernels.elementwise.chains import worth as element_chains
 from tinymlaas.compiler.kernels.normalisation import layer_norm
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
@@ -40,6 +41,7 @@ from tinymlaas.compiler.memory.arena import Layout, live_bytes, plan_arena
 from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser, with_overriding_kernels
 from tinymlaas.compiler.memory.layout_check import check_layout
+from tinymlaas.compiler.passes.element_chains import fuse_element_chains
 from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
 from tinymlaas.compiler.passes.table import optimise
@@ -194,8 +196,7 @@ def _assemble(
     small = chooses_kernels and record_of(target.core).small
     if codes is None:
         context = KernelContext(target, switches)
-        if layer_norm.is_wanted(context):
-            program = fuse_layer_norms(program, partial(layer_norm.is_faster, context))
+        program = with_fused_layers(program, context)
         codes = generic_kernels(program, entry, target, switches)
         codes = KernelChooser(program, codes, context).choose()
         codes = with_overriding_kernels(program, codes, context)
@@ -240,6 +241,15 @@ def _assemble(
     )
     _check_16_bit_limits(built, target)
     return built
+
+
+def with_fused_layers(program: Program, context: KernelContext) -> Program:
+    """Return `program` with the groups of steps fused that one kernel computes faster."""
+    if layer_norm.is_wanted(context):
+        program = fuse_layer_norms(program, partial(layer_norm.is_faster, context))
+    if element_chains.is_wanted(context):
+        program = fuse_element_chains(program, partial(element_chains.is_faster, context))
+    return program
 
 
 def _multiplier_address(target: CapabilityClass, switches: Switches) -> int | None:

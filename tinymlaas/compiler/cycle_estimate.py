@@ -33,6 +33,7 @@ from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target, 
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.layers.classical import TreesLayer
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.float32 import (
     BinaryF32Layer,
@@ -289,6 +290,9 @@ def _describe_layer(
         kind += "/groups" if count_groups(layer) > 1 else ""
     elif isinstance(layer, MatMulLayer | layers.ElementwiseLayer):
         kind += "/int16" if program.values[step.outputs[0]].dtype is DType.INT16 else ""
+    elif isinstance(layer, ElementChainLayer):
+        macs = results * len(layer.links)  # a link is priced as a MAC
+        kind += "/int16" if layer.dtype is DType.INT16 else ""
     counts = LayerCounts(calls, macs, results, reads, calls * weights)
     return PricedLayer(step.layer, function, kind, tier, counts)
 

@@ -435,12 +435,19 @@ def with_own_mean(n: G, x: str) -> str:
     return n(op.upper(), *(x, average)[:: n.pick(1, -1)], table=op, **fused(n))
 
 
+def gated(n: G, x: str) -> str:
+    """Add swish or a gate, and perhaps a residual sum: element-wise layers that become a chain."""
+    average = n("MEAN", x, [n.axis(x)], table="Reducer", keepDims=True) if n.chance(0.6) else x
+    y = n("MUL", x, n(n.pick("LOGISTIC", "TANH"), average), table="Mul", **fused(n))
+    return n("ADD", *(x, y)[:: n.pick(1, -1)], table="Add", **fused(n)) if n.chance(0.7) else y
+
+
 def grown_with_broadcasts(rng: np.random.Generator) -> Graph:
     """Return a graph of int8 whose broadcasts and means are large enough for the fast kernels."""
     n = G(rng, quantised=True)
     n.most_elements = 12_000
     n.input([n.pick(1, 1, 2), n.between(5, 12), n.between(5, 12), n.between(3, 33)])
-    n.grow((by_channel, by_channel, with_own_mean, arithmetic), n.between(2, 5))
+    n.grow((by_channel, by_channel, with_own_mean, arithmetic, gated), n.between(2, 5))
     return n.graph
 
 

@@ -33,7 +33,7 @@ from tinymlaas.workers.compilers.native import plugin
 
 pytestmark = with_tools
 ROUTINES = {
-    "binary": ("tk_pie_add(x + at, copy", "tk_pie_mul(copy"),
+    "binary": ("tk_pie_add(x0 + at, copy", "tk_pie_mul(copy"),
     "matmul": ("tk_pie_dot16_", "tk_pie_centre("),
     "mean": ("tk_pie_sum_columns(", "tk_pie_sum_rows("),
     "table": ("tk_pie_look_up(",),

@@ -35,7 +35,7 @@ WITHOUT_MACS: Exemptions = {
     ),
     "it does a fixed amount of work for each element": (
         "Add Elementwise Lut Softmax SoftmaxS16 ReluS16 SigmoidS16 LogSoftmax L2Normalisation "
-        "Quantize Dequantize Requantize QuantizeRows Bilinear Unquantised Camera "
+        "ElementChain Quantize Dequantize Requantize QuantizeRows Bilinear Unquantised Camera "
         "BinaryF32 ActivationF32 SoftmaxF32 LayerNorm LayerNormF32 KerasLayerNorm"
     ),
     "it only adds or compares": (
@@ -48,7 +48,7 @@ WITHOUT_MACS: Exemptions = {
 WITHOUT_STREAM_RULE: Exemptions = {
     "it is made when streams are planned, or later": (
         "History FrontEnd Camera RowFused Strips Banded BandedF32 LayerNorm LayerNormF32 "
-        "KerasLayerNorm"
+        "KerasLayerNorm ElementChain"
     ),
     "it is another compiler's code": "Delegated ExternalCall",
     "each of its steps depends on all earlier ones": "Lstm RecurrentF32 Svdf Loop",
@@ -63,7 +63,9 @@ WITHOUT_STREAM_RULE: Exemptions = {
 }
 WITHOUT_TRAINED_FIELDS: Exemptions = {
     "`trained_fields` decides by the layer's values": "Move Unquantised",
-    "an updatable module never has it": "Banded BandedF32 LayerNorm LayerNormF32 KerasLayerNorm",
+    "an updatable module never has it": (
+        "Banded BandedF32 LayerNorm LayerNormF32 KerasLayerNorm ElementChain"
+    ),
     "its steps have their own": "Loop RowFused Strips",
     "it is another compiler's code": "Delegated ExternalCall",
     "training changes none of its fields": (

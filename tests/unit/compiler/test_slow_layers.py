@@ -72,9 +72,10 @@ def find_reason_of(board, operator, shape, dtype, **options):
 @pytest.mark.skipif(not isa_of(catalog.get(S3).capability_class()).pie, reason="no Xtensa tools")
 def test_any_large_scalar_layer_on_the_s3_says_so():
     assert find_reason_of(S3, "MUL", (1, 600), "int8") == ""
-    assert find_reason_of(S3, "MUL", (1, 600), "int16") == _NO_VECTOR_KERNEL
-    assert find_reason_of(S3, "MUL", (1, 60), "int16") == ""
-    assert find_reason_of(S3, "MUL", (1, 600), "int16", **{"vector-unit": "off"}) == ""
+    assert find_reason_of(S3, "MUL", (1, 600), "int16") == ""
+    assert find_reason_of(S3, "DIV", (1, 600), "int8") == _NO_VECTOR_KERNEL
+    assert find_reason_of(S3, "DIV", (1, 60), "int8") == ""
+    assert find_reason_of(S3, "DIV", (1, 600), "int8", **{"vector-unit": "off"}) == ""
     assert find_reason_of(S3, "MUL", (1, 600), "float32").endswith("vector unit has no floats")
 
 

@@ -10,6 +10,7 @@ from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import classical, features, normalisation, selection
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer, BandedProduct
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.indexing import (
     GatherLayer,
@@ -114,7 +115,9 @@ def _banded(layer: BandedProduct) -> Extents:
     return [input_extent, results], [results]
 
 
-def _broadcast(layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer) -> Extents:
+def _broadcast(
+    layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer | ElementChainLayer,
+) -> Extents:
     return [extent(layer.shape, operand_strides) for operand_strides in layer.strides], [
         prod(layer.shape)
     ]
@@ -172,6 +175,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     BandedF32Layer: _banded,
     BandedLayer: _banded,
     BiasedMatMulLayer: _biased_matmul,
+    ElementChainLayer: _broadcast,
     f32.ActivationF32Layer: _by_size,
     f32.BinaryF32Layer: _broadcast,
     f32.ConvF32Layer: _by_shapes,

@@ -14,6 +14,7 @@ from typing import Any
 
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers import float32 as f32
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.layers.value_range import lower_bound
@@ -33,7 +34,7 @@ PER_ELEMENT = (
 """These compute each of their `size` elements from the same element of each input."""
 VIEWS = (layers.ReshapeLayer, layers.MoveLayer)
 """In strips these need no code: their readers read their input."""
-_PAIRS = (layers.ElementwiseLayer, f32.BinaryF32Layer)
+_STRIDED = (layers.ElementwiseLayer, f32.BinaryF32Layer, ElementChainLayer)
 _POOLS = (layers.PoolLayer, f32.PoolF32Layer)
 _CONVOLUTIONS = (
     layers.ConvLayer,
@@ -172,8 +173,8 @@ def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tu
 
 def _is_row_wise(layer: layers.Layer, rows: int) -> bool:
     """Return whether each row of the result depends only on the same row of each input."""
-    if isinstance(layer, _PAIRS):
-        return tuple(merge(layer.shape, *layer.strides)[1]) == ((1,), (1,))
+    if isinstance(layer, _STRIDED):
+        return set(merge(layer.shape, *layer.strides)[1]) == {(1,)}
     if type(layer) is layers.DenseLayer:
         return layer.batch % rows == 0
     return type(layer) in PER_ELEMENT or (
@@ -233,8 +234,9 @@ def to_strip(layer: Any, rows: int, of: int) -> layers.Layer:
     if isinstance(layer, layers.PoolS16Layer):
         return replace(layer, pool=to_strip(layer.pool, rows, of))  # type: ignore[arg-type]
     changes: dict[str, object]
-    if isinstance(layer, _PAIRS):
-        changes = {"shape": (prod(layer.shape) // of * rows,), "strides": ((1,), (1,))}
+    if isinstance(layer, _STRIDED):
+        shape = (prod(layer.shape) // of * rows,)
+        changes = {"shape": shape, "strides": ((1,),) * len(layer.strides)}
     elif isinstance(layer, layers.DenseLayer):
         changes = {"batch": layer.batch // of * rows}
     elif isinstance(layer, PER_ELEMENT):

@@ -9,6 +9,7 @@ from math import prod
 import numpy as np
 from tflite import TensorType
 
+from tests.integration.compiler.chain_graphs import Chain
 from tests.integration.compiler.operators.test_sequences import lstm
 from tests.unit.compiler import onnx_networks, rounded_networks
 from tests.unit.compiler.operators import networks
@@ -27,6 +28,7 @@ from tests.unit.compiler.operators.options import (
     SVDFOptions,
     TransposeConvOptions,
 )
+from tests.unit.compiler.operators.random_cases import merged
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.project.project import ROOT
 
@@ -141,6 +143,16 @@ def broadcasts() -> bytes:
         x = m.op("ADD", (x, mean), T(shape, *kind), AddOptions(0))
     m.outputs.append(x)
     return m.to_bytes()
+
+
+def chains() -> bytes:
+    """Swish, a gate and a residual sum of int16, then tanh and hard swish; the same of int8."""
+    models = []
+    for dtype in ("int16", "int8"):
+        chain = Chain(0, dtype, (1, 9, 7, 13))
+        x = chain.residual(chain.gate(chain.swish(chain.input(12))))
+        models.append(chain.finish(x, chain.hard_swish(chain.curve("TANH", x))))
+    return merged(models).to_bytes()
 
 
 def attention() -> bytes:
@@ -286,6 +298,7 @@ RECIPES = {
     "wide": Recipe(int16, "tflite"),
     "decoder": Recipe(decoder, "tflite"),
     "broadcasts": Recipe(broadcasts, "tflite"),
+    "chains": Recipe(chains, "tflite"),
     "real": Recipe(real, "onnx"),
     "hybrid": Recipe(hybrid, "tflite"),
     "sequences": Recipe(sequences, "tflite"),
@@ -303,10 +316,10 @@ _ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated", "rounded")
 FAMILIES = {
     "rpi-pico": (*_ALL, "classical"),
     "mps2-an385": ("mixed", "real"),
-    "mps2-an386": (*_ALL, "generic", "broadcasts", "attention"),
+    "mps2-an386": (*_ALL, "generic", "broadcasts", "attention", "chains"),
     "mps2-an500": _USUAL,
     "mps2-an505": ("mixed", "real"),
-    "mps3-an547": (*_ALL, "classical", "broadcasts", "attention"),
+    "mps3-an547": (*_ALL, "classical", "broadcasts", "attention", "chains"),
     "esp32-c3-devkitm-1": (*_ALL, "classical"),
     "arduino-mega2560": ("digits", "tiny"),
     "msp-exp430fr5994": ("digits", "tiny"),

@@ -15,6 +15,7 @@ from tinymlaas.compiler.kernels.activation.table import skip_if_identity
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.kernels.common.context import FEW_ELEMENTS, KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import (
+    FIND_TABLE_BASE,
     base_snippets,
     load_unaligned,
     repeat,
@@ -29,16 +30,6 @@ from tinymlaas.compiler.packers.int8_elements import pack_table_by_byte
 _MIN_SIZE = 256
 # The table is spread out in scratch, with a 32-bit word for each of its 256 entries.
 _SCRATCH_BYTES = 4 * 256
-# Espressif's QEMU is reported to load the word before the one that the manual names. So the kernel
-# looks up a word that holds 0, behind one that holds 4, and adds what it gets to the base.
-_FIND_BASE = (
-    "ee.zero.q q0",
-    "addi a10, a6, 4",
-    "ee.ldxq.32 q1, q0, a10, 0, 0",
-    "ee.vst.128.ip q1, a6, 0",
-    "l32i a10, a6, 0",
-    "add a10, a10, a6",
-)
 
 
 def look_up(layer: LutLayer, function: str, context: KernelContext) -> KernelCode | None:
@@ -75,7 +66,7 @@ def _look_up_snippet() -> Snippet:
         vector.append(f"ee.ldxq.32 q{2 + quarter}, q{half}, a10, {lane}, {index}")
     vector += ["ee.vunzip.16 q2, q3", "ee.vunzip.16 q4, q5", "ee.vunzip.8 q2, q4"]
     vector.append("ee.vst.128.ip q2, a3, 16")
-    lines = [*_FIND_BASE, *repeat("a11", spread), *repeat("a4", vector)]
+    lines = [*FIND_TABLE_BASE, *repeat("a11", spread), *repeat("a4", vector)]
     registers = {"a2": "in", "a3": "out", "a4": "vectors", "a5": "table", "a6": "words"}
     # a8 and a9 are the two steps of an unaligned load, which together advance by 16 bytes.
     statement = write_statement(lines, **registers, a8=15, a9=1, a10=0, a11=16)

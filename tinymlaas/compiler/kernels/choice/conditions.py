@@ -30,6 +30,7 @@ from tinymlaas.compiler.kernels.quantisation.fast import USUAL_SCALES
 from tinymlaas.compiler.kernels.soft_float import classical
 from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, DepthwiseS16Layer, Layer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer, Linkable, as_chain
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, DepthwiseF32Layer, RecurrentF32Layer
 from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
@@ -87,6 +88,16 @@ def is_int16(layer: layers.ReduceLayer, context: KernelContext) -> bool:
     return layer.dtype is DType.INT16
 
 
+def has_fixed_int16_scales(layer: Linkable, context: KernelContext) -> bool:
+    """Return whether an element-wise layer is of int16, and no update changes its scales."""
+    return as_chain(layer).dtype is DType.INT16 and not context.updatable
+
+
+def is_fixed_product(layer: layers.ElementwiseLayer, context: KernelContext) -> bool:
+    """Return whether a layer is a MUL whose scales no update changes, in a module for speed."""
+    return layer.kind == "mul" and context.switches.for_speed and not context.updatable
+
+
 def has_groups(layer: Layer, context: KernelContext) -> bool:
     """Return whether a convolution is in groups."""
     return count_groups(layer) > 1
@@ -139,8 +150,10 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
     """
     count = 0
     match layer:
-        case layers.AddLayer():
+        case layers.AddLayer() | layers.SigmoidS16Layer() | layers.ReluS16Layer():
             count = layer.size
+        case ElementChainLayer():
+            count = prod(layer.shape) * len(layer.links)
         case layers.ElementwiseLayer() if layer.kind in elementwise.KINDS:
             count = prod(layer.shape)
         case layers.LutLayer() if context.updatable or (layer.table != _FLIPPED_SIGNS).any():

@@ -12,6 +12,7 @@ from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.banded import BandedProduct
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.contract.device import Fpu
 
@@ -77,6 +78,8 @@ def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> flo
     if isinstance(layer, BandedProduct):
         results = layer.channels * prod(layer.vectors.counts)
         return _CALL + max(prices.product, _BAND_MAC) * layer.macs + _BAND * results
+    if isinstance(layer, ElementChainLayer):
+        elements *= len(layer.links)
     if not isinstance(layer, _IMAGES):
         return 0 if isinstance(layer, layers.ReshapeLayer) else _CALL + prices.result * elements
     *sides, channels = layer.output_shape

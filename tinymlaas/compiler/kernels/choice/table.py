@@ -34,12 +34,14 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     gains_from_tiles,
     has_dual_mac,
     has_fast_elements,
+    has_fixed_int16_scales,
     has_groups,
     has_helium,
     has_mac16,
     has_one_row,
     has_several_rows,
     has_soft_float_kernel,
+    is_fixed_product,
     is_int8,
     is_int16,
     is_plain,
@@ -90,6 +92,7 @@ from tinymlaas.compiler.kernels.elementwise import lines as elementwise_lines
 from tinymlaas.compiler.kernels.elementwise import pie as elementwise_pie
 from tinymlaas.compiler.kernels.elementwise import specialised as elementwise_specialised
 from tinymlaas.compiler.kernels.elementwise import vector as elementwise_vector
+from tinymlaas.compiler.kernels.elementwise.chains import writers as chains
 from tinymlaas.compiler.kernels.matmul import generic as matmul_generic
 from tinymlaas.compiler.kernels.matmul import helium as matmul_helium
 from tinymlaas.compiler.kernels.matmul import pie as matmul_pie
@@ -123,6 +126,7 @@ from tinymlaas.compiler.layers import Layer, features, indexing, normalisation, 
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.matmul import BiasedMatMulLayer, MatMulF32Layer, MatMulLayer
 from tinymlaas.compiler.layers.tiers import Tier
@@ -321,6 +325,12 @@ def _compact_part(
     return next((code for code in kernels if code.scratch_bytes <= max_bytes), None)
 
 
+_INT16_ACTIVATIONS = [
+    Kernel(VECTOR_UNIT, chains.vector_kernel, when=[has_fixed_int16_scales]),
+    Kernel(FAST, chains.vector_kernel, when=[has_fixed_int16_scales, has_helium]),
+    Kernel(FAST, chains.scalar_kernel, when=[has_fixed_int16_scales]),
+    Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True)),
+]
 KERNELS: dict[type[Layer], list[Kernel]] = {
     # Layers of int8.
     layers.ConvLayer: [
@@ -388,10 +398,20 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     layers.ElementwiseLayer: [
         Kernel(VECTOR_UNIT, elementwise_lines.vector_unit_kernel),
         Kernel(VECTOR_UNIT, elementwise_pie.binary),
+        Kernel(VECTOR_UNIT, chains.vector_kernel, when=[has_fixed_int16_scales]),
+        Kernel(FAST, chains.vector_kernel, when=[has_fixed_int16_scales, has_helium]),
+        Kernel(FAST, chains.scalar_kernel, when=[has_fixed_int16_scales]),
         Kernel(FAST, elementwise_lines.helium_kernel, when=[has_helium]),
         Kernel(FAST, elementwise_lines.scalar_kernel),
+        Kernel(FAST, chains.vector_kernel, when=[is_fixed_product, has_helium]),
         Kernel(FAST, elementwise_fast.binary, when=[has_fast_elements]),
         Kernel(GENERIC, from_template("elementwise/binary.c.j2", in_place=True)),
+    ],
+    ElementChainLayer: [
+        Kernel(VECTOR_UNIT, chains.vector_kernel),
+        Kernel(FAST, chains.vector_kernel, when=[has_helium]),
+        Kernel(FAST, chains.scalar_kernel),
+        Kernel(GENERIC, chains.compact_kernel),
     ],
     layers.LutLayer: [
         Kernel(SMALL_CORE, convolution_small_cores.look_up),
@@ -459,12 +479,8 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(FAST, pooling_fast.pool),
         Kernel(GENERIC, pooling_generic.pool_s16),
     ],
-    layers.ReluS16Layer: [
-        Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
-    ],
-    layers.SigmoidS16Layer: [
-        Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
-    ],
+    layers.ReluS16Layer: _INT16_ACTIVATIONS,
+    layers.SigmoidS16Layer: _INT16_ACTIVATIONS,
     layers.SoftmaxS16Layer: [Kernel(GENERIC, softmax_generic.softmax_s16)],
     # Layers of uint8.
     UnsignedAverageLayer: [Kernel(GENERIC, from_template("unsigned/average_u8.c.j2"))],

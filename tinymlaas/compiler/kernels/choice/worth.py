@@ -45,6 +45,7 @@ from tinymlaas.compiler.layers import (
     PoolS16Layer,
     TransposeConvLayer,
 )
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, FloatLayer, RecurrentF32Layer
 from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.macs import macs_of
@@ -63,6 +64,7 @@ _MIN_OWN_COPY = 64
 # tensors is hardly smaller than the fast one, and that of a softmax is ten times as slow.
 _MIN_SIZES: dict[type, int] = {layers.ElementwiseLayer: 128, layers.SoftmaxLayer: 64}
 _MIN_SIZES[MatMulLayer] = 4096  # MACs
+_MIN_SIZES[ElementChainLayer] = 0  # only large layers are fused
 # The vector unit's kernels gain more than scalar ones, and layers share most of their code.
 _MIN_VECTOR_UNIT_MACS = 512
 _MIN_CHANNEL_MACS = 8  # of a depthwise layer; fewer do not repay the calls for eight channels

@@ -11,12 +11,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum, auto
-from functools import cache, lru_cache, partial
+from functools import cache, lru_cache
 from itertools import cycle, islice
 
 from tests.integration.compiler.operators.simulate import CORES
 from tests.integration.compiler.operators.sweep.series import SERIES, Series, Sides, Specimen
-from tinymlaas.compiler.build import assemble, generic_kernels
+from tinymlaas.compiler.build import assemble, generic_kernels, with_fused_layers
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.choice.bands import with_banded_layers
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
@@ -26,11 +26,9 @@ from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudg
 from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target
 from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
-from tinymlaas.compiler.kernels.normalisation import layer_norm
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.compiler.updatable.architecture import renumber
 from tinymlaas.compiler.update_limits import find_conflicts
@@ -336,10 +334,7 @@ def _lower(series: Series, sides: Sides, options: str) -> Program:
 
 def _with_special_layers(program: Program, context: KernelContext) -> Program:
     """Return `program` with the layers that a build makes for some targets only."""
-    program = with_banded_layers(program, context)
-    if not layer_norm.is_wanted(context):
-        return program
-    return fuse_layer_norms(program, partial(layer_norm.is_faster, context))
+    return with_fused_layers(with_banded_layers(program, context), context)
 
 
 @cache

@@ -13,6 +13,7 @@ import numpy as np
 from onnx import TensorProto, helper
 
 import tinymlaas
+from tests.integration.compiler.chain_graphs import Chain
 from tests.integration.compiler.test_front_ends import end_of
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler import rounded_networks
@@ -23,6 +24,7 @@ from tests.unit.compiler.operators.options import FullyConnectedOptions, Softmax
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
 from tests.unit.project.project import ROOT
+from tinymlaas.compiler.kernels.elementwise.chains.worth import MIN_SIZE as MIN_CHAIN_SIZE
 from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
@@ -323,12 +325,16 @@ _IMAGE_LAYERS = {
     "SUM of channels": _USUAL_TYPES,
     "RESIZE_BILINEAR": ["int8"],
     "RESIZE_NEAREST_NEIGHBOR": ["int8"],
-    "ADD": ["int8"],
-    "SUB": ["int8"],
+    "ADD": _INTEGERS,
+    "SUB": _INTEGERS,
+    "MUL": _INTEGERS,
+    "LOGISTIC": ["int16"],
+    "TANH": ["int16"],
+    "LEAKY_RELU": ["int16"],
     "SQUARED_DIFFERENCE": ["int8"],
-    "ADD by channel": ["int8", "float32"],
-    "MUL by channel": ["int8", "float32"],
-    "SUB by pixel": ["int8", "float32"],
+    "ADD by channel": _USUAL_TYPES,
+    "MUL by channel": _USUAL_TYPES,
+    "SUB by pixel": _USUAL_TYPES,
     "MUL by pixel": ["int8"],
     "ADD to each row": ["int8"],
     "MAXIMUM": ["int8"],
@@ -399,6 +405,32 @@ def _computed_weights(sides: Sides) -> ModelFile:
     result = T((sides.height, sides.count), *KIND)
     model.outputs.append(model.op("FULLY_CONNECTED", operands, result, FullyConnectedOptions(0)))
     return ModelFile(model.to_bytes())
+
+
+def _chain(dtype: str, links: Sequence[Callable], sides: Sides) -> ModelFile:
+    """Small layers are not fused, so there are enough rows for any width and depth."""
+    height = max(sides.height, -(-MIN_CHAIN_SIZE // (sides.width * sides.depth)))
+    chain = Chain(sum(sides), dtype, (1, height, sides.width, sides.depth))
+    x = chain.input(4 + sides.count)
+    for link in links:
+        x = link(chain, x)
+    return ModelFile(chain.finish(x).to_bytes())
+
+
+def _gate_by_pixel(chain: Chain, x: int) -> int:
+    return chain.pair("MUL", x, chain.input(1, (*chain.shape[:3], 1)))
+
+
+def _chains() -> Iterator[Series]:
+    for name, links, dtypes in (
+        ("swish", [Chain.swish], ["int16"]),
+        ("hard swish", [Chain.hard_swish], ["int16"]),
+        ("swish and residual", [Chain.swish, Chain.residual], _INTEGERS),
+        ("gate and residual", [Chain.gate, Chain.residual], _INTEGERS),
+        ("gates by channel and pixel", [Chain.gate, _gate_by_pixel], ["int16"]),
+    ):
+        for dtype in dtypes:
+            yield Series(f"{name} {dtype}", partial(_chain, dtype, links), ("depth", "width"))
 
 
 def _other_tflite_layers() -> Iterator[Series]:
@@ -609,6 +641,7 @@ def _external_call(sides: Sides) -> HandMadeProgram:
 SERIES = (
     *_weighted_layers(),
     *_other_tflite_layers(),
+    *_chains(),
     *_onnx_layers(),
     Series("features in floats", partial(_signal, _MFCC), ()),
     Series("features of TFLM's micro front end", partial(_signal, _MICRO), ()),

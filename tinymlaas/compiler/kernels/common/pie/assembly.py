@@ -24,6 +24,16 @@ from tinymlaas.targets.pie_instructions import PREFIX, encode_pie
 # The name of the shared C that enables the assembly. Every vector kernel has it.
 SWITCH = "tk_pie"
 _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may align its parts
+# Espressif's QEMU is reported to index the word before the one that the manual names. So these
+# lines look up a word that holds 0, behind one at a6 that holds 4. a10 is a6 plus what they get.
+FIND_TABLE_BASE = (
+    "ee.zero.q q0",
+    "addi a10, a6, 4",
+    "ee.ldxq.32 q1, q0, a10, 0, 0",
+    "ee.vst.128.ip q1, a6, 0",
+    "l32i a10, a6, 0",
+    "add a10, a10, a6",
+)
 
 
 @cache

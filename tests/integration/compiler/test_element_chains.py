@@ -1,0 +1,137 @@
+"""Chains of element-wise layers are one step, and give TFLM's bits on each kind of core."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.integration.compiler.chain_graphs import (
+    TARGETS,
+    Chain,
+    compare,
+    compare_random_graphs,
+    count_chains,
+)
+from tests.support.optional import optional
+from tests.unit.compiler.operators.schema import Model
+from tinymlaas.compiler.built_module import BuiltModule
+from tinymlaas.compiler.layers.element_chains import ElementChainLayer
+from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
+from tinymlaas.compiler.passes.element_chains import fuse_element_chains
+from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.switches import Switches, parse
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.targets import xtensa
+
+_SHAPE = (1, 6, 5, 12)
+_NEEDS_XTENSA = pytest.mark.skipif(
+    not xtensa.tools_installed(), reason=optional("this distribution has no clang-22")
+)
+_CORES = ["m4", "m55", pytest.param("s3", marks=_NEEDS_XTENSA), "rv32"]
+
+
+def lower(model: Model, switches: Switches) -> Program:
+    return to_program(to_graph(model.to_bytes(), ModelFormat.TFLITE, switches), switches)
+
+
+def build(model: Model, core: str, switches: Switches | None = None) -> BuiltModule:
+    switches = switches or Switches()
+    return to_c(lower(model, switches), "net_run", TARGETS[core], switches)
+
+
+def count_links(program: Program) -> list[int]:
+    return [len(x.links) for x in all_layers(program) if isinstance(x, ElementChainLayer)]
+
+
+def write_block(dtype: str) -> Model:
+    chain = Chain(0, dtype, _SHAPE)
+    return chain.finish(chain.residual(chain.gate(chain.swish(chain.input(8)))))
+
+
+@pytest.mark.parametrize(("dtype", "links"), [("int16", 4), ("int8", 3)])
+def test_swish_a_gate_and_a_residual_sum_are_one_step(dtype, links):
+    """The gate's own logistic is small and stays a step. In int8, swish is one table."""
+    program = build(write_block(dtype), "m4").program
+    assert count_links(program) == [links]
+    assert len(program.steps) == 2
+
+
+@pytest.mark.parametrize("core", _CORES)
+def test_swish_of_int16_needs_no_tensor_for_its_logistic(core):
+    chain = Chain(0, "int16", _SHAPE)
+    model = chain.finish(chain.swish(chain.input(8)))
+    built = build(model, core, parse({"separate-io": "off"}))
+    assert built.arena_bytes == 2 * np.prod(_SHAPE)
+
+
+@pytest.mark.parametrize(
+    "switches",
+    [Switches(updatable=True), Switches(stepwise=True), parse({"activation-fusion": "off"})],
+    ids=["updatable", "stepwise", "off"],
+)
+def test_a_module_that_must_keep_its_steps_has_no_chain(switches):
+    assert count_links(build(write_block("int16"), "m4", switches).program) == []
+
+
+def test_a_result_that_is_also_an_output_ends_a_chain():
+    chain = Chain(0, "int16", _SHAPE)
+    activated = chain.swish(chain.input(8))
+    model = chain.finish(activated, chain.swish(chain.residual(activated)))
+    assert count_links(build(model, "m4").program) == [2, 3]
+
+
+def test_no_step_moves_past_an_update_of_the_state_that_it_reads():
+    chain = Chain(0, "int16", _SHAPE)
+    state = chain.input(8)
+    before = chain.curve("TANH", state)
+    update = chain.curve("LOGISTIC", chain.input(8))
+    program = lower(chain.finish(update, chain.residual(before)), Switches())
+    first, second, last = program.steps
+    assert count_links(fuse_element_chains(program, lambda _: True)) == [2]
+    updating = replace(program, steps=(first, replace(second, outputs=first.inputs), last))
+    assert count_links(fuse_element_chains(updating, lambda _: True)) == []
+
+
+@pytest.mark.parametrize("core", _CORES)
+def test_random_chains_equal_tflm(core, tmp_path):
+    chains, wrong_seeds = compare_random_graphs(range(12), core, tmp_path)
+    assert chains >= 5
+    assert wrong_seeds == set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("core", [*_CORES, "m3", "m7", "m33"])
+@pytest.mark.parametrize("first", [100, 120, 140])
+def test_more_random_chains_equal_tflm(core, first, tmp_path):
+    assert compare_random_graphs(range(first, first + 20), core, tmp_path)[1] == set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("core", _CORES)
+@pytest.mark.parametrize("peak", [0.01, 8, 10.66, 10.7, 900])
+@pytest.mark.parametrize("name", ["LOGISTIC", "TANH"])
+def test_a_curve_equals_tflm_for_every_input(core, peak, name, tmp_path):
+    """Near a peak of 10.67 the inputs begin to leave the table."""
+    chain = Chain(0, "int16", (1, 1, 1, 1 << 14))
+    model = chain.finish(chain.curve(name, chain.input(peak)))
+    every_input = np.arange(-32768, 32768, dtype=np.int16).reshape(-1, 1, *chain.shape)
+    assert compare(model, core, tmp_path, samples=[*map(list, every_input)])[1] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("core", _CORES)
+@pytest.mark.parametrize("option", ["objective=ram", "max-ram=9000"])
+def test_a_chain_runs_in_strips(core, option, tmp_path):
+    chain = Chain(0, "int16", (1, 25, 9, 2))
+    x = chain.swish(chain.convolution(chain.input(4), 21))
+    x = chain.hard_swish(chain.convolution(x, 19))
+    model = chain.finish(chain.convolution(x, 2))
+    options = dict([option.split("=")])
+    program = build(model, core, parse(options)).program
+    assert isinstance(program.steps[0].layer, StripsLayer)
+    compiled, wrong_outputs = compare(model, core, tmp_path, options)
+    assert count_chains(compiled) >= 2
+    assert wrong_outputs == []
