@@ -73,6 +73,24 @@ def test_msp430_integer_arithmetic_matches_numpy(cache):
         np.testing.assert_array_equal(found, np.int64(values).astype("i4"), expression)
 
 
+def test_msp430_converts_between_floats_and_64_bit_integers(cache):
+    shape = (2, 3, COUNT)
+    pairs = np.int32(RNG.integers(-(1 << 30), 1 << 30, shape) >> RNG.integers(0, 30, shape))
+    product = np.int64(pairs[0]) * pairs[1]
+    rounded = np.int64(np.float32(product))
+    unsigned_float = np.float32(product.view("u8"))
+    results = {
+        "(int64_t)(float)((int64_t)a * b)": rounded,
+        "(int64_t)((float)a / 8)": np.int64(np.float32(pairs[0]) / 8),
+        "(uint64_t)((float)(uint64_t)((int64_t)a * b) / 2)": np.uint64(unsigned_float / 2),
+    }
+    halves = [f"(int32_t)({expression} >> {shift})" for expression in results for shift in (0, 32)]
+    expected = [values >> shift for values in results.values() for shift in (0, 32)]
+    np.testing.assert_array_equal(
+        computed("int32_t", halves, pairs, cache), [values.astype("i4") for values in expected]
+    )
+
+
 def test_instructions_and_bytes_are_counted_exactly(cache):
     few, more = (module('__asm volatile("nop");' * count) for count in (1, 101))
     assert run(more, [[]], cache).instructions - run(few, [[]], cache).instructions == 100

@@ -91,6 +91,26 @@ uint32_t __mspabi_fixful(uint32_t a) {
 
 uint32_t __mspabi_fixfli(uint32_t a) { return a & SIGN ? -__mspabi_fixful(a) : __mspabi_fixful(a); }
 
+/* Models keep indices and counts in 64 bits. */
+uint32_t __mspabi_fltullf(uint64_t a) {
+  int exponent = 157;
+  for (; a > UINT32_MAX; exponent++) a = a >> 1 | (a & 1); /* as in `halved` */
+  return pack((uint32_t)a, exponent);
+}
+
+uint32_t __mspabi_fltllif(uint64_t a) {
+  return (int64_t)a < 0 ? SIGN | __mspabi_fltullf(-a) : __mspabi_fltullf(a);
+}
+
+uint64_t __mspabi_fixfull(uint32_t a) {
+  const int exponent = (int)(magnitude(a) >> 23);
+  if (exponent < 127) return 0;
+  if (exponent > 190) return UINT64_MAX;
+  return (uint64_t)(a << 8 | SIGN) << 32 >> (190 - exponent);
+}
+
+uint64_t __mspabi_fixflli(uint32_t a) { return a & SIGN ? -__mspabi_fixfull(a) : __mspabi_fixfull(a); }
+
 /* The root's bits, one by one: each step doubles the remainder, and subtracts from it if it can. */
 float sqrtf(float x) {
   union { float number; uint32_t bits; } both = {x};
