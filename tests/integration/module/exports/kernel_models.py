@@ -108,7 +108,7 @@ def int16() -> bytes:
 
 
 def decoder() -> bytes:
-    """Groups, overlapping pools, a resize and moves of int8; then pools and attention of int16."""
+    """Groups, overlapping pools, a resize and moves of int8; int16 pools, means and attention."""
     m, kind, overlapping = Model(), networks.KIND, Pool2DOptions(_SAME, 1, 1, 3, 3, 0)
     x = networks.conv(m, m.input(T((1, 10, 10, 18), *kind)), _weights(12, 3, 3, 6), (1, 10, 10, 12))
     y = m.op("MAX_POOL_2D", (x,), m.tensors[x], overlapping)
@@ -124,6 +124,9 @@ def decoder() -> bytes:
     )
     x = m.op("QUANTIZE", (x,), T((1, 10, 10, 12), "int16", kind[1] / 128, 0))
     y, z = (m.op(f"{n}_POOL_2D", (x,), m.tensors[x], overlapping) for n in ("MAX", "AVERAGE"))
+    for axes, shape in (((1, 2), (1, 12)), ((3,), (1, 10, 10))):
+        mean = replace(m.tensors[x], shape=shape)
+        m.outputs.append(m.op("MEAN", (x, networks.int32(m, axes)), mean, ReducerOptions(False)))
     y = m.op("ADD", (y, m.op("MINIMUM", (x, z), m.tensors[x])), m.tensors[x], AddOptions(0))
     product = T((1, 10, 10, 10), "int16", 8 * kind[1] ** 2, 0)
     m.outputs.append(m.op("BATCH_MATMUL", (y, z), product, BatchMatMulOptions(False, True)))
