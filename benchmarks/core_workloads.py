@@ -1,4 +1,4 @@
-"""The thirteen workloads of `cores.py`: small networks, classical models and front ends.
+"""The fifteen workloads of `cores.py`: small networks, classical models and front ends.
 
 Weights are random. The networks have the operators that PyTorch exports for such layers.
 """
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import features
 import floats
+import networks
 import numpy as np
 from onnx import numpy_helper
 
@@ -146,6 +147,12 @@ def _write_network(layers: Callable[[Network], str], activations: str = "") -> b
         return quantise(request, Path(folder)).model
 
 
+def _write_family(family: str) -> bytes:
+    """Return a network of `networks.py`, which `kernels.py` also sets beside Arm's kernels."""
+    with tempfile.TemporaryDirectory() as folder:
+        return networks.write(family, 1, Path(folder)).read_bytes()
+
+
 def _write_identity(width: int) -> bytes:
     return _write_network(lambda n: n.add("Identity", n.input(1, width)))
 
@@ -184,7 +191,9 @@ WORKLOADS = {
     "squeeze-excite": Workload(partial(_write_network, _squeeze_excite, "int8")),
     "attention": Workload(partial(_write_network, _attention, "int8")),
     "upsampler": Workload(partial(_write_network, _upsampler, "int8")),
+    "raw-signal": Workload(partial(_write_family, "raw_signal")),
     "int16x8": Workload(partial(_write_network, _conv1d, "int16x8")),
+    "gated-16x8": Workload(partial(_write_family, "gated_16x8")),
     "forest": Workload(partial(_write_classical, "forest")),
     "mfcc": Workload(partial(_write_identity, 13), features.FRONT_ENDS["MFCC, 512 points"]),
     "micro": Workload(partial(_write_identity, 40), features.FRONT_ENDS["micro"]),

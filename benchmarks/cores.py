@@ -1,4 +1,4 @@
-"""Measures thirteen workloads, or your models, on several cores: modelled cycles, flash and RAM.
+"""Measures fifteen workloads, or your models, on several cores: modelled cycles, flash and RAM.
 
     python benchmarks/cores.py [--only conv1d,attention] [--cores s3,m55] [--layers]
     python benchmarks/cores.py FOLDER_OR_MODEL ... --int8 --cores m55,rpi-pico2 [--kinds] [--check]
