@@ -76,6 +76,18 @@ def signals(g: Graph, length: int, width: int) -> Tensor:
     return g.dense(g.mean(g.dense(g.transpose(x, 0, 2, 1), 8), 2), 5)
 
 
+def raw_signals(g: Graph, length: int, width: int) -> Tensor:
+    """Long windows of few channels, along time and across four sensors."""
+    x = g.conv(g.input(1, 4, length, 1), width, (1, 4 * width + 3), 1, RELU)
+    x = g.conv(g.conv(x, 2, activation=RELU), 2 * width, (1, 9), 1, RELU)
+    x = g.conv(g.conv(x, 3, activation=RELU), width, (2, 2 * width), 2, RELU)
+    x = g.conv(g.conv(x, 1, activation=RELU), 4 * width, (1, 21), 1, RELU)
+    x = g.conv(g.conv(x, 1, activation=RELU), 2 * width, (1, 90), 1, RELU)
+    x = g.conv(g.conv(x, 2, activation=RELU), 3 * width, (1, 40), 1, RELU)
+    x = g.conv(g.conv(x, 6, activation=RELU), 16, (1, 5), 1, RELU)
+    return g.conv(x, 2 * width, (1, 3), 1, RELU)
+
+
 def decoders(g: Layers, size: int, width: int) -> Tensor:
     """Convolutions in groups, pools that overlap, and attention; for int8 also a resize."""
     x = g.grouped(g.input(1, size, size, width), 2 * width, 2, (3, 3))
@@ -116,6 +128,8 @@ def list_networks() -> Iterator[tuple[bytes, Mapping[str, str]]]:
         (signals, 8, 14, {}),
         (signals, 26, 16, {}),
         (signals, 80, 32, {}),
+        (raw_signals, 90, 8, {}),
+        (raw_signals, 200, 16, {}),
         (images, 12, 10, {"objective": "flash"}),
         (signals, 20, 20, {"objective": "flash"}),
         (images, 8, 8, {"specialise": "off"}),

@@ -32,6 +32,7 @@ from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target, isa_of
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
+from tinymlaas.compiler.kernels.convolution.segments import list_tracks
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.features import FrontEndLayer
@@ -288,6 +289,7 @@ def _describe_layer(
         reads = pixels * prod(layer.weights.shape[1:3]) * layer.input_shape[3]
         kind += "/1x1" if layer.weights.shape[1:3] == (1, 1) else ""
         kind += "/groups" if count_groups(layer) > 1 else ""
+        kind += "/signal" if tier is Tier.FAST and _suits_segments(layer) else ""
     elif isinstance(layer, MatMulLayer | layers.ElementwiseLayer):
         kind += "/int16" if program.values[step.outputs[0]].dtype is DType.INT16 else ""
     elif isinstance(layer, ElementChainLayer):
@@ -295,6 +297,15 @@ def _describe_layer(
         kind += "/int16" if layer.dtype is DType.INT16 else ""
     counts = LayerCounts(calls, macs, results, reads, calls * weights)
     return PricedLayer(step.layer, function, kind, tier, counts)
+
+
+def _suits_segments(layer: layers.Layer) -> bool:
+    """Return whether a convolution's windows may share their copying, which makes reads cheap."""
+    return (
+        isinstance(layer, layers.ConvLayer)
+        and count_groups(layer) == 1
+        and bool(list_tracks(layer))
+    )
 
 
 def find_prices(

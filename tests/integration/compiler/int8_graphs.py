@@ -58,19 +58,33 @@ class Network:
         self.model.outputs.append(self.last)
         return self.model
 
-    def conv(self, channels, window=(1, 1), stride=(1, 1), dilation=(1, 1), padding=0, scales=None):
-        """Add a convolution; without `channels`, a depthwise one."""
+    def conv(
+        self,
+        channels,
+        window=(1, 1),
+        stride=(1, 1),
+        dilation=(1, 1),
+        padding=0,
+        scales=None,
+        multiplier=1,
+    ):
+        """Add a convolution; without `channels`, a depthwise one with that depth `multiplier`."""
         _, *size, depth = self.shape
         parts = zip(size, window, stride, dilation, strict=True)
-        shape = (1, *(draws.out_size(*part, padding) for part in parts), channels or depth)
+        shape = (
+            1,
+            *(draws.out_size(*part, padding) for part in parts),
+            channels or depth * multiplier,
+        )
         steps = (padding, stride[1], stride[0])
         rest = (dilation[1], dilation[0], self._activation())
         if channels:
             numbers = self._weighted((channels, *window, depth), 0, scales)
             self._add("CONV_2D", numbers, shape, Conv2DOptions(*steps, *rest))
         else:
-            numbers = self._weighted((1, *window, depth), 3, scales)
-            self._add("DEPTHWISE_CONV_2D", numbers, shape, DepthwiseConv2DOptions(*steps, 1, *rest))
+            numbers = self._weighted((1, *window, shape[3]), 3, scales)
+            options = DepthwiseConv2DOptions(*steps, multiplier, *rest)
+            self._add("DEPTHWISE_CONV_2D", numbers, shape, options)
         return self
 
     def dense(self, units: int, depth: int):
@@ -159,6 +173,25 @@ def _add_random_layer(net: Network, rng: np.random.Generator) -> None:
     room = max(1, _MAX_MACS // (prod(size) * prod(window) * depth))
     channels = None if kind == "depthwise" else min(int(rng.choice(_CHANNELS)), max(room, 8))
     net.conv(channels, window, stride, dilation, int(fits and rng.random() < 0.4))
+
+
+def random_signal_graph(seed: int, training: int = 0) -> Model:
+    """Return a long window of few channels, and a depthwise layer with a depth multiplier.
+
+    `seed` decides the shapes, and `training` the weights and scales.
+    """
+    rng = np.random.default_rng([seed, 2])
+    order = slice(None, None, int(rng.choice([1, -1])))
+    sensors = int(rng.choice([1, 1, 2, 3]))
+    size = (sensors, int(rng.integers(100, 200)))[order]
+    net = Network(seed + 1000 * training, (1, *size, int(rng.choice([1, 1, 2, 3, 4]))))
+    window = (int(rng.choice([1, 1, sensors])), int(rng.integers(3, rng.choice([16, 33]))))[order]
+    stride, dilation = ((1, int(rng.choice([1, 1, 1, 2, 3])))[order] for _ in range(2))
+    net.conv(int(rng.choice([4, 8, 8, 12, 16])), window, stride, dilation, int(rng.integers(2)))
+    net.model.outputs.append(net.last)
+    across = (net.shape[1:3][order][0], int(rng.choice([1, 1, 3])))[order]
+    multiplier = int(rng.choice([1, 2, 2, 3, 4, 8, 16]))
+    return net.conv(None, across, padding=1, multiplier=multiplier).finish()
 
 
 def draw_samples(model: Model) -> list[list[np.ndarray]]:

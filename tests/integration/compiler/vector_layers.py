@@ -147,6 +147,19 @@ class Layers:
         inputs = [_int16(1, *size, groups * depth), *weighted]
         self.add("CONV_2D", inputs, _int16(1, *result, groups * channels), table)
 
+    def signal_s16(self) -> None:
+        """Add a convolution of int16 with a long window of few channels, along either axis."""
+        order = slice(None, None, self._pick(1, -1))
+        size = (self._pick(1, 2), self._pick(90, 131))[order]
+        window = (1, self._pick(9, 16, 29))[order]
+        depth, channels = self._pick(1, 1, 2, 3), self._pick(5, 8)
+        stride, dilation, padding = self._pick(1, 1, 2), self._pick(1, 1, 3), self._pick(0, 0, 1)
+        sides = zip(size, window, strict=True)
+        result = [draws.out_size(*side, stride, dilation, padding) for side in sides]
+        table = options.Conv2DOptions(padding, stride, stride, dilation, dilation, _NONE)
+        inputs = [_int16(1, *size, depth), *self._weighted((channels, *window, depth), channels)]
+        self.add("CONV_2D", inputs, _int16(1, *result, channels), table)
+
     def dense_s16(self) -> None:
         rows, depth, units = self._pick(1, 3), self._pick(64, 75, 130, 530, 1200), self._pick(8, 11)
         inputs = [_int16(rows, depth), *self._weighted((units, depth), 1)]

@@ -1,4 +1,4 @@
-"""Packs a transposed or grouped convolution by splitting it into plain convolutions."""
+"""Packs a convolution that is computed as plain ones: transposed, in groups or in segments."""
 
 from __future__ import annotations
 
@@ -68,6 +68,35 @@ def pack_groups(
         part = replace(layer, weights=weights[channels], **select_channels(layer, channels))
         packed.append(all_packers()[inner](part, **parameters))
     return {key: stack_rows([group_arrays[key] for group_arrays in packed]) for key in packed[0]}
+
+
+def segment_weights(weights: Array, *, vertical: bool, multiple: int) -> Array:
+    """Return OHWI weights as one row of one channel, padded with zeros to a `multiple` of taps.
+
+    They are in the order of a segment: row by row if it is `vertical`, or else column by column.
+    """
+    rows = (weights if vertical else weights.swapaxes(1, 2)).reshape(len(weights), -1)
+    return np.pad(rows, ((0, 0), (0, -rows.shape[1] % multiple)))[:, None, :, None]
+
+
+@packer("conv-segment/1")
+def pack_segment(
+    layer: ConvLayer | ConvS16Layer,
+    *,
+    vertical: bool,
+    multiple: int,
+    inner: str,
+    parameters: Mapping[str, object],
+) -> Mapping[str, Array]:
+    """Pack a convolution as that of a segment, with the packer named `inner`."""
+    weights = segment_weights(layer.weights, vertical=vertical, multiple=multiple)
+    part = replace(
+        layer,
+        input_shape=(1, *weights.shape[1:]),
+        output_shape=(1, 1, 1, len(weights)),
+        weights=weights,
+    )
+    return all_packers()[inner](part, **parameters)
 
 
 def phase_weights(

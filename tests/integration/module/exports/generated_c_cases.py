@@ -89,6 +89,8 @@ def _whole_networks() -> Iterator[Case]:
             builds += product([ESP32, S3], ["", _UPDATABLE, "library=esp-nn", "vector-unit=off"])
             builds += _fixed_and_updatable([P4])
             builds += product([M0, M4, RV32], ["flash-cache=16k", "weights=ram", _LEAST_FLASH])
+        if name == "signals":
+            builds += _fixed_and_updatable([P4])
         if name == "digits":
             builds += product([AVR, MSP430], [_LEAST_RAM])
         # The recipe "real" needs TVM, so its boards get other floats.

@@ -180,6 +180,19 @@ def attention() -> bytes:
     return m.to_bytes()
 
 
+def signals() -> bytes:
+    """Long windows of one channel, along rows and along columns, and a depth multiplier."""
+    m = Model()
+    x = m.input(T((1, 12, 40, 1), *networks.KIND))
+    m.outputs.append(networks.conv(m, x, _weights(6, 9, 1, 1), (1, 12, 40, 6)))
+    x = networks.conv(m, x, _weights(8, 1, 23, 1), (1, 12, 40, 8))
+    numbers = networks.filter_of(m, _weights(1, 12, 1, 16, taps=12), 3)
+    options = networks.DepthwiseConv2DOptions(_VALID, 1, 1, 2, 1, 1, 0)
+    result = T((1, 1, 40, 16), *networks.KIND)
+    m.outputs.append(m.op("DEPTHWISE_CONV_2D", (x, *numbers), result, options))
+    return m.to_bytes()
+
+
 def real() -> bytes:
     """Our float kernels, and between them operators that TVM generates."""
     n = onnx_networks.Net(1, 3, 6, 6)
@@ -302,6 +315,7 @@ RECIPES = {
     "decoder": Recipe(decoder, "tflite"),
     "broadcasts": Recipe(broadcasts, "tflite"),
     "chains": Recipe(chains, "tflite"),
+    "signals": Recipe(signals, "tflite"),
     "real": Recipe(real, "onnx"),
     "hybrid": Recipe(hybrid, "tflite"),
     "sequences": Recipe(sequences, "tflite"),
@@ -319,10 +333,10 @@ _ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated", "rounded")
 FAMILIES = {
     "rpi-pico": (*_ALL, "classical"),
     "mps2-an385": ("mixed", "real"),
-    "mps2-an386": (*_ALL, "generic", "broadcasts", "attention", "chains"),
+    "mps2-an386": (*_ALL, "generic", "broadcasts", "attention", "chains", "signals"),
     "mps2-an500": _USUAL,
     "mps2-an505": ("mixed", "real"),
-    "mps3-an547": (*_ALL, "classical", "broadcasts", "attention", "chains"),
+    "mps3-an547": (*_ALL, "classical", "broadcasts", "attention", "chains", "signals"),
     "esp32-c3-devkitm-1": (*_ALL, "classical"),
     "arduino-mega2560": ("digits", "tiny"),
     "msp-exp430fr5994": ("digits", "tiny"),

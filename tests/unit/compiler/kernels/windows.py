@@ -61,7 +61,7 @@ def _sliding(rng: Random, depth: int, channels: int, windows, dilations, itemsiz
 
 def _depthwise(rng: Random, itemsize: int):
     depth = int(rng.choice([1, 2, 3, 4, 4, 6, 8, 9, 12]))
-    channels = depth * int(rng.choice([1, 1, 1, 1, 2, 3]))
+    channels = depth * int(rng.choice([1, 1, 1, 2, 3, 4]))
     sizes, dilations = (1, 2, 3, 3, 4, 5, 7, 9, 19), (1, 1, 1, 1, 2, 5)
     shapes, window, steps = _sliding(rng, depth, channels, sizes, dilations, itemsize)
     return shapes, _weights(rng, 1, *window, channels), steps
@@ -126,6 +126,44 @@ def dilated(rng: Random):
 
 def conv_s16(rng: Random):
     shapes, weights, steps = _conv(rng, (1, 1, 2), 2)
+    scaling = _scaled_s16(rng, weights, len(weights), short=rng.random() < 0.3)
+    return layers.ConvS16Layer(*shapes, weights, scaling, *steps)
+
+
+def _signal(rng: Random, itemsize: int):
+    """Return a long window of few channels along either axis, with any steps and padding."""
+    while True:
+        depth, channels = int(rng.choice([1, 1, 1, 2, 3, 4, 6])), int(rng.choice([4, 5, 8, 8, 14]))
+        size = np.array([rng.choice([1, 1, 2, 3]), rng.integers(20, 400)])
+        window = np.array([rng.choice([1, 1, 1, 2, 3]), rng.integers(2, rng.choice([12, 40, 130]))])
+        stride = np.array([rng.choice([1, 1, 2]), rng.choice([1, 1, 1, 2, 3, 4, 10])])
+        dilation = np.array([rng.choice([1, 1, 2]), rng.choice([1, 1, 1, 2, 3, 4])])
+        reach = (window - 1) * dilation + 1
+        anywhere = rng.integers(0, np.tile(reach, 2)).reshape(2, 2)
+        padding = [0 * anywhere, np.array([(reach - 1) // 2, reach // 2]), anywhere][
+            rng.integers(3)
+        ]
+        out = (size + padding.sum(axis=0) - reach) // stride + 1
+        order = slice(None, None, int(rng.choice([1, -1])))
+        size, out, window, stride, dilation, before, after = (
+            tuple(pair[order].tolist()) for pair in (size, out, window, stride, dilation, *padding)
+        )
+        shapes = (1, *size, depth), (1, *out, channels)
+        if min(out) > 0 and itemsize * max(map(np.prod, shapes)) <= _MAX_BYTES:
+            return (
+                shapes,
+                _weights(rng, channels, *window, depth),
+                (stride, dilation, before + after),
+            )
+
+
+def signal(rng: Random):
+    shapes, weights, steps = _signal(rng, 1)
+    return layers.ConvLayer(*shapes, weights, *scaled(rng, weights, len(weights)), *steps)
+
+
+def signal_s16(rng: Random):
+    shapes, weights, steps = _signal(rng, 2)
     scaling = _scaled_s16(rng, weights, len(weights), short=rng.random() < 0.3)
     return layers.ConvS16Layer(*shapes, weights, scaling, *steps)
 

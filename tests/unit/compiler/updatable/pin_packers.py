@@ -23,6 +23,7 @@ import numpy as np
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.integration.compiler import test_front_ends, test_image_front_ends
+from tests.integration.module.exports import kernel_models
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler import rounded_networks
 from tests.unit.compiler.kernels.test_trees import fit_forest
@@ -82,6 +83,8 @@ def _list_files(only: str) -> Iterator[bytes]:
     if only in "CONV_2D":
         sizes = (4, 3, 16, 8, 60), (2, 1, 1024, 8, 60), (4, 3, 56, 32, 0)
         yield from (_write_convolution(*each) for each in sizes)
+    if only in "signals":
+        yield kernel_models.signals()
     if only in "int8 weights":
         layers = [("LSTM", 3, 17), ("GRU", 17, 17), ("LSTM", 17, 5)]
         files = [rounded_networks.dense(515, 2), *(rounded_networks.recurrent(*x) for x in layers)]

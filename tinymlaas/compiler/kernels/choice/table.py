@@ -74,6 +74,7 @@ from tinymlaas.compiler.kernels.convolution import vector as convolution_vector
 from tinymlaas.compiler.kernels.convolution import vector_quads as convolution_vector_quads
 from tinymlaas.compiler.kernels.convolution import winograd as convolution_winograd
 from tinymlaas.compiler.kernels.convolution.grouped import Grouped
+from tinymlaas.compiler.kernels.convolution.segments import with_segments
 from tinymlaas.compiler.kernels.convolution.transposed import Transposed
 from tinymlaas.compiler.kernels.dense import fast as dense_fast
 from tinymlaas.compiler.kernels.dense import generic as dense_generic
@@ -338,12 +339,16 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(ESP_NN, _with_esp_nn),
         Kernel(SIMD, convolution_vector_quads.kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
-        Kernel(VECTOR_UNIT, convolution_pie.conv, when=[is_plain]),
-        Kernel(P4_VECTOR_UNIT, convolution_p4_pie.conv, when=[is_plain]),
+        Kernel(VECTOR_UNIT, with_segments(convolution_pie.conv), when=[is_plain]),
+        Kernel(P4_VECTOR_UNIT, with_segments(convolution_p4_pie.conv), when=[is_plain]),
         Kernel(FAST, _fast_groups, when=[has_groups]),
         Kernel(FAST, convolution_winograd.conv, when=[is_plain, wants_winograd]),
-        Kernel(FAST, convolution_mac16.conv, when=[is_plain, has_mac16, wants_no_winograd]),
-        Kernel(FAST, convolution_fast.conv, when=[is_plain]),
+        Kernel(
+            FAST,
+            with_segments(convolution_mac16.conv),
+            when=[is_plain, has_mac16, wants_no_winograd],
+        ),
+        Kernel(FAST, with_segments(convolution_fast.conv), when=[is_plain]),
         Kernel(SPECIALISED, _specialised_groups, when=[has_groups]),
         Kernel(SPECIALISED, adapters.specialised_convolution),
         Kernel(GENERIC, cmsis_api(convolution_generic.conv_s8)),
@@ -459,9 +464,9 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     normalisation.KerasLayerNormLayer: [Kernel(GENERIC, layer_norm.keras_int8)],
     # Layers of int16.
     layers.ConvS16Layer: [
-        Kernel(VECTOR_UNIT, convolution_pie_int16.conv, when=[is_plain]),
+        Kernel(VECTOR_UNIT, with_segments(convolution_pie_int16.conv), when=[is_plain]),
         Kernel(FAST, _fast_groups, when=[has_groups]),
-        Kernel(FAST, convolution_fast.conv_s16, when=[is_plain]),
+        Kernel(FAST, with_segments(convolution_fast.conv_s16), when=[is_plain]),
         Kernel(SPECIALISED, _specialised_groups, when=[has_groups]),
         Kernel(GENERIC, convolution_generic.conv_s16),
     ],

@@ -42,20 +42,23 @@ Product = tuple[tuple[Constant, ...], tuple[Snippet, ...], tuple[str, ...]]
 # With more channels, an instruction's offset does not reach the results of all four pixels.
 _MAX_NEAR_CHANNELS = 1023
 _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
+MAX_SHARED_TAPS = 0xFFFF // 8
+"""Of two quads whose columns overlap. One instruction loads the bytes of their shared columns."""
 
 
 def write_product(
-    folded: FoldedLayer, run: int, function: str, context: KernelContext, *, brief: bool
+    folded: FoldedLayer, run: int, function: str, context: KernelContext, *, brief: bool, step: int
 ) -> Product | None:
     """Return the constants and the C of a convolution's matrix product for the dual MAC.
 
     The result is None if too many weights are −128, since these need a correction at run time.
 
     `run` is the number of a window's inputs that are contiguous in memory. `brief` asks for a
-    shorter loop, for layers with few weights and at most eight pixels per call.
+    shorter loop, for layers with few weights and at most eight pixels per call. If `step` is not 0,
+    the columns of a quad begin so many groups of four taps after those of the one before.
     """
     if context.updatable:
-        return _write_for_any_weights(folded, run, context.isa, function, brief)
+        return _write_for_any_weights(folded, run, context.isa, function, brief=brief, step=step)
     weights = order_taps(folded.weights, run)
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
@@ -73,16 +76,18 @@ def write_product(
         )
         words = pairs.pack_weight_pairs(weights, bias)
         stream = lay_out_conv(words, numbers, wrapped if corrected else None)
-        snippets = _write_in_assembly(folded, scale, context.isa, corrected=corrected, brief=brief)
+        snippets = _write_in_assembly(
+            folded, scale, context.isa, corrected=corrected, brief=brief, step=step
+        )
     else:
         parts = pairs.split_into_parts(weights)
         stream = lay_out_conv(parts.words, folded.params(), wrapped)
-        snippets = _write_in_parts(folded, parts, context.isa)
+        snippets = _write_in_parts(folded, parts, context.isa, step)
     return (Constant(f"{function}_weights", stream),), snippets, ()
 
 
 def _write_for_any_weights(
-    folded: FoldedLayer, run: int, isa: Isa, function: str, brief: bool
+    folded: FoldedLayer, run: int, isa: Isa, function: str, *, brief: bool, step: int
 ) -> Product:
     """Return the product for an updatable module, whose form depends only on the layer's sizes."""
     (channels, taps) = folded.weights.shape
@@ -91,15 +96,15 @@ def _write_for_any_weights(
     if channels <= _MAX_CHANNELS and taps <= pairs.MAX_WHOLE_TAPS:
         # With `signed=None`, the kernel learns at run time whether a ReLU follows.
         scale = any_scale(8, signed=None)
-        snippets = _write_in_assembly(folded, scale, isa, corrected=True, brief=brief)
+        snippets = _write_in_assembly(folded, scale, isa, corrected=True, brief=brief, step=step)
         return store(function, pack_conv, folded, run=run, corrections=room), snippets, ()
     parts = pairs.split_into_parts(folded.weights, for_any_weights=True)
     constants = store(function, pack_conv_in_parts, folded, run=run, corrections=room)
-    return constants, _write_in_parts(folded, parts, isa), output_arguments(folded)
+    return constants, _write_in_parts(folded, parts, isa, step), output_arguments(folded)
 
 
 def _write_in_assembly(
-    folded: FoldedLayer, scale: Scale | None, isa: Isa, *, corrected: bool, brief: bool
+    folded: FoldedLayer, scale: Scale | None, isa: Isa, *, corrected: bool, brief: bool, step: int
 ) -> tuple[Snippet, ...]:
     """Return the product that sums and rescales in assembly, after the snippets that it needs.
 
@@ -117,11 +122,12 @@ def _write_in_assembly(
     max_unroll = (
         4 if brief else (8 if has_short_rescaling else 6) - (corrected and not isa.dual_issue)
     )
-    kind += "_brief" * brief + "_corrected" * corrected
+    kind += "_brief" * brief + "_corrected" * corrected + (f"_by_{step}" if step else "")
     code = render_shared(
         "convolution/fast_product_2x4_s8.c.j2",
         f"tk_product_2x4_{4 * groups}_to_{channels}{kind}",
         groups=groups,
+        step=step or groups,
         unroll=unroll_factor(groups, max_unroll),
         channels=channels,
         far=channels > _MAX_NEAR_CHANNELS,
@@ -134,7 +140,9 @@ def _write_in_assembly(
     return *dsp_snippets(), *(() if scale else requant.snippets(True, isa)), code
 
 
-def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[Snippet, ...]:
+def _write_in_parts(
+    folded: FoldedLayer, parts: pairs.Parts, isa: Isa, step: int
+) -> tuple[Snippet, ...]:
     """Return the product that sums each of the `parts` of a row in assembly, and rescales in C."""
     channels = len(folded.weights)
     taps = round_up(folded.weights.shape[1], 4)
@@ -146,10 +154,12 @@ def _write_in_parts(folded: FoldedLayer, parts: pairs.Parts, isa: Isa) -> tuple[
         paired=isa.dual_issue,
     )
     kind = f"_in_{parts.count}_parts{'' if folded.narrow else '_wide'}{name_outputs(folded)}"
+    kind += f"_by_{step}" if step else ""
     code = render_shared(
         "convolution/fast_product_2x4_parts_s8.c.j2",
         f"tk_product_2x4_{taps}_to_{channels}{kind}",
         groups=taps // 4,
+        step=step or taps // 4,
         channels=channels,
         parts=parts,
         sums=sums.name,

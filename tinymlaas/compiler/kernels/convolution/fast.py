@@ -4,6 +4,8 @@ This is im2col, for one *tile* of output pixels at a time. A *tap* is one input 
 *column* is a pixel's window in scratch. The columns' layout depends on the core: ``pairs`` for
 Arm's dual MAC, ``vectors`` for Helium, ``halves`` for cores without fast signed loads, ``bytes``
 for those with many registers, and ``packed``, with two pixels in a word, for RV32.
+With `in_segment`, the layer is the part of `segments.py`: Helium then reads its windows in place,
+and the dual MAC's quads share their columns.
 
 An *updatable* module can be given retrained weights later, so its C must not depend on them. A
 *folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
@@ -26,7 +28,13 @@ from tinymlaas.compiler.kernels.common.any_weights import (
     output_arguments,
     store,
 )
-from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, signed_name
+from tinymlaas.compiler.kernels.common.code import (
+    Constant,
+    KernelCode,
+    Snippet,
+    body_of,
+    signed_name,
+)
 from tinymlaas.compiler.kernels.common.context import EXTREME_SCALE, KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.int16 import finish_s16, is_narrow, store_s16, usual_scaling
@@ -80,7 +88,8 @@ class _Matmul:
 
     It uses each weight for up to `max_quads` quads, while the flash's cache has it. In the layout
     ``packed`` a quad has only two pixels. If several layers share the product's C function,
-    `arguments` are the layer's own values that each call passes to it.
+    `arguments` are the layer's own values that each call passes to it. If it has a `step`, it reads
+    overlapping windows, each of which begins so many bytes of the input after the one before.
     """
 
     layout: str
@@ -89,6 +98,7 @@ class _Matmul:
     snippets: tuple[Snippet, ...]
     arguments: tuple[object, ...] = ()
     max_quads: int = _MAX_QUADS
+    step: int = 0
     spare_bytes: int = 0  # of the constants, which are room for later weights
 
     @property
@@ -102,7 +112,9 @@ class _Matmul:
         return 2 if self.layout == "packed" else 4
 
 
-def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
+def conv(
+    layer: ConvLayer, function: str, context: KernelContext, *, in_segment: bool = False
+) -> KernelCode | None:
     """Return the fast int8 convolution kernel, or None if none suits the layer and the core."""
     g = _normalised_geometry(layer)
     rows = layer.weights.reshape(g.out_channels, -1)
@@ -116,7 +128,8 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     if context.isa.family is Family.MVE and not folded.narrow:
         return context.decline(EXTREME_SCALE)
     # On RV32 the packed product competes with the ordinary one, and the lower estimate wins.
-    matmul = _choose_matmul(folded, g, function, context, brief=brief)
+    step = g.step_x if in_segment else 0
+    matmul = _choose_matmul(folded, g, function, context, brief=brief, step=step)
     if matmul is None:
         return None
     packed = (
@@ -150,7 +163,9 @@ def _lengthen_tiles(matmul: _Matmul) -> _Matmul:
     return replace(matmul, max_quads=_MAX_LONG_QUADS[matmul.layout])
 
 
-def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
+def conv_s16(
+    layer: ConvS16Layer, function: str, context: KernelContext, *, in_segment: bool = False
+) -> KernelCode | None:
     """Return the fast int16 convolution kernel for Helium, or None."""
     g = _normalised_geometry(layer)
     scaling = usual_scaling(layer, context)
@@ -164,9 +179,11 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
     vectors = pad_taps(rows, 8).reshape(len(rows), -1, 8)
     bounds = "_".join(map(signed_name, (scaling.activation_min, scaling.activation_max)))
     kind = "" if narrow else "_short" if scaling.short else "_wide"
+    step = 2 * g.step_x if in_segment else 0
     code = render_shared(
         "convolution/fast_product_vectors_s16.c.j2",
-        f"tk_product_s16_{rows.shape[1]}_to_{len(rows)}{kind}_{bounds}",
+        f"tk_product_s16_{rows.shape[1]}_to_{len(rows)}{kind}_{bounds}{_name_step(step)}",
+        step=step,
         channels=len(rows),
         vectors=vectors.shape[1],
         scaling=scaling,
@@ -174,7 +191,9 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
     )
     constants = store_s16(function, layer, "vectors", context, wide=not narrow)
     # Four windows of int16 take two words for each tap. The first constant has the weights.
-    matmul = _Matmul("vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code))
+    matmul = _Matmul(
+        "vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code), step=step
+    )
     matmul = _lengthen_tiles(matmul) if context.budget.long_tiles else matmul
     # The code that copies windows counts bytes, so each int16 channel counts as two.
     as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
@@ -183,6 +202,11 @@ def conv_s16(layer: ConvS16Layer, function: str, context: KernelContext) -> Kern
     return kernel and finish_s16(
         replace(kernel, constants=constants, library=library), layer, context
     )
+
+
+def _name_step(step: int) -> str:
+    """Return the end of the name of a product with that `_Matmul.step`."""
+    return f"_by_{step}" if step else ""
 
 
 def _normalised_geometry(layer: ConvLayer | ConvS16Layer) -> Geometry:
@@ -265,6 +289,9 @@ def _quad_kernel(
 
     `zero` is the input's zero point, which fills the padding.
     """
+    if matmul.step:
+        write = _in_place_kernel if matmul.layout == "vectors" else _overlapping_quads_kernel
+        return write(matmul, g, function, context)
     tile, scratch = _choose_tile(matmul, g, context)
     if scratch > context.budget.max_bytes:
         return None
@@ -308,6 +335,50 @@ def _quad_kernel(
     )
 
 
+def _in_place_kernel(
+    matmul: _Matmul, g: Geometry, function: str, context: KernelContext
+) -> KernelCode:
+    """Return Helium's kernel for a segment, whose windows are the columns."""
+    end = f"in + {g.pixels * matmul.step}"
+    arguments = ", ".join(map(str, ("in", f"{function}_weights", end, "out", *matmul.arguments)))
+    return KernelCode(
+        function=function,
+        body=body_of([f"{matmul.snippets[-1].name}({arguments});"]),
+        constants=matmul.constants,
+        includes=requant.HELIUM,
+        snippets=matmul.snippets,
+    )
+
+
+def _overlapping_quads_kernel(
+    matmul: _Matmul, g: Geometry, function: str, context: KernelContext
+) -> KernelCode | None:
+    """Return the dual MAC's kernel for a segment; None if not even one quad fits the budget."""
+    # Each quad adds `step` groups of 32 bytes. Loads that run ahead read a word beyond the columns.
+    quad_bytes = 32 * matmul.step
+    fixed_bytes = 4 * matmul.quad_words - quad_bytes + 4 * context.isa.dual_issue
+    max_quads = (context.budget.max_bytes - fixed_bytes) // quad_bytes
+    if max_quads < 1:
+        return None
+    # Take the fewest tiles that fit, and make them equally long.
+    quads = ceil(g.pixels // 4 / ceil(g.pixels // 4 / max_quads))
+    body = render_body(
+        "convolution/fast_overlapping_quads.c.j2",
+        function=function,
+        g=g,
+        tile=4 * quads,
+        product=matmul.snippets[-1].name,
+        arguments=matmul.arguments,
+    )
+    return KernelCode(
+        function=function,
+        body=body,
+        constants=matmul.constants,
+        scratch_bytes=fixed_bytes + quads * quad_bytes,
+        snippets=matmul.snippets,
+    )
+
+
 def _is_1d_convolution(g: Geometry) -> bool:
     """Return whether a convolution's input can be read as one row, with no gaps between windows."""
     one_row = g.height == g.out_height == g.window_height == 1 and not g.top
@@ -341,13 +412,22 @@ def _conv_1d_kernel(
 
 
 def _choose_matmul(
-    folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
+    folded: FoldedLayer,
+    g: Geometry,
+    function: str,
+    context: KernelContext,
+    *,
+    brief: bool,
+    step: int,
 ) -> _Matmul | None:
-    """Return the matrix product for the core's instructions, or None if there is none."""
+    """Return the matrix product for the core's instructions, or None if there is none.
+
+    `step` is that of the windows in a segment, or 0. The product has it if it can use it.
+    """
     if context.isa.family is Family.DSP:
-        return _dsp_matmul_2x4(folded, g, function, context, brief=brief)
+        return _dsp_matmul_2x4(folded, g, function, context, brief=brief, step=step)
     if context.isa.family is Family.MVE:
-        return _helium_matmul(folded, function, context)
+        return _helium_matmul(folded, function, context, step)
     if not context.isa.signed_loads:
         return _matmul_1x4(
             folded, function, _MAX_LONG_QUADS["halves"] if context.budget.long_tiles else 1, context
@@ -381,20 +461,28 @@ def _leftover_window_elements(g: Geometry) -> list[list[tuple[int, int, int]]]:
 
 
 def _dsp_matmul_2x4(
-    folded: FoldedLayer, g: Geometry, function: str, context: KernelContext, *, brief: bool
+    folded: FoldedLayer,
+    g: Geometry,
+    function: str,
+    context: KernelContext,
+    *,
+    brief: bool,
+    step: int,
 ) -> _Matmul | None:
     """Return the product of two channels by four pixels for Arm's dual MAC.
 
     The result is None if too many weights are −128, which that product must correct at run time.
     """
     run = _contiguous_window_elements(g)
-    matmul = dual_mac.write_product(folded, run, function, context, brief=brief)
+    # Quads overlap only if a window is longer than four steps.
+    step = step if 0 < run - 4 * step <= dual_mac.MAX_SHARED_TAPS else 0
+    matmul = dual_mac.write_product(folded, run, function, context, brief=brief, step=step)
     if matmul is None:
         context.decline(MOSTLY_WRAPPED)
         return None
     constants, snippets, arguments = matmul
     return _Matmul(
-        "pairs", 2 * round_up(folded.weights.shape[1], 4), constants, snippets, arguments
+        "pairs", 2 * round_up(folded.weights.shape[1], 4), constants, snippets, arguments, step=step
     )
 
 
@@ -458,12 +546,15 @@ def _packed_pixels_matmul(
     return _Matmul("packed", taps, constants, snippets, arguments, spare_bytes=spare_bytes)
 
 
-def _helium_matmul(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
+def _helium_matmul(
+    folded: FoldedLayer, function: str, context: KernelContext, step: int
+) -> _Matmul:
     """Return Helium's product, whose rows are padded to whole vectors of 16 taps."""
     taps = round_up(folded.weights.shape[1], 16)
     constants = store(function, pack_vectors, folded)
-    code = _matmul_snippet("vectors", folded, context, vectors=taps // 16)
-    return _Matmul("vectors", taps, constants, (types_snippet(), code), output_arguments(folded))
+    code = _matmul_snippet("vectors", folded, context, vectors=taps // 16, step=step)
+    snippets = (types_snippet(), code)
+    return _Matmul("vectors", taps, constants, snippets, output_arguments(folded), step=step)
 
 
 def _matmul_snippet(
@@ -472,6 +563,7 @@ def _matmul_snippet(
     """Return the C function of the product named `tile`; `values` go to its template."""
     channels, taps = folded.weights.shape
     ending = name_outputs(folded) + ("" if folded.narrow else "_wide")
+    ending += _name_step(values.get("step", 0))
     return render_shared(
         _PRODUCT_TEMPLATES[tile],
         f"tk_product_{tile}_{taps}_to_{channels}{ending}",

@@ -32,6 +32,7 @@ from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.rescale.scale import UNSUITED_SCALE, scale_of
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
+from tinymlaas.compiler.kernels.convolution.segments import copy_run_snippet
 from tinymlaas.compiler.layers import ConvLayer
 from tinymlaas.compiler.packers.fold import FoldedLayer
 from tinymlaas.compiler.packers.mac16 import BITS, pack_mac16
@@ -41,10 +42,13 @@ _LONG_TAPS = 96  # from here on, a shorter rescaling for ReLUs is not worth a se
 _MAX_ACCUMULATOR = 1 << 23  # 256 times as much fits the accumulator's low word
 
 
-def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
+def conv(
+    layer: ConvLayer, function: str, context: KernelContext, *, in_segment: bool = False
+) -> KernelCode | None:
     """Return the Xtensa MAC16 convolution with the largest pixel tile that fits the budget.
 
-    Return None if not even one pixel fits, or if some input could overflow a sum.
+    Return None if not even one pixel fits, or if some input could overflow a sum. With
+    `in_segment`, the layer is the part of `segments.py`.
     """
     g = geometry_of(layer)
     folded = fold_layer(layer, context)
@@ -62,11 +66,11 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     # The widening loop reads whole words, so other inputs are first copied side by side.
     direct = g.pointwise and g.channels % 4 == 0
     suffix = "" if g.channels % 4 else "_words"
-    copy = (
-        ()
-        if direct
-        else (render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix),)
-    )
+    copy: tuple[Snippet, ...] = ()
+    if in_segment:
+        copy = (copy_run_snippet(),)
+    elif not direct:
+        copy = (render_shared("convolution/copy_s8.c.j2", f"tk_copy{suffix}", suffix=suffix),)
     source = render_body(
         "convolution/fast_mac16_layer.c.j2",
         function=function,
@@ -74,6 +78,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         taps=taps,
         tile=tile,
         direct=direct,
+        in_segment=in_segment,
         product=product.name,
         outputs=output_arguments(folded),
         suffix=suffix,

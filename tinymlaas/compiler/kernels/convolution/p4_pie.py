@@ -26,6 +26,7 @@ from tinymlaas.compiler.kernels.convolution.pie import (
     find_unsuited_shape,
     plan_gather,
 )
+from tinymlaas.compiler.kernels.convolution.segments import copy_run_snippet
 from tinymlaas.compiler.layers import ConvLayer
 from tinymlaas.compiler.packers.p4_pie import LANES, pack_weighted
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES
@@ -37,8 +38,13 @@ _FEW_CHANNELS = LANES // 2
 _MAX_TAPS_OF_FEW_CHANNELS = 512
 
 
-def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode | None:
-    """Return the vector unit's convolution; None if its scratch is too large."""
+def conv(
+    layer: ConvLayer, function: str, context: KernelContext, *, in_segment: bool = False
+) -> KernelCode | None:
+    """Return the vector unit's convolution; None if its scratch is too large.
+
+    With `in_segment`, the layer is the part of `segments.py`.
+    """
     if reason := find_unsuited_shape(layer):
         return context.decline(reason)
     g = geometry_of(layer)
@@ -53,7 +59,10 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     tile = choose_tile(g, column, pixel_bytes, context.budget.free_bytes, context.budget.max_bytes)
     rescale = p4.rescale_snippets(layer.quant, context)
     dots = _dot_snippets(taps)
-    copies, gather = plan_gather(g, p4.copy_snippet())
+    copies, gather = plan_gather(g, p4.copy_snippet(), in_segment=in_segment)
+    if in_segment:
+        copies = (copy_run_snippet(),)
+        gather["by_words"] = True
     body = render_body(
         "convolution/fast_pie_layer.c.j2",
         function=function,
@@ -62,6 +71,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         column=column,
         taps=taps,
         lanes=LANES,
+        copies_windows=True,
         # The bytes of one channel's weights, which are not padded here.
         stored=taps,
         dot=dots[-1].name,

@@ -36,8 +36,13 @@ from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 from tinymlaas.compiler.packers.pie_int16 import pack_conv_s16
 
 
-def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCode | None:
-    """Return the kernel; None if its scratch is too large."""
+def conv(
+    layer: ConvS16Layer, function: str, context: KernelContext, *, in_segment: bool = False
+) -> KernelCode | None:
+    """Return the kernel; None if its scratch is too large.
+
+    With `in_segment`, the layer is the part of `segments.py`.
+    """
     if reason := find_unsuited_shape(layer):
         return context.decline(reason)
     g = geometry_of(layer)
@@ -62,7 +67,7 @@ def conv(layer: ConvS16Layer, function: str, context: KernelContext) -> KernelCo
     windows_at = max(0, tile * sum_bytes - window_bytes)
     # The code that copies windows counts bytes, so each int16 channel counts as two.
     in_bytes = replace(g, channels=2 * g.channels)
-    copies, gather = plan_gather(in_bytes, copy_snippet())
+    copies, gather = plan_gather(in_bytes, copy_snippet(), in_segment=in_segment)
     dots = dot_snippets(row_bytes)
     body = render_body(
         "convolution/fast_pie_layer_s16.c.j2",

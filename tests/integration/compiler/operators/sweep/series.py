@@ -14,6 +14,7 @@ from onnx import TensorProto, helper
 
 import tinymlaas
 from tests.integration.compiler.chain_graphs import Chain
+from tests.integration.compiler.int8_graphs import Network
 from tests.integration.compiler.test_front_ends import end_of
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler import rounded_networks
@@ -184,6 +185,25 @@ def _long_depthwise(graph: Layers, sides: Sides):
     return graph.conv(x, None, (1, sides.count), same=False)
 
 
+def _long_window(graph: Layers, sides: Sides, *, vertical: bool = False, dilation: int = 1):
+    """Write a window of `depth` taps of one to three channels, along one axis."""
+    same = sides.count % 3 > 0
+    length = 40 + 5 * sides.width + (0 if same else dilation * sides.depth)
+    order = slice(None, None, -1 if vertical else 1)
+    x = graph.input(1, *(1 + sides.height % 2, length)[order], 1 + sides.width % 3)
+    window = (1, 2 + sides.depth)[order]
+    stride = 1 + sides.height % 3 // 2
+    return graph.conv(x, sides.count, window, stride, sides.count % 2, dilation=dilation, same=same)
+
+
+def _depth_multiplier(sides: Sides) -> ModelFile:
+    """Write a depthwise window across all rows, as EEGNet has it."""
+    multiplier = (2, 3, 4, 8, 2, 16)[sides.count % 6]
+    net = Network(sides.depth, (1, sides.height, sides.width, 1 + sides.depth))
+    window = (sides.height, 1 + sides.width % 3 // 2)
+    return ModelFile(net.conv(None, window, padding=1, multiplier=multiplier).finish().to_bytes())
+
+
 def _grouped(graph: Layers, sides: Sides):
     x = graph.input(1, sides.height, sides.width, 2 * sides.depth)
     return graph.grouped(x, 2 * sides.count, 2, (1 + sides.height % 2 * 2,) * 2)
@@ -284,6 +304,12 @@ def _weighted_layers() -> Iterator[Series]:
     dilated = partial(_convolution, (2, 3), 1, dilation=2)
     yield from _tflite("CONV_2D dilated", dilated, _USUAL_TYPES, all_sides)
     yield from _tflite("CONV_2D 3x3/1", partial(_convolution, (3, 3), 1), ["uint8"])
+    yield from _tflite("CONV_2D signal", _long_window, _INTEGERS, all_sides)
+    yield from _tflite("CONV_2D signal in columns", partial(_long_window, vertical=True), _INTEGERS)
+    yield from _tflite(
+        "CONV_2D signal dilated", partial(_long_window, dilation=3), _INTEGERS, "count"
+    )
+    yield Series("DEPTHWISE_CONV_2D multiplier", _depth_multiplier, ("depth",))
     yield from _tflite("CONV_2D groups", _grouped, _USUAL_TYPES, "depth count")
     for window, stride in (((3, 3), 1), ((3, 3), 2), ((5, 5), 1), ((1, 3), 1), ((3, 1), 1)):
         name = f"DEPTHWISE_CONV_2D {window[0]}x{window[1]}/{stride}"

@@ -6,6 +6,8 @@ vectors to the accumulator ACCX, and also loads later weights. ``ee.srs.accx`` r
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
@@ -31,11 +33,17 @@ def count_spare_bytes(column: int, channels: int) -> int:
     return 2 * VECTOR_BYTES + missing * column
 
 
-def write_dot_products(column: int, *, bits: int) -> str:
+def fits_registers(column: int) -> bool:
+    """Return whether a column of so many bytes stays in registers, beside the weights."""
+    return column // VECTOR_BYTES + 2 <= _REGISTERS
+
+
+def write_dot_products(column: int, *, bits: int, step: int = 0) -> str:
     """Return the C statement for columns and rows of `column` bytes, with elements of `bits`.
 
     It multiplies ``pixels`` ``columns`` with ``count`` rows of ``weights``. Each pixel has room for
-    eight ``sums``.
+    eight ``sums``. With a `step`, the columns begin at any address, so many bytes apart. They must
+    then fit the registers, and up to 16 bytes beyond the last are read.
     """
     vectors = column // VECTOR_BYTES
     mac = f"ee.vmulas.s{bits}.accx.ld.ip"
@@ -45,10 +53,10 @@ def write_dot_products(column: int, *, bits: int) -> str:
     # channel, and a12 the bytes of a pixel's eight sums that stay unused. For a long column, a13
     # counts the channels down, and a14 has the number of pairs of vectors.
     if vectors <= _MAX_UNROLLED_CHANNELS:
-        pixel = _unrolled_channels(vectors, mac)
+        pixel = _unrolled_channels(vectors, mac, in_place=step > 0)
         loop_registers = dict[str, object]()
     elif vectors <= _MAX_UNROLLED_TAPS:
-        pixel, streamed = _unrolled_taps(vectors, mac)
+        pixel, streamed = _unrolled_taps(vectors, mac, in_place=step > 0)
         loop_registers = {"a11": VECTOR_BYTES * streamed, "a12": "32 - 4 * count"}
     else:
         pixel = _looped_taps(mac)
@@ -56,6 +64,8 @@ def write_dot_products(column: int, *, bits: int) -> str:
         loop_registers["a14"] = vectors // 2
     if loop_registers:
         registers["a4"] = "(uintptr_t)sums - 4"
+    if step:  # a13 and a14 are free here, and take the steps of `_load_window`
+        loop_registers |= {"a13": VECTOR_BYTES, "a14": step - column}
     return write_statement(repeat("a5", pixel), **registers, **temporary, **loop_registers)
 
 
@@ -63,10 +73,31 @@ def _load_first_weights(vectors: int) -> list[str]:
     return ["mov a9, a3", *(f"ee.vld.128.ip q{n}, a9, 16" for n in range(min(vectors, 2)))]
 
 
-def _unrolled_channels(vectors: int, mac: str) -> list[str]:
+def _begin_pixel(vectors: int, first: int, *, in_place: bool) -> list[str]:
+    """Return the assembly that loads the first weights, and `vectors` inputs from q`first` on."""
+    if in_place:
+        return [*_load_window(vectors, first), *_load_first_weights(vectors)]
+    inputs = (f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(vectors))
+    return [*_load_first_weights(vectors), *inputs]
+
+
+def _load_window(vectors: int, first: int) -> list[str]:
+    """Return the assembly that loads a window from any address, and moves a2 to the next.
+
+    Each vector of the window is cut from two aligned ones. The last of those passes through q0.
+    """
+    registers = [f"q{first + n}" for n in range(vectors)] + ["q0"]
+    return [
+        f"ee.ld.128.usar.xp {registers[0]}, a2, a13",
+        *(f"ee.vld.128.ip {register}, a2, 16" for register in registers[1:-1]),
+        "ee.vld.128.xp q0, a2, a14",
+        *(f"ee.src.q {low}, {low}, {high}" for low, high in pairwise(registers)),
+    ]
+
+
+def _unrolled_channels(vectors: int, mac: str, *, in_place: bool) -> list[str]:
     """Return one pixel's assembly for a short column, with all eight channels unrolled."""
-    lines = _load_first_weights(vectors)
-    lines += (f"ee.vld.128.ip q{2 + n}, a2, 16" for n in range(vectors))
+    lines = _begin_pixel(vectors, 2, in_place=in_place)
     for channel in range(LANES):
         lines += ["ee.zero.accx", *(f"{mac} q{n}, a9, 16, q{n}, q{2 + n}" for n in range(vectors))]
         # Storing the previous sum hides the one-cycle latency of the next sum.
@@ -74,7 +105,7 @@ def _unrolled_channels(vectors: int, mac: str) -> list[str]:
     return [*lines, "s32i a10, a4, 28", "addi a4, a4, 32"]
 
 
-def _unrolled_taps(vectors: int, mac: str) -> tuple[list[str], int]:
+def _unrolled_taps(vectors: int, mac: str, *, in_place: bool) -> tuple[list[str], int]:
     """Return one pixel's unrolled assembly, and how many input vectors do not fit in registers.
 
     The pixel's input window has `vectors` times 16 bytes. A load must be two instructions ahead of
@@ -100,8 +131,7 @@ def _unrolled_taps(vectors: int, mac: str) -> tuple[list[str], int]:
         )
         channel += load(n - resident_vectors + 2) if n >= resident_vectors else ()
     channel += _STORE_SUM
-    begin = _load_first_weights(vectors)
-    begin += (f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(resident_vectors))
+    begin = _begin_pixel(resident_vectors, first, in_place=in_place)
     end = ["add a4, a4, a12", *["add a2, a2, a11"] * (streamed > 0)]
     return [*begin, *repeat("a6", channel), *end], streamed
 
