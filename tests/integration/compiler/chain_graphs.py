@@ -15,7 +15,7 @@ from pathlib import Path
 
 import numpy as np
 from tflite import ActivationFunctionType as Activation
-from tflite import TensorType
+from tflite import Padding, TensorType
 
 from tests.integration.compiler.int8_graphs import P4, S3
 from tests.integration.compiler.operators.simulate import CORES, simulate
@@ -97,15 +97,15 @@ class Chain:
         return self.pair("ADD", x, self.input(self.peak(x) * self.rng.uniform(0.3, 3)))
 
     def convolution(self, x: int, channels: int) -> int:
-        """Add a 3×3 convolution of int16, whose channels all later layers have."""
+        """Add a convolution of int16 over three rows, whose shape all later layers have."""
         source = self.model.tensors[x]
-        shape = (channels, 3, 3, source.shape[3])
+        shape = (channels, 3, 1, source.shape[3])
         scale = 0.01 / np.prod(shape[1:]) ** 0.5
         weights = T(shape, "int8", [scale] * channels, 0, self.rng.integers(-127, 128, shape))
         bias = T((channels,), "int64", [scale * source.scale] * channels, 0, np.arange(channels))
         operands = x, self.model.add(weights), self.model.add(bias)
-        self.shape = (*self.shape[:3], channels)
-        options = Conv2DOptions(0, 1, 1, 1, 1, Activation.NONE, TensorType.INT64)
+        self.shape = (1, source.shape[1] - 2, source.shape[2], channels)
+        options = Conv2DOptions(Padding.VALID, 1, 1, 1, 1, Activation.NONE, TensorType.INT64)
         return self.model.op("CONV_2D", operands, self._tensor(self.peak(x), self.shape), options)
 
     def finish(self, *outputs: int) -> Model:

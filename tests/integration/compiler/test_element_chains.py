@@ -13,8 +13,10 @@ from tests.integration.compiler.chain_graphs import (
     compare,
     compare_random_graphs,
     count_chains,
+    draw_samples,
 )
 from tests.support.optional import optional
+from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
@@ -23,8 +25,16 @@ from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
 from tinymlaas.compiler.passes.element_chains import fuse_element_chains
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import Switches, parse
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.models.summary import inspect
+from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
+from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.verify.run import run_module
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+from tinymlaas.workers.compilers.native import plugin
 
 _SHAPE = (1, 6, 5, 12)
 _NEEDS_XTENSA = pytest.mark.skipif(
@@ -135,3 +145,31 @@ def test_a_chain_runs_in_strips(core, option, tmp_path):
     compiled, wrong_outputs = compare(model, core, tmp_path, options)
     assert count_chains(compiled) >= 2
     assert wrong_outputs == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("core", _CORES)
+def test_a_stream_with_chains_equals_tflm_on_its_last_window(core, tmp_path, cache):
+    hop = 8
+    chain = Chain(0, "int16", (1, 4 * hop, 1, 3))
+    x = chain.swish(chain.convolution(chain.input(4), 21))
+    model = chain.finish(chain.convolution(chain.hard_swish(chain.convolution(x, 19)), 2))
+    request = StreamRequest(hop=hop, axis=1)
+    inspection = add_stream_summary(inspect(model.to_bytes(), "model"), request)
+    target = TARGETS[core]
+    task = CompileTask(
+        name="net",
+        model="model",
+        kernels="portable",
+        format=inspection.format,
+        summary=inspection.summary,
+        target=target,
+    )
+    compiled = plugin.compile(task, inspection.model, tmp_path)
+    assert count_chains(compiled) == 2
+    library = build_library(job_files.read(tmp_path), compiled, "net", target)
+    (window,) = draw_samples(model)[0]
+    hops = [[rows] for rows in np.split(window, 4, axis=1)]
+    run = run_module(library, "net", target, compiled, hops, cache=cache)
+    expected = Oracle(model.to_bytes()).run([window], 1)
+    np.testing.assert_array_equal(np.ravel(run.outputs[-1]), np.ravel(expected))
