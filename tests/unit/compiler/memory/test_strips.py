@@ -187,7 +187,9 @@ def test_fewer_channels_need_no_more_ram(seed: int) -> None:
 
 def test_layer_profile_lists_every_layer_with_strips() -> None:
     data = Network(101).model.to_bytes()
-    least, whole = built(data, objective="ram"), built(data)
+    # For latency, element-wise layers of int8 would be fused, and so listed as one.
+    least, whole = built(data, objective="ram"), built(data, objective="flash")
+    assert not chains(whole)
     lists = [layer_list(each.module, each.switches) for each in (least, whole)]
     assert chains(least)
     assert [(n.operator, n.macs) for n in lists[0]] == [(n.operator, n.macs) for n in lists[1]]
