@@ -14,6 +14,12 @@ from tinymlaas.targets import families
 MAX_HZ_WITHOUT_WAITS = 24_000_000
 """Up to this clock, most flash within a chip needs no wait states."""
 _EXTERNAL_ORIGIN = 0x6000_0000  # from here on, a Cortex-M maps memories outside the chip
+# The timing that earlier versions gave the chips of these product lines. Any other values in a
+# profile are the user's.
+_FORMER_TIMINGS: dict[str, dict[str, float]] = {
+    "2040": {"wait_states": 56, "line_bytes": 8, "correction": 1.0},
+    "32c5": {"wait_states": 304, "first_word_wait_states": 80},
+}
 
 
 def with_serial_flash_timing(profile: DeviceProfile) -> DeviceProfile:
@@ -25,6 +31,18 @@ def with_serial_flash_timing(profile: DeviceProfile) -> DeviceProfile:
     if part is None or not part.family.external_flash or part.family.core is not profile.core:
         return profile
     return profile.model_copy(update={"timing": part.family.timing_at(profile.clock_hz)})
+
+
+def replace_former_timing(board: DeviceProfile) -> DeviceProfile:
+    """Correct a profile that an earlier version has derived, as from a part number."""
+    part = families.find_supported(board.mcu)
+    former = _FORMER_TIMINGS.get(part.line) if part else None
+    timing = board.timing
+    if not (part and former and timing and timing == timing.model_copy(update=former)):
+        return with_serial_flash_timing(board)
+    current = part.family.timing_at(board.clock_hz or 0) or timing
+    corrected = timing.model_copy(update={name: getattr(current, name) for name in former})
+    return board.model_copy(update={"timing": corrected})
 
 
 def leaves_out_memory(work: Work, board: DeviceProfile) -> bool:

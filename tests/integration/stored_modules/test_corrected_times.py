@@ -20,7 +20,7 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.targets import catalog, speed
-from tinymlaas.workers.build.updates.weights_cost import _replace_former_timing
+from tinymlaas.targets.memory_waits import replace_former_timing
 
 FOLDER = Path(__file__).parent / "2026-12"
 BOARD = catalog.get("nucleo-l4r5zi")
@@ -75,7 +75,15 @@ def test_equally_fast_weights_pass_with_a_note_if_the_limit_is_now_missed() -> N
 
 def test_a_serial_flash_that_the_recorded_board_left_out_counts_now() -> None:
     board = catalog.get("ESP32-P4NRW32")
-    assert _replace_former_timing(board.model_copy(update={"timing": None})) == board
+    assert replace_former_timing(board.model_copy(update={"timing": None})) == board
+
+
+@pytest.mark.parametrize(("mhz", "wait_states"), [(240, 456), (160, 304)])
+def test_a_recorded_esp32_c5_gets_the_waits_of_its_own_clock(mhz: int, wait_states: int) -> None:
+    """Version 0.5.0 gave it the 304 wait states that a C6 has at 160 MHz."""
+    former_fields = {"timing": catalog.get("ESP32-C6").timing, "clock_hz": mhz * 10**6}
+    board = catalog.get("ESP32-C5").model_copy(update=former_fields)
+    assert replace_former_timing(board).timing.wait_states == wait_states
 
 
 def test_there_is_no_note_if_the_limit_still_holds() -> None:

@@ -24,7 +24,7 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.targets import catalog
-from tinymlaas.targets.memory_waits import with_serial_flash_timing
+from tinymlaas.targets.memory_waits import replace_former_timing
 from tinymlaas.targets.speed import cycles_to_milliseconds, estimate_cycles
 from tinymlaas.verify.cycles.sample_work import choose_traced_samples
 from tinymlaas.verify.harness_streams import Sample
@@ -33,8 +33,6 @@ from tinymlaas.verify.run import RunResult
 
 _REPORTED_SLOWDOWN = 1.1  # the user is told if the time grows by more than this factor
 _EQUALLY_FAST = 1.02  # up to this ratio: any other weights take a few other branches
-# The timing that earlier versions gave these chips. Any other values in a profile are the user's.
-_FORMER_TIMINGS = {"RP2040": {"wait_states": 56, "line_bytes": 8, "correction": 1.0}}
 
 
 @dataclass(frozen=True)
@@ -208,23 +206,12 @@ def _find_current_boards(stored: Archive, limit: TimeLimit) -> list[DeviceProfil
         target = stored.manifest.target
         return [profile for profile in catalog.all_boards() if profile.capability_class() == target]
     if read_record(stored).board is not None:
-        return [_replace_former_timing(board)]
+        return [replace_former_timing(board)]
     try:
         current = catalog.get(board.name)
     except UnknownBoard:
         return [board]
     return [current if current.clock_hz == board.clock_hz else board]
-
-
-def _replace_former_timing(board: DeviceProfile) -> DeviceProfile:
-    """Correct a profile that an earlier version has derived, as from a part number."""
-    former = _FORMER_TIMINGS.get(board.mcu)
-    timing = board.timing
-    if not (former and timing and timing == timing.model_copy(update=former)):
-        return with_serial_flash_timing(board)
-    current = catalog.get(board.mcu).timing or timing
-    corrected = timing.model_copy(update={name: getattr(current, name) for name in former})
-    return board.model_copy(update={"timing": corrected})
 
 
 def _trace_trees(run: NewWeightsRun) -> SampleWork | None:
