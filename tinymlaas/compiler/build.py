@@ -375,13 +375,13 @@ def _min_ram_variant(
         return layout.size + BuiltModule(module, switches, 0, target.core).ram_const_bytes
 
     is_avr = family_of(target.core) is CoreFamily.AVR
-    best = (program, codes)
     if is_avr:
-        codes_with_ram_copies = [
+        # Also where that saves no RAM, since a device image can have no constants there.
+        codes = [
             with_ram_copy(program, step, code)
             for step, code in zip(program.steps, codes, strict=True)
         ]
-        best = min(best, (program, codes_with_ram_copies), key=ram)
+    best = (program, codes)
     room = 0 if switches.least_ram else (_ram_budget(target, switches) or _ADDRESSES) - _STACK
     if not codes or ram(best) <= room or not switches.is_on("in-place") or switches.stepwise:
         return best

@@ -154,7 +154,6 @@ class BuiltModule:
             isinstance(s.layer, ExternalCallLayer) or c.external
             for _, s, c in self.module.live_steps()
         )
-        has_far_constants = any(constant.far for constant in self.module.constants())
         saves_memory = self.switches.least_ram or self.switches.objective == "flash"
         # RV32 has the registers for the invariants of depthwise loops, which are 2% of a MobileNet.
         depthwise = any(isinstance(layer, DepthwiseLayer) for layer in all_layers(self.program))
@@ -167,7 +166,7 @@ class BuiltModule:
             *(less_stack if saves_memory and record_of(self.core).spills else ()),
             *(["-fno-strict-aliasing"] if has_external_code else []),
             *(["-ffp-contract=off"] if needs_exact_floats or self._forbids_fma else []),
-            *(["-fasm", "-DNN_MEMX"] if has_far_constants else []),
+            *(["-fasm", "-DNN_MEMX"] if family_of(self.core) is CoreFamily.AVR else []),
         )
 
     @property

@@ -12,6 +12,7 @@ from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
 from tests.integration.workers.build.networks import build_with, five_layers
+from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.devices.images import signed
 from tests.unit.devices.test_onnx_scales import QDQ
 from tests.unit.devices.test_onnx_scales import model as onnx_model
@@ -80,6 +81,19 @@ def test_an_image_for_avr_runs_at_its_slots_address(cache: Path) -> None:
     for address, said in ((None, "with --address"), (0x2001, "multiple"), (0x3FE00, "beyond")):
         with pytest.raises(Rejection, match=said):
             make_image(archive, cache, address)
+
+
+def test_an_image_for_avr_may_have_a_softmax(cache: Path) -> None:
+    archive = module("arduino-mega2560", cache, (DIGITS / "digits_int8.tflite").read_bytes())
+    assert make_image(archive, cache, 0x10000).image.address == 0x10000
+
+
+def test_an_image_for_avr_may_have_a_single_layer_with_a_table(cache: Path) -> None:
+    model = Model()
+    source = model.input(T((1, 300), scale=0.1, zero=5))
+    model.outputs.append(model.op("LOGISTIC", [source], T((1, 300), scale=1 / 256, zero=-128)))
+    archive = module("arduino-mega2560", cache, model.to_bytes())
+    assert make_image(archive, cache, 0x10000).image.address == 0x10000
 
 
 def test_image_command_signs_with_the_local_key(caches: Path, tmp_path: Path) -> None:

@@ -55,15 +55,22 @@ NN_ALWAYS_INLINE nn_fixed_energy nn_fixed_add(nn_fixed_energy one, nn_fixed_ener
   return one;
 }
 
+#if defined(NN_MEMX) /* avr-gcc 5 may overwrite an operand if it loads from __memx amid an expression */
+static __attribute__((noinline, unused)) int16_t nn_far_s16(const NN_FLASH int16_t *at) { return *at; }
+#else
+#define nn_far_s16(at) (*(at))
+#endif
+
 /* Interpolates between log2(1 + i / 32). */
 NN_INLINE int32_t nn_fixed_log2(nn_fixed_energy energy) {
-  static const int16_t logs[33] = {
+  static const NN_FLASH int16_t logs[33] = {
       0, 727, 1433, 2118, 2784, 3432, 4062, 4676, 5274, 5858, 6428, 6984, 7527, 8059, 8578, 9086,
       9584, 10071, 10549, 11017, 11476, 11926, 12368, 12802, 13228, 13646, 14057, 14461, 14858,
       15249, 15634, 16012, 16384};
   if (!energy.mantissa) return -256 * INT32_C(16384);
   const int32_t length = nn_bit_length(energy.mantissa);
   const uint32_t top = energy.mantissa << (31 - length);
-  const int16_t *const at = logs + (top >> 25 & 31);
-  return (energy.exponent + length - 1) * 16384 + at[0] + (((at[1] - at[0]) * (int32_t)(top >> 10 & 0x7FFF)) >> 15);
+  const NN_FLASH int16_t *const at = logs + (top >> 25 & 31);
+  return (energy.exponent + length - 1) * 16384 + nn_far_s16(&at[0]) +
+         (((nn_far_s16(&at[1]) - nn_far_s16(&at[0])) * (int32_t)(top >> 10 & 0x7FFF)) >> 15);
 }

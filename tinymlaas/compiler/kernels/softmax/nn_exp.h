@@ -15,18 +15,24 @@ NN_INLINE int32_t nn_exp_quarter(int32_t a) {
   return centre + nn_doubling_high_mul(centre, x + tail);
 }
 
+#if defined(NN_MEMX) /* avr-gcc 5 may overwrite an operand if it loads from __memx amid an expression */
+static __attribute__((noinline, unused)) int32_t nn_far_s32(const NN_FLASH int32_t *at) { return *at; }
+#else
+#define nn_far_s32(at) (*(at))
+#endif
+
 /* exp(x), x <= 0 as Q5.26; the result is Q0.31. */
 NN_INLINE int32_t nn_exp_negative(int32_t a) {
-  static const int32_t powers[] = {/* exp(-2^k), k = -2 .. 4 */
-                                   1672461947, 1302514674, 790015084, 290630308,
-                                   39332535,   720401,     242};
+  static const NN_FLASH int32_t powers[] = {/* exp(-2^k), k = -2 .. 4 */
+                                            1672461947, 1302514674, 790015084, 290630308,
+                                            39332535,   720401,     242};
   const int32_t quarter = INT32_C(1) << 24;
   const int32_t fraction = (a & (quarter - 1)) - quarter;
   int32_t result = nn_exp_quarter((int32_t)((uint32_t)fraction << 5));
   const int32_t rest = fraction - a;
   if (a == 0) return INT32_MAX;
   for (int32_t k = 0; k < 7; k++)
-    if (rest & (quarter << k)) result = nn_doubling_high_mul(result, powers[k]);
+    if (rest & (quarter << k)) result = nn_doubling_high_mul(result, nn_far_s32(&powers[k]));
   return result;
 }
 

@@ -29,10 +29,11 @@ from tinymlaas.compiler.kernels.common.pie.assembly import uses_vector_unit
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.compiler.updatable.architecture import renumber
 from tinymlaas.compiler.update_limits import find_conflicts
-from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.targets.cores import record_of
 
@@ -112,6 +113,11 @@ class SweepCase:
         switches = self.context.switches
         codes = generic_kernels(self.program, _ENTRY, self.context.target, switches)
         codes[self.step] = self.code
+        if target.core is Core.AVR:
+            codes = [
+                with_ram_copy(self.program, step, code)
+                for step, code in zip(self.program.steps, codes, strict=True)
+            ]
         return assemble(self.program, _ENTRY, target, switches, codes)
 
     def __str__(self) -> str:

@@ -6,6 +6,7 @@ shared kernel as constants, as it does in a user's module with one such layer.
 
 from __future__ import annotations
 
+import io
 import os
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,6 +18,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import numpy as np
+from elftools.elf.elffile import ELFFile
 
 from tests.integration.compiler.int8_graphs import P4, S3
 from tests.integration.compiler.operators.simulate import CORES
@@ -58,6 +60,9 @@ _ALIGNMENT = 16  # of an arena; also the size of the guards around it, and of a 
 _MAX_MODULES = 48  # in a program: so many fit the flash of the simulated Cortex-M0
 _MAX_MODULES_ON_SMALL_CORES = 6
 _USUAL_BYTES = 3000  # of a case's inputs, outputs or arena; the Cortex-M0 has 16 KiB for all three
+# Functions beside a layer's own read these constants, so an AVR has them in RAM: the padding of
+# float convolutions, and tables of audio features.
+_KEPT_IN_RAM = ("_zeros", "_dct", "_factors", "_addends", "_shifts")
 # The first byte of the input selects a module. The first byte of the output counts its faults.
 _DRIVER = """\
 #include <stdint.h>
@@ -105,6 +110,16 @@ class _CompiledCase:
         offsets = {**self.built.layout.values, **self.built.layout.persistent}
         return [(offsets[number], self.built.program.values[number].nbytes) for number in numbers]
 
+    def list_data_sections(self) -> list[str]:
+        """Return the sections that an AVR's start-up code would copy into RAM needlessly."""
+        return [
+            section.name
+            for section in ELFFile(io.BytesIO(self.object_file)).iter_sections()
+            if section.name.startswith((".rodata", ".data"))
+            and not section.name.endswith(_KEPT_IN_RAM)
+            and section["sh_size"]
+        ]
+
     def count_bytes(self, numbers: Iterable[int]) -> int:
         return INFERENCES * sum(size for _, size in self.list_places(numbers))
 
@@ -139,6 +154,8 @@ class CaseRunner:
             except CompilerCrashed as error:
                 yield f"{case}: {error}"
                 continue
+            if self._target.core is Core.AVR and (sections := compiled.list_data_sections()):
+                yield f"{case}: it keeps {', '.join(sections)} in RAM"
             batch = batches.setdefault(compiled.size_class, [])
             batch.append(compiled)
             if len(batch) == max_modules:
