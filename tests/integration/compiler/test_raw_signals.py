@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.integration.compiler.int8_graphs import (
     P4,
     S3,
+    Network,
     draw_samples,
     find_wrong_outputs,
     random_signal_graph,
@@ -48,6 +51,27 @@ def test_raw_signals_equal_tflm(target, count, tmp_path):
     assert find_wrong_outputs(model, ran.outputs) == []
     assert "_segment(" in source_of(tmp_path)
     assert ("tk_pie_repeat_" in source_of(tmp_path)) == (target in (S3, P4))
+
+
+@pytest.mark.parametrize("target", [S3, P4], ids=["s3", "p4"])
+def test_depthwise_layers_are_gathered_or_repeated_only_where_that_is_faster(target, tmp_path):
+    layers = (  # the input's shape, the window, and the depth multiplier
+        ((8, 6, 64), (8, 1), 1),  # fits the budget as it is
+        ((4, 300, 16), (4, 1), 1),
+        ((4, 400, 8), (4, 1), 2),
+        ((4, 50, 4), (4, 1), 6),  # would copy each input on its own, for one product
+        ((1, 90, 5), (1, 9), 3),
+    )
+    networks = (
+        Network(3, (1, *shape)).conv(None, window, padding=1, multiplier=multiplier)
+        for shape, window, multiplier in layers
+    )
+    model = merged([network.finish() for network in networks])
+    _, ran = simulate(model.to_bytes(), target, tmp_path, draw_samples(model))
+    assert find_wrong_outputs(model, ran.outputs) == []
+    pattern = r"void tk_pie_depthwise_\w+_of_(\d+)_by_\d+(_times_\d+)?(_turned)?"
+    kernels = {"".join(parts) for parts in re.findall(pattern, source_of(tmp_path))}
+    assert kernels == {"64", "16_turned", "8_times_2_turned", "5_times_3"}
 
 
 @pytest.mark.parametrize("target", list_targets("m4"))
