@@ -8,6 +8,7 @@ from tinymlaas.compiler.layers import LutLayer, ReluS16Layer, lookup_tables
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, ActivationF32Layer
 from tinymlaas.compiler.layers.functions import apply_activation
+from tinymlaas.compiler.layers.scales import ratio
 from tinymlaas.compiler.lower.activations import checked_element_count
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import require_affine
@@ -48,7 +49,7 @@ def lower_int8_function(context: Context) -> None:
 def lower_int16_abs(context: Context) -> None:
     """Lower ABS of int16 as a ReLU whose factor for negative inputs is negative."""
     source, target = context.input_output_quantisation()
-    multiplier, shift = quantize_multiplier(float(source.scale / target.scale), max_shift=15)
+    multiplier, shift = quantize_multiplier(ratio(source, target), max_shift=15)
     layer = ReluS16Layer(
         checked_element_count(context),
         positive=(multiplier, shift),

@@ -108,8 +108,11 @@ def test_branches_that_double_at_each_level_are_refused():
         lower(graph)
 
 
-@pytest.mark.parametrize(("name", "scale", "steps"), [("ABS", 7e-5, 0), ("RSQRT", 3e-4, 1)])
+@pytest.mark.parametrize(
+    ("name", "scale", "steps"), [("ABS", 7e-5, 0), ("ABS", 1.2e-4, 0), ("RSQRT", 3e-4, 1)]
+)
 def test_int16_function_matches_tflm_on_every_value(name, scale, steps, build):
+    """A factor next to 5/6 gives ties, which a factor in float32 would round otherwise."""
     x = np.arange(-(2**15) if name == "ABS" else 0, 2**15, dtype=np.int16)
     data = one_operator(name, [tensor(x.shape, "int16", 1e-4)], tensor(x.shape, "int16", scale))
     np.testing.assert_allclose(build(data).run([x]), Oracle(data).run([x], 1), atol=steps)
