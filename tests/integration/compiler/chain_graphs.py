@@ -82,6 +82,17 @@ class Chain:
         result = self._tensor(self.peak(x) * self.rng.uniform(0.6, 1.5), self.shape)
         return self.model.op("RELU", (x,), result)
 
+    def absolute(self, x: int) -> int:
+        result = self._tensor(self.peak(x) * self.rng.uniform(0.6, 1.5), self.shape)
+        return self.model.op("ABS", (x,), result)
+
+    def limit(self, name: str, x: int) -> int:
+        """Add a MINIMUM or MAXIMUM with one number."""
+        source = self.model.tensors[x]
+        data = self.rng.integers(self.limits.min, self.limits.max + 1, 1)
+        bound = self.model.add(T((1,), self.dtype, source.scale, source.zero, data))
+        return self.model.op(name, (x, bound), T(self.shape, self.dtype, source.scale, source.zero))
+
     def swish(self, x: int) -> int:
         return self.pair("MUL", x, self.curve("LOGISTIC", x))
 
@@ -149,8 +160,10 @@ def random_graph(seed: int) -> Model:
         chain.gate,
         chain.residual,
         chain.relu,
+        chain.absolute,
+        lambda x: chain.limit(rng.choice(["MINIMUM", "MAXIMUM"]), x),
         lambda x: chain.curve("TANH", x),
-        lambda x: chain.leaky_relu(x, rng.choice([0.01, 0.25, 1.5])),
+        lambda x: chain.leaky_relu(x, rng.choice([0.01, 0.25, 1.5, -0.5])),
         lambda x: with_operand(x, rng.choice(results)),
         with_any_operand,
         with_any_operand,

@@ -106,6 +106,15 @@ def test_no_step_moves_past_an_update_of_the_state_that_it_reads():
 
 
 @pytest.mark.parametrize("core", _CORES)
+def test_abs_of_int16_keeps_its_negative_inputs(core, tmp_path):
+    """ABS is lowered to a ReLU whose lower side has a negative factor."""
+    chain = Chain(0, "int16", (1, 9, 11, 21))  # large enough for a fast kernel of one layer
+    alone = chain.absolute(chain.input(8))
+    model = chain.finish(alone, chain.absolute(chain.residual(chain.input(8))))
+    assert compare(model, core, tmp_path)[1] == []
+
+
+@pytest.mark.parametrize("core", _CORES)
 def test_random_chains_equal_tflm(core, tmp_path):
     chains, wrong_seeds = compare_random_graphs(range(12), core, tmp_path)
     assert chains >= 5

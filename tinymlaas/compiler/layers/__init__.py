@@ -459,9 +459,10 @@ class PoolS16Layer(Layer):
 
 @dataclass(frozen=True)
 class ReluS16Layer(Layer):
-    """An int16 RELU, RELU6 or LEAKY_RELU: one factor for x ≥ 0, one for x < 0, then a clamp.
+    """An int16 RELU, RELU6, LEAKY_RELU or ABS: one factor for x ≥ 0, one for x < 0, then a clamp.
 
-    TFLite applies the second factor as its absolute value. `falling` negates that result.
+    TFLite applies a negative slope of LEAKY_RELU as its absolute value, and `falling` negates that
+    result. Only ABS has a negative multiplier, in `negative`.
     """
 
     size: int

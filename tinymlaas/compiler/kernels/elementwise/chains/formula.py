@@ -187,10 +187,14 @@ def _apply_layer(layer: Linkable, dtype: DType, x: Linear, y: Linear | None = No
 def _apply_relu(layer: ReluS16Layer, x: Linear) -> Linear:
     """Add up the two sides, of which one is always 0."""
     low, high = RANGES[DType.INT16]
-    if layer.low >= 0 and not layer.falling:  # the clamp removes the lower side
+    multiplier, shift = layer.negative
+    # ABS has a negative multiplier. Its sign moves to the value, since `_rescale` takes none.
+    sign = -1 if multiplier < 0 else 1
+    if layer.low >= 0 and sign > 0 and not layer.falling:  # the clamp removes the lower side
         return _clamp(_rescale(x, *layer.positive), layer.low, layer.high)
     upper_side = _rescale(_clamp(x, 0, high), *layer.positive)
-    lower_side = _rescale(_clamp(x, low, 0), *layer.negative) * (-1 if layer.falling else 1)
+    lower_side = _rescale(_clamp(x, low, 0) * sign, abs(multiplier), shift)
+    lower_side *= -1 if layer.falling else 1
     return _clamp(upper_side + lower_side, layer.low, layer.high)
 
 
