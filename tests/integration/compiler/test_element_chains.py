@@ -16,8 +16,9 @@ from tests.integration.compiler.chain_graphs import (
     draw_samples,
 )
 from tests.support.optional import optional
+from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
 from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model
+from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.steps import Program
@@ -103,6 +104,22 @@ def test_no_step_moves_past_an_update_of_the_state_that_it_reads():
     assert count_links(fuse_element_chains(program, lambda _: True)) == [2]
     updating = replace(program, steps=(first, replace(second, outputs=first.inputs), last))
     assert count_links(fuse_element_chains(updating, lambda _: True)) == []
+
+
+@pytest.mark.parametrize("dtype", ["int16", "int8"])
+def test_a_state_may_be_computed_from_its_old_value(dtype, tmp_path):
+    """The sum is stored directly in the state, which the product has read."""
+    chain = Chain(0, dtype, _SHAPE)
+    model = chain.model
+    handle = model.add(T((), "resource"))
+    model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "average")))
+    x = chain.input(8)
+    state = model.op("READ_VARIABLE", (handle,), replace(model.tensors[x]))
+    decayed = chain.pair("MUL", state, chain.input(1))
+    average = model.op("ADD", (decayed, x), replace(model.tensors[x]), AddOptions(0, False))
+    model.operators.append(Op("ASSIGN_VARIABLE", (handle, average), ()))
+    chain.finish(chain.curve("TANH", average))
+    assert compare(model, "m4", tmp_path, samples=2 * draw_samples(model))[1] == []
 
 
 @pytest.mark.parametrize("core", _CORES)

@@ -70,8 +70,8 @@ def _can_join(program: Program, members: Sequence[int]) -> bool:
     if result.nbytes != program.values[last.outputs[0]].nbytes:
         return False
     between = [program.steps[i] for i in range(members[0], members[-1]) if i not in members]
-    if any(number in first.inputs for step in between for number in step.outputs):
-        return False  # a state is updated
+    if any(number in first.inputs for step in (*between, last) for number in step.outputs):
+        return False  # a state that it reads is updated
     # Across the steps between, the inputs are kept in place of the result. That must cost no RAM.
     inputs = (program.values[number] for number in {*first.inputs})
     large_inputs = [x for x in inputs if x.data is None and x.nbytes == result.nbytes]
