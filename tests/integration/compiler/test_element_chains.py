@@ -14,9 +14,11 @@ from tests.integration.compiler.chain_graphs import (
     compare_random_graphs,
     count_chains,
     draw_samples,
+    random_graph,
 )
 from tests.support.optional import optional
 from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
+from tests.unit.compiler.operators.random_cases import merged
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.built_module import BuiltModule
@@ -32,6 +34,8 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
+from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.library_job import compile_source
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
@@ -136,6 +140,23 @@ def test_random_chains_equal_tflm(core, tmp_path):
     chains, wrong_seeds = compare_random_graphs(range(12), core, tmp_path)
     assert chains >= 5
     assert wrong_seeds == set()
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "-O0",
+        "-Og -fno-omit-frame-pointer -ffixed-r9",
+        pytest.param("-O1 -fno-omit-frame-pointer -fPIC", marks=pytest.mark.slow),
+        pytest.param("-Os -fno-omit-frame-pointer -ffixed-r9", marks=pytest.mark.slow),
+    ],
+)
+def test_helium_chains_compile_where_registers_are_short(flags, tmp_path):
+    built = build(merged([random_graph(seed) for seed in range(200, 210)]), "m55")
+    assert "[spare]" in built.source  # a loop takes all the registers that it may
+    toolchain = toolchain_for(TARGETS["m55"].core)
+    all_flags = (*toolchain.cflags(TARGETS["m55"]), *built.cflags, *flags.split())
+    compile_source(toolchain, all_flags, built.write(tmp_path).name, "model.o", tmp_path)
 
 
 @pytest.mark.slow
