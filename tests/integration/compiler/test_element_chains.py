@@ -21,10 +21,12 @@ from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
 from tests.unit.compiler.operators.random_cases import merged
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, Op, T
+from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
+from tinymlaas.compiler.memory.taps import describe_debug_copies
 from tinymlaas.compiler.passes.element_chains import fuse_element_chains
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import Switches, parse
@@ -96,6 +98,14 @@ def test_a_result_that_is_also_an_output_ends_a_chain():
     activated = chain.swish(chain.input(8))
     model = chain.finish(activated, chain.swish(chain.residual(activated)))
     assert count_links(build(model, "m4").program) == [2, 3]
+
+
+def test_a_chains_result_is_tapped_under_its_first_and_last_operator():
+    switches = Switches()
+    program = lower(write_block("int16"), switches)
+    built = assemble(program, "net_run", TARGETS["m4"], switches, tapped=True)
+    *_, tap = describe_debug_copies(built.module.kept, built.program)
+    assert (tap.layer, tap.operator) == (4, "LOGISTIC 0 to ADD")
 
 
 def test_no_step_moves_past_an_update_of_the_state_that_it_reads():

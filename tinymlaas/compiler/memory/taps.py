@@ -70,11 +70,11 @@ def _producer_label(program: Program, debug_copy: TensorDebugCopy) -> str:
     step = program.steps[debug_copy.step]
     # A step's `origin` is an operator's name and index, such as "CONV_2D 3". The label leaves the
     # indices out. For a chain of layers it names the first and the last.
-    first = ""
-    if isinstance(step.layer, StripsLayer):
-        *before, step = step.layer.steps
-        first = f"{before[0].origin} to " if before else ""
-    origins = [step.origin, f"{debug_copy.source.operator} {debug_copy.source.index}"]
+    steps = step.layer.steps if isinstance(step.layer, StripsLayer) else (step,)
+    step = steps[-1]
+    *before, last = (origin for part in steps for origin in part.origin.split(" to "))
+    first = f"{before[0]} to " if before else ""
+    origins = [last, f"{debug_copy.source.operator} {debug_copy.source.index}"]
     # If a table's input is no tensor of the model, the step before belongs to the label too.
     if isinstance(step.layer, LutLayer) and not program.values[step.inputs[0]].source:
         origins.insert(0, (program.find_producer(step.inputs[0]) or step).origin)
