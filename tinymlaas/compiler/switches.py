@@ -37,6 +37,11 @@ _SWITCHES = (
     "placement",
     "separate-io",
 )
+SMALL_KERNELS = "small-kernels"
+"""The option that, if ``off``, lets the objective flash keep all fast kernels but the bulky ones.
+
+It belongs to that objective, so that a job with ``--first`` takes such a module only as a fallback.
+"""
 _CACHE_BYTES = {f"{size}k": size << 10 for size in FLASH_CACHE_KIB}
 OPTIONS: dict[str, tuple[str, ...]] = {
     "objective": ("latency", "flash", "ram"),
@@ -56,6 +61,8 @@ class Switches:
         objective: What to minimise, unless `least_ram` is set.
         off: The optimisations that do not run.
         least_ram: Whether to minimise RAM.
+        bulky_kernels: Whether the fast kernels that add most flash may be used: chains, int16
+            element-wise layers and means, the ESP32-S3's longer pools, and convolutions' segments.
         winograd: Whether convolutions may use Winograd's method.
         fma: Whether floats may use fused multiply-add. If None, the faster way for the core is
             taken.
@@ -83,6 +90,7 @@ class Switches:
     objective: Literal["latency", "flash"] = "latency"
     off: frozenset[str] = frozenset()
     least_ram: bool = False
+    bulky_kernels: bool = True
     winograd: bool = False
     fma: bool | None = None
     integer_onnx: bool = True
@@ -118,6 +126,16 @@ class Switches:
         """Whether the compiler optimises for latency rather than for flash or RAM."""
         return self.objective == "latency" and not self.least_ram
 
+    @property
+    def spends_flash(self) -> bool:
+        """Whether speed is worth even the bulky kernels."""
+        return self.for_speed and self.bulky_kernels
+
+    @property
+    def allows_chain_kernels(self) -> bool:
+        """Whether kernels may be generated from a formula. They are bulky, and contain scales."""
+        return self.bulky_kernels and not self.updatable
+
     def allows_fused_multiply_add(self, core: Core) -> bool:
         """Return whether a multiplication and an addition of floats may be one instruction.
 
@@ -149,10 +167,13 @@ def parse(options: Mapping[str, str]) -> Switches:
     """Return the switches for `options`, whose names and values the service has checked."""
     off = frozenset(name for name in (*_SWITCHES, VECTOR_UNIT) if options.get(name) == "off")
     objective = options.get("objective")
+    keeps_fast_kernels = objective == "flash" and options.get(SMALL_KERNELS) == "off"
     return Switches(
-        "flash" if objective == "flash" else "latency",
+        "flash" if objective == "flash" and not keeps_fast_kernels else "latency",
         off,
         least_ram=objective == "ram",
+        # An updatable module has no chains, so it would save too little for a build of its own.
+        bulky_kernels=not keeps_fast_kernels or has_weights_block(options),
         winograd=options.get("convolution") == "winograd",
         fma={"on": True, "off": False}.get(options.get("fma", "auto")),
         integer_onnx=options.get("integer-onnx") != "off",

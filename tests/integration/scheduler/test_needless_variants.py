@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.variants import ROOT, RaceComparison, build_and_compare, random_graphs
+from tests.integration.compiler.chain_graphs import Chain
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
 from tinymlaas.contract.requests.options import Options
@@ -87,6 +88,27 @@ def test_the_first_build_of_vww_shows_that_all_other_variants_are_slower(
 ) -> None:
     found = left_out(shared_service(), MLPERF / "vww_int8.tflite", "nucleo-l4r5zi", tmp_path)
     assert found == {"flash", "ram", "latency specialise=off", "winograd latency"}
+
+
+def test_int16_keeps_fast_convolutions_if_flash_is_too_short_for_the_tables(
+    tmp_path: Path, shared_service: Callable[..., Laptop]
+) -> None:
+    chain = Chain(0, "int16", (1, 12, 12, 8))
+    x = chain.swish(chain.convolution(chain.input(4), 16))
+    model = tmp_path / "swish.tflite"
+    model.write_bytes(chain.finish(chain.curve("TANH", chain.convolution(x, 16))).to_bytes())
+    laptop = shared_service()
+
+    def race(options: Options) -> CompileResult:
+        return laptop.compile(model, "mps3-an547", options, tmp_path).result
+
+    (fastest,) = race(Options(compiler="native")).candidates  # no other variant is built
+    limited = race(Options(compiler="native", max_flash=fastest.flash_bytes - 4096))
+    winner = limited.candidates[limited.chosen]
+    (smallest,) = (x for x in limited.candidates if name_of(x) == "native/portable flash")
+    assert name_of(winner) == "native/portable flash small-kernels=off"
+    assert winner.bit_exact
+    assert 2 * winner.cycles < smallest.cycles
 
 
 def races_of(cases: Iterable[tuple[str, bytes, str]], cache: Path) -> list[RaceComparison]:

@@ -22,7 +22,7 @@ from tinymlaas.compiler.lower.onnx_operators import (
 )
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
-from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
+from tinymlaas.compiler.switches import OPTIONS, SMALL_KERNELS, compile_task_options, parse
 from tinymlaas.compiler.update_limits import WAY_ON, find_conflicts
 from tinymlaas.contract.compiler_names import (
     MEMORIES,
@@ -67,6 +67,14 @@ _GENERIC = ConditionalVariant(
     operators=(*OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
     dtypes=_INTEGERS,
 )
+# The fast kernels of these int16 layers take kilobytes, above all for their tables. Where flash is
+# short, this variant does without them, and still has fast convolutions.
+_WITHOUT_BULKY = ConditionalVariant(
+    options={"objective": "flash", SMALL_KERNELS: "off"},
+    cores=tuple(record.name for record in RECORDS if not record.small and not record.is_hosted),
+    operators=("LOGISTIC", "TANH", "MUL"),
+    dtypes=(DType.INT16,),
+)
 # Winograd's convolution is tried for large models, on cores that may have the DSP extension and
 # have no Helium. `record.dsp` lists the values that the core's `dsp` flag can take.
 _WINOGRAD = ConditionalVariant(
@@ -108,6 +116,7 @@ def describe() -> CompilerDescription:
             "fma": ("auto", "on", "off"),
             "integer-onnx": ("on", "off"),
             "decompose": ("on", "off"),
+            SMALL_KERNELS: ("on", "off"),
             "weights": ("flash", "ram"),
             "library": ("own", "esp-nn"),
             MULTIPLIER: ("software", "hardware"),
@@ -117,7 +126,7 @@ def describe() -> CompilerDescription:
             WEIGHTS_BLOCK: ("none", "on"),  # a candidate's name shows every option that is "off"
         },
         variants=({"objective": "latency"}, {"objective": "flash"}),
-        conditional_variants=(_GENERIC, _WINOGRAD, *[_UNDECOMPOSED] * has_tvm),
+        conditional_variants=(_GENERIC, _WITHOUT_BULKY, _WINOGRAD, *[_UNDECOMPOSED] * has_tvm),
         estimates=True,
         taps=True,
         abilities=Abilities(

@@ -88,14 +88,15 @@ def is_int16(layer: layers.ReduceLayer, context: KernelContext) -> bool:
     return layer.dtype is DType.INT16
 
 
-def has_fixed_int16_scales(layer: Linkable, context: KernelContext) -> bool:
-    """Return whether an element-wise layer is of int16, and no update changes its scales."""
-    return as_chain(layer).dtype is DType.INT16 and not context.updatable
+def is_int16_link(layer: Linkable, context: KernelContext) -> bool:
+    """Return whether an element-wise layer is of int16, and may have a chain's kernel."""
+    return as_chain(layer).dtype is DType.INT16 and context.switches.allows_chain_kernels
 
 
-def is_fixed_product(layer: layers.ElementwiseLayer, context: KernelContext) -> bool:
-    """Return whether a layer is a MUL whose scales no update changes, in a module for speed."""
-    return layer.kind == "mul" and context.switches.for_speed and not context.updatable
+def is_product_link(layer: layers.ElementwiseLayer, context: KernelContext) -> bool:
+    """Return whether a layer is a MUL that may have a chain's kernel, in a module for speed."""
+    switches = context.switches
+    return layer.kind == "mul" and switches.for_speed and switches.allows_chain_kernels
 
 
 def has_groups(layer: Layer, context: KernelContext) -> bool:
@@ -168,7 +169,7 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
         ):
             count = layer.size
         # `kept` and `reduced` have a count and a stride for each axis.
-        case layers.ReduceLayer(dtype=DType.INT16) if not context.switches.for_speed:
+        case layers.ReduceLayer(dtype=DType.INT16) if not context.switches.spends_flash:
             count = 0  # its generic kernel is shorter
         case layers.ReduceLayer() if any(n > 1 for n, _ in layer.reduced):
             count = prod(n for n, _ in (*layer.kept, *layer.reduced))

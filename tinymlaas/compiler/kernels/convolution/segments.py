@@ -195,8 +195,8 @@ def with_segments(write: PartWriter) -> Writer:
         layer: ConvLayer | ConvS16Layer, function: str, context: KernelContext
     ) -> KernelCode | None:
         code = write(layer, function, context)
-        if code is None:
-            return None
+        if code is None or not context.switches.bulky_kernels:
+            return code
         # If possible, segments take no more of the arena than the kernel that they replace.
         budget = context.budget
         room = min(budget.max_bytes, max(budget.free_bytes, code.scratch_bytes))

@@ -31,7 +31,7 @@ def is_wanted(context: KernelContext) -> bool:
     """
     switches = context.switches
     allowed = switches.is_on("specialise") and switches.is_on("activation-fusion")
-    same_steps = switches.updatable or switches.stepwise
+    same_steps = switches.stepwise or not switches.allows_chain_kernels
     suits_core = context.isa.long_multiply and not (
         context.core.small or context.target.core.hosted
     )
