@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from tests.integration.compiler.chain_graphs import Chain
 from tests.integration.compiler.int8_graphs import P4
 from tests.support.optional import optional
 from tests.unit.compiler.operators.options import MulOptions
@@ -84,6 +85,22 @@ def test_any_large_scalar_layer_with_helium_says_so():
     assert find_reason(M55, (1, 16, 16, 8), 8) == ""
     assert find_reason_of(M55, "DIV", (1, 600), "int8") == _NO_VECTOR_KERNEL
     assert find_reason_of(M4, "DIV", (1, 600), "int8") == ""
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ({"weights-block": "on"}, "--updatable"),
+        ({"objective": "flash", "small-kernels": "off"}, "small-kernels=off"),
+    ],
+)
+def test_a_layer_names_the_option_that_keeps_its_vector_kernel_from_it(options, cause):
+    chain = Chain(0, "int16", (1, 8, 8, 16))
+    model = chain.finish(chain.curve("TANH", chain.input(8))).to_bytes()
+    built = build(model, "m_run", catalog.get(M55).capability_class(), parse(options))
+    (row,) = layer_list(built.module, built.switches, built.chosen_for)
+    assert row.why_slow == f"no vector kernel: {cause} leaves it out"
+    assert find_reason_of(M55, "DIV", (1, 600), "int8", **options) == _NO_VECTOR_KERNEL
 
 
 @pytest.mark.skipif(not isa_of(P4).p4_pie, reason=optional("there is no QEMU for RISC-V"))

@@ -10,6 +10,7 @@ computes at a time. PIE is the vector unit of the ESP32-S3 and P4, and MVE is Ar
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from math import prod
 from typing import NamedTuple
 
@@ -39,12 +40,13 @@ from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.steps import Step
 from tinymlaas.compiler.layers.strips import StripsLayer, num_rows, to_strip
 from tinymlaas.compiler.layers.tiers import Tier
-from tinymlaas.compiler.switches import Switches
+from tinymlaas.compiler.switches import SMALL_KERNELS, Switches
 from tinymlaas.contract.device import CapabilityClass, Mve
 
 _FAST = (Tier.FAST, Tier.WINOGRAD)
 _WEIGHTED = Convolution | ConvolutionS16 | DenseLayer | Transposed
 _NO_RAM = "its scratch memory would take too much RAM"
+_NO_KERNEL = "there is none for this operator with this type and shape"
 _WITHOUT_ARITHMETIC = MoveLayer | ReshapeLayer | HistoryLayer | ExternalCallLayer
 _MIN_SCALAR_WORK = 512  # elements or MACs
 
@@ -135,9 +137,22 @@ def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> 
         code = fast_kernel(kernel.part, "probe", probe)
         if code and has_vector_code(code):
             return "the module saves RAM instead"
-        if probe.reasons:
-            return probe.reasons[0]
-    return "there is none for this operator with this type and shape"
+        return next(iter(probe.reasons), "") or _blame_option(kernel.part, context)
+    return _NO_KERNEL
+
+
+def _blame_option(layer: Layer, context: KernelContext) -> str:
+    """Return which option keeps a vector kernel from a large layer, or that there is none."""
+    switches = context.switches
+    without_option = {
+        "--updatable leaves it out": replace(switches, updatable=False),
+        f"{SMALL_KERNELS}=off leaves it out": replace(switches, bulky_kernels=True),
+    }
+    for reason, other_switches in without_option.items():
+        code = fast_kernel(layer, "probe", KernelContext(context.target, other_switches))
+        if code and has_vector_code(code):
+            return reason
+    return _NO_KERNEL
 
 
 def _explain_weighted(layer: Layer, context: KernelContext, *, fast: bool) -> str:
