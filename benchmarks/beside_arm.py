@@ -15,7 +15,6 @@ from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
-from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
 
 CORES = ("m4", "m55", "m0+", "rv32")
@@ -88,6 +87,9 @@ def measure(file: Path, boards: Mapping[str, str], folder: Path) -> Iterator[Pai
 
 def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[str, str]) -> Result:
     """Compile `file` for `latency` with `more` options, and return the chosen module's figures."""
+    # `cores.py --against` imports this file with a release's package, which may lack that module.
+    from tinymlaas.running.profiles import profile_of
+
     options = Options(compiler=compiler, options={"objective": "latency", **more})
     try:
         result = compile_here(file, board, folder, options).result
