@@ -168,12 +168,13 @@ def parse(options: Mapping[str, str]) -> Switches:
     off = frozenset(name for name in (*_SWITCHES, VECTOR_UNIT) if options.get(name) == "off")
     objective = options.get("objective")
     keeps_fast_kernels = objective == "flash" and options.get(SMALL_KERNELS) == "off"
+    avoids_bulk = keeps_fast_kernels or objective == "ram"
     return Switches(
         "flash" if objective == "flash" and not keeps_fast_kernels else "latency",
         off,
         least_ram=objective == "ram",
         # An updatable module has no chains, so it would save too little for a build of its own.
-        bulky_kernels=not keeps_fast_kernels or has_weights_block(options),
+        bulky_kernels=not avoids_bulk or has_weights_block(options),
         winograd=options.get("convolution") == "winograd",
         fma={"on": True, "off": False}.get(options.get("fma", "auto")),
         integer_onnx=options.get("integer-onnx") != "off",

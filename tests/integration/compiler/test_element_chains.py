@@ -93,6 +93,12 @@ def test_a_module_that_must_keep_its_steps_has_no_chain(switches):
     assert count_links(build(write_block("int16"), "m4", switches).program) == []
 
 
+@pytest.mark.parametrize("objective", ["flash", "ram"])
+def test_a_module_that_saves_memory_spends_no_flash_on_chains(objective):
+    switches = parse({"objective": objective})
+    assert count_links(build(write_block("int16"), "m4", switches).program) == []
+
+
 def test_a_result_that_is_also_an_output_ends_a_chain():
     chain = Chain(0, "int16", _SHAPE)
     activated = chain.swish(chain.input(8))
@@ -190,13 +196,12 @@ def test_a_curve_equals_tflm_for_every_input(core, peak, name, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("core", _CORES)
-@pytest.mark.parametrize("option", ["objective=ram", "max-ram=9000"])
-def test_a_chain_runs_in_strips(core, option, tmp_path):
+def test_a_chain_runs_in_strips(core, tmp_path):
     chain = Chain(0, "int16", (1, 25, 9, 2))
     x = chain.swish(chain.convolution(chain.input(4), 21))
     x = chain.hard_swish(chain.convolution(x, 19))
     model = chain.finish(chain.convolution(x, 2))
-    options = dict([option.split("=")])
+    options = {"max-ram": "9000"}
     program = build(model, core, parse(options)).program
     assert isinstance(program.steps[0].layer, StripsLayer)
     compiled, wrong_outputs = compare(model, core, tmp_path, options)

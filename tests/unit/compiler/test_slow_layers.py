@@ -92,6 +92,7 @@ def test_any_large_scalar_layer_with_helium_says_so():
     [
         ({"weights-block": "on"}, "--updatable"),
         ({"objective": "flash", "small-kernels": "off"}, "small-kernels=off"),
+        ({"objective": "ram"}, "objective=ram"),
     ],
 )
 def test_a_layer_names_the_option_that_keeps_its_vector_kernel_from_it(options, cause):

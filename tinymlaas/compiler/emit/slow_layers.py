@@ -144,9 +144,10 @@ def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> 
 def _blame_option(layer: Layer, context: KernelContext) -> str:
     """Return which option keeps a vector kernel from a large layer, or that there is none."""
     switches = context.switches
+    small_option = "objective=ram" if switches.least_ram else f"{SMALL_KERNELS}=off"
     without_option = {
         "--updatable leaves it out": replace(switches, updatable=False),
-        f"{SMALL_KERNELS}=off leaves it out": replace(switches, bulky_kernels=True),
+        f"{small_option} leaves it out": replace(switches, bulky_kernels=True),
     }
     for reason, other_switches in without_option.items():
         code = fast_kernel(layer, "probe", KernelContext(context.target, other_switches))
