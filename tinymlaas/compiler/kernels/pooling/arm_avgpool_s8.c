@@ -24,7 +24,7 @@ static arm_cmsis_nn_status arm_avgpool_s8(const cmsis_nn_context *ctx,
         for (int32_t c = 0; c < output_dims->c; c++) {
           int32_t sum = 0;
           for (int32_t y = y0; y < y1; y++)
-#if defined(__clang__) && defined(__ARM_FEATURE_MVE) /* its gather of a row of four never ends */
+#if defined(__clang__) && defined(__GNUC__) && defined(__ARM_FEATURE_MVE) /* its gather of a row of four never ends */
 #pragma clang loop vectorize(disable)
 #endif
             for (int32_t x = x0; x < x1; x++) sum += input_data[y * row + x * input_dims->c + c];

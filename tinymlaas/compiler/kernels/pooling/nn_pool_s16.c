@@ -21,7 +21,7 @@ static void nn_pool_s16(const nn_pool_s16_shape *p, int32_t most, const int16_t 
       for (int32_t c = 0; c < p->depth; c++) {
         int32_t sum = 0, top_value = INT16_MIN;
         for (int32_t y = y0; y < y1; y++) {
-#if defined(__clang__) && defined(__ARM_FEATURE_MVE) /* its gather of a row of four never ends */
+#if defined(__clang__) && defined(__GNUC__) && defined(__ARM_FEATURE_MVE) /* its gather of a row of four never ends */
 #pragma clang loop vectorize(disable)
 #endif
           for (int32_t x = x0; x < x1; x++) {
