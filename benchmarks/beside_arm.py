@@ -26,7 +26,6 @@ LIMITS = {
     "lstm": {"m4": 4.0, "m55": 1.6},
     "transformer": {"m4": 4.0},
 }
-_STAND_IN = "tinymlaas's own kernels compute"
 _LINE = "{:<12} {:<5} {:>6} {:>8} {:>6} {:>8} {:>6} {:>8} {:>8}  {}"
 HEAD = _LINE.format(
     "network", "core", "MMAC", "Mcycles", "a MAC", "Arm's", "ratio", "flash", "RAM", ""
@@ -37,7 +36,7 @@ HEAD = _LINE.format(
 class Result:
     """The chosen module of one compiler; without one, `reason` says why.
 
-    In Arm's module, `stand_ins` name the layers that are not Arm's, and why.
+    In Arm's module, `notes` name the layers that are not Arm's, and why.
     """
 
     cycles: int = 0
@@ -46,7 +45,7 @@ class Result:
     ram_bytes: int | None = None
     bit_exact: bool = False
     reason: str = ""
-    stand_ins: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -104,10 +103,8 @@ def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[st
         return Result(reason="its cycles cannot be modelled here")
     macs = sum(layer.macs for layer in profile.layers)
     exact = bool(report.bit_exact)
-    stand_ins = tuple(str(note) for note in report.reasons if note.startswith(_STAND_IN))
-    return Result(
-        profile.cycles, macs, report.flash_bytes, report.ram_bytes, exact, stand_ins=stand_ins
-    )
+    notes = tuple(map(str, report.reasons))
+    return Result(profile.cycles, macs, report.flash_bytes, report.ram_bytes, exact, notes=notes)
 
 
 def text(pair: Pair) -> str:
@@ -117,7 +114,7 @@ def text(pair: Pair) -> str:
     remarks = [f"MISSED: {each}" for each in pair.missed]
     if arms.cycles and not arms.bit_exact:
         remarks.append("Arm's outputs differ from TFLM's")
-    remarks += (f"in Arm's, {note}" for note in arms.stand_ins)
+    remarks += (f"in Arm's, {note}" for note in arms.notes)
     return _LINE.format(
         pair.network,
         pair.core,
