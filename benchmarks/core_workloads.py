@@ -147,7 +147,7 @@ def _write_network(layers: Callable[[Network], str], activations: str = "") -> b
         return quantise(request, Path(folder)).model
 
 
-def _write_family(family: str) -> bytes:
+def _write_seeded_network(family: str) -> bytes:
     """Return a network of `networks.py`, which `kernels.py` also sets beside Arm's kernels."""
     with tempfile.TemporaryDirectory() as folder:
         return networks.write(family, 1, Path(folder)).read_bytes()
@@ -191,9 +191,9 @@ WORKLOADS = {
     "squeeze-excite": Workload(partial(_write_network, _squeeze_excite, "int8")),
     "attention": Workload(partial(_write_network, _attention, "int8")),
     "upsampler": Workload(partial(_write_network, _upsampler, "int8")),
-    "raw-signal": Workload(partial(_write_family, "raw_signal")),
+    "raw-signal": Workload(partial(_write_seeded_network, "raw_signal")),
     "int16x8": Workload(partial(_write_network, _conv1d, "int16x8")),
-    "gated-16x8": Workload(partial(_write_family, "gated_16x8")),
+    "gated-16x8": Workload(partial(_write_seeded_network, "gated_16x8")),
     "forest": Workload(partial(_write_classical, "forest")),
     "mfcc": Workload(partial(_write_identity, 13), features.FRONT_ENDS["MFCC, 512 points"]),
     "micro": Workload(partial(_write_identity, 40), features.FRONT_ENDS["micro"]),

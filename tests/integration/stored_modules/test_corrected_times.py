@@ -73,7 +73,7 @@ def test_equally_fast_weights_pass_with_a_note_if_the_limit_is_now_missed() -> N
     assert flash.fields["took_ms"] == pytest.approx(core.fields["took_ms"], rel=1e-3)
 
 
-def test_a_serial_flash_that_the_recorded_board_left_out_counts_now() -> None:
+def test_a_stored_modules_time_gains_the_waits_for_serial_flash() -> None:
     board = catalog.get("ESP32-P4NRW32")
     assert replace_former_timing(board.model_copy(update={"timing": None})) == board
 

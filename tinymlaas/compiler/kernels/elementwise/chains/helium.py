@@ -79,7 +79,7 @@ def write_loop(formula: Linear, dtype: DType, tables: Tables) -> HeliumLoop:
     operands |= {_name(n): "INT32_MIN" if n == -(2**31) else str(n) for n in register_numbers}
     try:
         first, second = (allocate_registers(operations, range(n, n + 4)) for n in (0, 4))
-        schedule = _merge(first, second)
+        schedule = _interleave(first, second)
     except UnsuitedChain:
         schedule = _Schedule()
         for operation in 2 * allocate_registers(operations, range(8)):
@@ -334,7 +334,7 @@ class _Schedule:
         return _Schedule((*self.operations, operation), end, tuple(ready))
 
 
-def _merge(first: Sequence[Operation], second: Sequence[Operation]) -> _Schedule:
+def _interleave(first: Sequence[Operation], second: Sequence[Operation]) -> _Schedule:
     """Merge two vectors' instructions, by dynamic programming over how many of each are done.
 
     The first vector stays ahead, since both advance the same pointers.

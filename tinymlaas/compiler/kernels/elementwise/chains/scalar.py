@@ -67,7 +67,7 @@ class ScalarWriter:
         if fixed_terms:
             products = (f"(uint32_t){self._name(x)} * {k % 2**32}u" for x, k in fixed_terms)
             total = " + ".join([*products, f"{value.constant % 2**32}u"])
-            summands = [self._hold(f"(int32_t)({total})")]
+            summands = [self._hoist(f"(int32_t)({total})")]
         for atom, k in value.terms:
             if (atom, k) not in fixed_terms:
                 factor = str(k) if k > 0 and k.bit_count() == 1 else self._number(k, is_factor=True)
@@ -78,7 +78,7 @@ class ScalarWriter:
     def _is_invariant(self, value: Linear) -> bool:
         return all(isinstance(x, Input) and x.position in self.fixed_inputs for x, _ in value.terms)
 
-    def _hold(self, expression: str) -> str:
+    def _hoist(self, expression: str) -> str:
         """Return a variable with `expression`, which is computed before the loop."""
         return self.invariants.setdefault(expression, f"k{len(self.invariants)}")
 
@@ -90,7 +90,7 @@ class ScalarWriter:
         number = (number + _INT32) % 2**32 - _INT32
         literal = "INT32_MIN" if number == -_INT32 else str(number)
         is_immediate = abs(number) <= _MAX_IMMEDIATE and not is_factor
-        return self._hold(literal) if self.has_dsp and not is_immediate else literal
+        return self._hoist(literal) if self.has_dsp and not is_immediate else literal
 
     def _declare(self, expression: str) -> str:
         if expression.isidentifier():
