@@ -156,6 +156,7 @@ nav:
           - Limits: reference/limits.md
       - Compilers:
           - Compilers: reference/compilers.md
+          - Refusals: reference/refusals.md
           - Memory and trees in native: reference/native.md
           - Toolchains: reference/toolchains.md
           - Timing model: reference/timing-model.md

@@ -1,6 +1,7 @@
 """``python -m tests.fuzz.graphs``: compiles random graphs; the exit status is the verdict.
 
-A number always gives the same case. One that fails is shrunk, shown, and written to ``out/fuzz``.
+A number always gives a compiler the same case. One that fails is shrunk, shown, and written to
+``out/fuzz``.
 """
 
 from __future__ import annotations
@@ -15,15 +16,17 @@ import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
+from functools import partial
 from importlib import import_module
 
 import numpy as np
 
 from tests.fuzz.__main__ import OUT
-from tests.fuzz.graphs import cases
+from tests.fuzz.graphs import adapters, cases
 from tests.fuzz.graphs.cases import CRASHED, FAULTS, NO_REFERENCE, REFUSED, Case, Verdict
 from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.shrinking import shrunk
+from tinymlaas.contract.compiler_names import ALL, NATIVE
 from tinymlaas.system import startup
 
 _APART = 1_000_000
@@ -59,16 +62,33 @@ def _limited(function, argument):
     return function(argument)
 
 
-def _draw(number: int) -> Case | None:
+def _draw(number: int, compiler: str) -> Case | None:
     try:
-        return cases.drawn(number)
+        return cases.drawn(number) if compiler == NATIVE else adapters.draw_case(number, compiler)
     except NoReference:
         return None
+
+
+def _list_numbers(options: argparse.Namespace, compiler: str) -> list[int]:
+    first = options.seed * _APART
+    if compiler == NATIVE:
+        grown = cases.list_seeds(first, options.cases)
+    else:
+        grown = range(first, first + options.cases)
+    from_keras = (cases.FIRST_CONVERTED + first + n for n in range(options.converted))
+    return options.only or [*grown, *from_keras]
 
 
 def main() -> int:
     """Try the cases, print what was found and the counts; return 0 if nothing was."""
     parser = argparse.ArgumentParser(prog="python -m tests.fuzz.graphs")
+    parser.add_argument(
+        "--compiler",
+        nargs="+",
+        choices=(NATIVE, *adapters.ADAPTERS, ALL),
+        default=[NATIVE],
+        help=f"each gets so many cases; {ALL} are the installed ones",
+    )
     parser.add_argument("--cases", type=int, default=3000)
     parser.add_argument("--converted", type=int, default=0, help="further cases from Keras")
     parser.add_argument("--seed", type=int, default=0, help=f"begin with case SEED * {_APART}")
@@ -79,17 +99,25 @@ def main() -> int:
     for name in _WARM:
         import_module(f"tinymlaas.workers.compilers.tvm.{name}")
     startup.reduce_garbage_collection()
+    compilers = options.compiler
+    if ALL in compilers:
+        compilers = [NATIVE, *adapters.list_installed()]
+    faults = [_search(compiler, options) for compiler in compilers]
+    return int(any(faults))
+
+
+def _search(compiler: str, options: argparse.Namespace) -> bool:
+    """Give the cases to one compiler, and print the counts; return whether any has a fault."""
     apart, counts, reasons, began = Apart(), Counter(), Counter(), time.monotonic()
+    verdict = cases.verdict if compiler == NATIVE else adapters.judge
 
     def judge(case: Case) -> Verdict:
-        return apart(cases.verdict, case) or Verdict(CRASHED, "the process died or hung")
+        return apart(verdict, case) or Verdict(CRASHED, "the process died or hung")
 
-    first = options.seed * _APART
-    from_keras = (cases.FIRST_CONVERTED + first + n for n in range(options.converted))
-    for number in options.only or (*cases.list_seeds(first, options.cases), *from_keras):
+    for number in _list_numbers(options, compiler):
         if time.monotonic() - began > options.seconds:
             break
-        case = apart(_draw, number)
+        case = apart(partial(_draw, compiler=compiler), number)
         found = judge(case) if case else Verdict(NO_REFERENCE, "it could not be drawn")
         counts.update([found.kind, *(f"{found.kind}: {way}" for way in found.ways)])
         if found.kind in (REFUSED, NO_REFERENCE):
@@ -101,13 +129,13 @@ def main() -> int:
     apart.close()
     for line, count in (*sorted(counts.items()), *reasons.most_common()):
         print(f"{count:6,}  {line}")
-    print(f"in {time.monotonic() - began:.0f} s")
-    return int(any(counts[kind] for kind in FAULTS))
+    print(f"{compiler}, in {time.monotonic() - began:.0f} s")
+    return any(counts[kind] for kind in FAULTS)
 
 
 def _report(number: int, case: Case, found: Verdict) -> None:
     print(f"\ncase {number}: {found.kind}: {found.why}\n{case}\n", flush=True)
-    graph, path = case.graph, OUT / f"graph-{number}"
+    graph, path = case.graph, OUT / f"graph-{number}-{case.adapter.replace('/', '-')}".rstrip("-")
     OUT.mkdir(parents=True, exist_ok=True)
     path.with_suffix(".onnx" if hasattr(graph, "opset") else ".tflite").write_bytes(graph.file())
     np.savez(path, *(np.stack(graph.values[name]) for name in graph.inputs))

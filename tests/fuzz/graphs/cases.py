@@ -98,6 +98,7 @@ class Case:
 
     A right module of a `verified` case must also pass the product's own verification, which does
     not get the `device_options`. Without a `toolchain`, the environment chooses one.
+    An `adapter` takes the place of our own compiler: see `adapters`.
     """
 
     graph: Graph
@@ -108,9 +109,12 @@ class Case:
     int8_weights: bool = False
     device_options: dict[str, str] = field(default_factory=dict)
     toolchain: str = ""
+    adapter: str = ""
+    accelerator: str = ""
 
     def __str__(self) -> str:
         where = f"{self.target}{', simulated' * self.simulated} {self.toolchain}".rstrip()
+        where = " ".join(filter(None, (self.adapter, self.accelerator, where)))
         opset = f"opset {self.graph.opset}, " if hasattr(self.graph, "opset") else ""
         return f"{opset}for {where} {self.options | self.device_options}\n{self.graph}"
 
@@ -207,7 +211,7 @@ def verdict(case: Case) -> Verdict:
             )
             return Verdict(REFUSED if named else UNEXPLAINED, "; ".join(error.reasons))
         except Exception as error:
-            return Verdict(CRASHED, _describe_crash(error))
+            return Verdict(CRASHED, describe_crash(error))
     if case.int8_weights:
         found = unlike_units.find_loss(graph, got)
         return Verdict(RIGHT if not found else WARNED if warned else WRONG, found, ways)
@@ -253,11 +257,11 @@ def verify_by_product(case: Case) -> str:
         try:
             fault = Check(job, files, module).find_fault(reference)
         except Exception as error:
-            fault = _describe_crash(error)
+            fault = describe_crash(error)
         return fault or (PASSED_INSIDE if inside else PASSED)
 
 
-def _describe_crash(error: Exception) -> str:
+def describe_crash(error: Exception) -> str:
     place = traceback.extract_tb(error.__traceback__)[-1]
     where = f"{Path(place.filename).name}:{place.lineno}"
     return f"{type(error).__name__} in {where}: {str(error)[:300]}"
