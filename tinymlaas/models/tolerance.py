@@ -26,6 +26,11 @@ def float_tolerances(outputs: Sequence[TensorSpec]) -> list[float]:
     return [floats.get(spec.dtype, 0.0) for spec in outputs]
 
 
+def quantised_tolerance(range_in_steps: float) -> float:
+    """Return how far quantised values may differ, as a fraction of their range."""
+    return max(QUANTIZED_STEPS / range_in_steps, QUANTIZED_TOLERANCE)
+
+
 def tolerance(spec: TensorSpec, value_range: Callable[[], float], *, stepped: bool) -> float:
     """Return how far an output may differ from the reference, as a fraction of its range.
 
@@ -34,7 +39,7 @@ def tolerance(spec: TensorSpec, value_range: Callable[[], float], *, stepped: bo
     if spec.quantization is None or spec.dtype in FLOATS:
         type_tolerance = float_tolerances([spec])[0]
     else:
-        type_tolerance = max(QUANTIZED_STEPS / value_range(), QUANTIZED_TOLERANCE)
+        type_tolerance = quantised_tolerance(value_range())
     return max(
         type_tolerance, QUANTIZED_TOLERANCE if stepped and spec.dtype not in _COUNTS else 0.0
     )

@@ -56,6 +56,25 @@ def is_mixed_tflite(summary: ModelSummary) -> bool:
     return has_quantised_layers(summary) and not _find_arithmetic_types(summary).isdisjoint(FLOATS)
 
 
+def find_dequantised_steps(data: bytes) -> tuple[float | None, ...]:
+    """Return the size of a step for each output of a TFLite model that is a dequantised tensor.
+
+    Such an output may have been reshaped or sliced afterwards. Other outputs get None.
+    """
+    graph = read_tflite(data).graphs[0]
+    steps: dict[int, float] = {}
+    for operator in graph.operators:
+        computed = [n for n in operator.inputs if n >= 0 and graph.tensors[n].data_bytes is None]
+        if len(computed) != 1:
+            continue
+        scales = graph.tensors[computed[0]].quantization.scales
+        if operator.name == "DEQUANTIZE" and scales:
+            steps[operator.outputs[0]] = max(scales)
+        elif traits(operator.name).moves and computed[0] in steps:
+            steps |= dict.fromkeys(operator.outputs, steps[computed[0]])
+    return tuple(map(steps.get, graph.outputs))
+
+
 def choose_reference_type(summary: ModelSummary) -> DType:
     """Return the data type that selects the reference runtime: int8 or int16 if a layer has it."""
     if has_quantised_layers(summary) and summary.dtype not in QUANTISED_TYPES:

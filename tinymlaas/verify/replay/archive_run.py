@@ -20,9 +20,6 @@ from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.module.compiler import CompiledLayer
 from tinymlaas.contract.module.manifest import (
-    BY_OUTPUTS,
-    IN_STRETCHES,
-    PARTLY_IN_STRETCHES,
     Level,
     Verification,
 )
@@ -424,14 +421,9 @@ def _tolerances(archive: Archive, expected: Sequence[Sequence[Array]]) -> list[f
     if certificate is not None and (len(outputs) == 1 or certificate.numerics.tolerance == 0):
         return [certificate.numerics.tolerance] * len(outputs)
     certified_tolerance = certificate.numerics.tolerance if certificate is not None else 0.0
-    reference = certificate.reference if certificate is not None else ""
     # An output is `stepped` if it comes from quantised layers, and so may be off by whole steps.
-    # The certificate shows that only by its tolerance and by the name of its reference.
-    mixed = reference.endswith((IN_STRETCHES, PARTLY_IN_STRETCHES, BY_OUTPUTS))
-    rounds = mixed or reference.startswith("onnxruntime")
-    stepped = certified_tolerance >= QUANTIZED_TOLERANCE and (
-        rounds or not any(s.quantization for s in outputs)
-    )
+    # The certificate shows that only by its tolerance.
+    stepped = certified_tolerance >= QUANTIZED_TOLERANCE
     bounds = widen_tolerances(
         outputs, tolerances(outputs, expected, stepped=stepped), certified_tolerance
     )

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelSummary
-from tinymlaas.models.numerics import tolerances
+from tinymlaas.models.numerics import tolerances, value_range
 from tinymlaas.models.onnx.quantised import has_quantised_activations
+from tinymlaas.models.tolerance import quantised_tolerance
+from tinymlaas.verify.reference.mixed_models import find_dequantised_steps, has_quantised_layers
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.reference.singularities import Singularity
 from tinymlaas.workers.build.verification.layer_probe import Outputs
@@ -61,7 +64,23 @@ class VerificationSetup:
         bounds = tolerances(
             self.summary.outputs, expected, stepped=has_quantised_activations(self.summary)
         )
-        return [0.0] * len(bounds) if self.requires_same_bits(reference) else bounds
+        if self.requires_same_bits(reference):
+            return [0.0] * len(bounds)
+        # A last DEQUANTIZE only scales integers, so its result may differ by as many steps.
+        for index, step in self._dequantised_steps.items():
+            real_range = value_range([sample[index] for sample in expected])
+            bounds[index] = quantised_tolerance(real_range / step)
+        return bounds
+
+    @cached_property
+    def _dequantised_steps(self) -> dict[int, float]:
+        """The size of a step of each dequantised output, by its index among the module's."""
+        if not has_quantised_layers(self.summary):
+            return {}
+        steps = find_dequantised_steps(self.files.static)
+        if (stream := self.summary.stream) is not None:
+            steps = tuple(steps[position] for position in stream.shown)
+        return {index: step for index, step in enumerate(steps) if step}
 
     def can_use_float64(self, reference: Reference) -> bool:
         """Return whether a float64 evaluation of the model can serve as a second reference."""
