@@ -1,11 +1,9 @@
-"""Lists the optimisation passes in the order in which they run, with the option that
-disables each.
-"""
+"""Lists the optimisation passes in the order in which they run, each with its properties."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
@@ -30,65 +28,94 @@ from tinymlaas.compiler.passes.transposes import fold_transposes
 from tinymlaas.compiler.passes.tree_labels import fuse_tree_labels, regularise_trees
 from tinymlaas.compiler.switches import Switches
 
-PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
-    ("special-cases", fuse_tree_labels),
-    ("constant-folding", scalar_ops_to_lookup_tables),
-    ("constant-folding", fold_transposes),
-    ("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),
-    ("reshape-removal", cancel_transposes),
-    ("pad-fusion", fuse_padding),
-    ("activation-fusion", tabulate_floats),
-    ("activation-fusion", drop_idle_operands),
-    ("activation-fusion", tabulate_chains),
-    ("activation-fusion", fuse_activations),
-    ("activation-fusion", fuse_float_clamps_and_adds),
-    ("activation-fusion", move_clamps),
-    ("special-cases", simplify_convolutions),
-    ("dead-channels", drop_dead_channels),
+Rewrite = Callable[[Program], Program]
+
+
+def _keep_unchanged(program: Program) -> Program:
+    return program
+
+
+@dataclass(frozen=True)
+class Pass:
+    """One optimisation pass. No pass changes an integer result.
+
+    Attributes:
+        option: The option that disables the pass.
+        rewrite: The pass itself.
+        hides_tensors: Whether it removes int8 tensors, or parts of them. A stepwise build shows
+            every rounded result, so it skips such a pass.
+        if_updatable: Runs in the place of `rewrite` for an updatable module, whose steps must be
+            the same for any weights, and the same as in earlier releases.
+        for_speed: Runs in the place of `rewrite` if the objective is speed.
+    """
+
+    option: str
+    rewrite: Rewrite
+    hides_tensors: bool = False
+    if_updatable: Rewrite | None = None
+    for_speed: Rewrite | None = None
+
+    def run(self, program: Program, switches: Switches) -> Program:
+        """Return `program` after the form of this pass that `switches` asks for."""
+        if not switches.is_on(self.option) or (switches.stepwise and self.hides_tensors):
+            return program
+        if switches.updatable and self.if_updatable is not None:
+            return self.if_updatable(program)
+        if switches.for_speed and self.for_speed is not None:
+            return self.for_speed(program)
+        return self.rewrite(program)
+
+
+PASSES = (
+    Pass("special-cases", fuse_tree_labels),
+    Pass(
+        "constant-folding",
+        scalar_ops_to_lookup_tables,
+        if_updatable=partial(scalar_ops_to_lookup_tables, by_value=False),
+    ),
+    Pass("constant-folding", fold_transposes, hides_tensors=True),
+    Pass("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),
+    Pass("reshape-removal", cancel_transposes, hides_tensors=True, if_updatable=_keep_unchanged),
+    Pass(
+        "pad-fusion",
+        fuse_padding,
+        hides_tensors=True,
+        if_updatable=partial(fuse_padding, by_value=False),
+    ),
+    Pass("activation-fusion", tabulate_floats, hides_tensors=True),
+    Pass("activation-fusion", drop_idle_operands, hides_tensors=True, if_updatable=_keep_unchanged),
+    Pass(
+        "activation-fusion",
+        tabulate_chains,
+        hides_tensors=True,
+        if_updatable=partial(tabulate_chains, by_value=False),
+    ),
+    Pass(
+        "activation-fusion",
+        fuse_activations,
+        hides_tensors=True,
+        if_updatable=fuse_activations_keeping_tables,
+    ),
+    Pass("activation-fusion", fuse_float_clamps_and_adds),
+    Pass("activation-fusion", move_clamps),
+    Pass("special-cases", simplify_convolutions),
+    Pass(
+        "dead-channels",
+        drop_dead_channels,
+        hides_tensors=True,
+        if_updatable=_keep_unchanged,
+        # Kernels are fastest with groups of four channels, so a few dead ones may stay.
+        for_speed=partial(drop_dead_channels, words=True),
+    ),
 )
-# These remove int8 tensors, or parts of them, so a `stepwise` build, which shows every rounded
-# result, skips them. No pass changes an integer result.
-_HIDING = (
-    tabulate_floats,
-    drop_idle_operands,
-    tabulate_chains,
-    fold_transposes,
-    cancel_transposes,
-    fuse_padding,
-    fuse_activations,
-    drop_dead_channels,
-)
-# Which steps these passes leave depends on trained values. An updatable module must have the same
-# steps for any weights, so it runs these replacements.
-# (An updatable module is one that can take retrained weights without new code.)
-_BY_VALUE: dict[object, Callable[[Program], Program]] = {
-    scalar_ops_to_lookup_tables: partial(scalar_ops_to_lookup_tables, by_value=False),
-    fuse_padding: partial(fuse_padding, by_value=False),
-    tabulate_chains: partial(tabulate_chains, by_value=False),
-    fuse_activations: fuse_activations_keeping_tables,
-    drop_dead_channels: lambda program: program,
-}
-# Updatable modules of earlier releases have the steps that these would remove, and a retrained
-# model must give the same steps.
-_NOT_IF_UPDATABLE = (cancel_transposes, drop_idle_operands)
 
 
 def optimise(program: Program, switches: Switches) -> Program:
     """Return `program` after all optimisation passes that `switches` enables."""
     program = drop_unread(program)
     program = regularise_trees(program) if switches.updatable else program
-    for option, apply in PASSES:
-        if switches.updatable and apply in _NOT_IF_UPDATABLE:
-            continue
-        if switches.is_on(option) and not (switches.stepwise and apply in _HIDING):
-            # Kernels are fastest with groups of four channels, so a few dead ones may stay.
-            keeps_whole_words = apply is drop_dead_channels and switches.for_speed
-            if switches.updatable and apply in _BY_VALUE:
-                program = _BY_VALUE[apply](program)
-            else:
-                program = (
-                    drop_dead_channels(program, words=True) if keeps_whole_words else apply(program)
-                )
+    for optimisation in PASSES:
+        program = optimisation.run(program, switches)
     if switches.updatable:
         program = program.rewrite_steps(partial(_optimise_loop_body, switches))
     return program
