@@ -46,7 +46,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import discover
 
@@ -139,7 +139,9 @@ def with_detector(
         facts = facts.model_copy(update={"training": facts.training.without_user_data()})
     finished = _with_job_facts(tools.store.get(keys.module_archive(built)), facts, archive)
     tools.store.put(keys.module_archive(sha256(finished)), finished)
-    return load_module(outcome.model_copy(update={"archive_digest": sha256(finished)}), job, tools)
+    return ensure_signed(
+        outcome.model_copy(update={"archive_digest": sha256(finished)}), job, tools
+    )
 
 
 def _with_job_facts(built: bytes, facts: JobFacts, source: Archive) -> bytes:

@@ -24,7 +24,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 
 if TYPE_CHECKING:  # the stages and their imports are loaded for a build only
     from tinymlaas.workers.build.build_stages import BuiltModule
@@ -67,7 +67,7 @@ def plan_build(
     def compute() -> Outcome:
         outcome = _try_build(job, tools, expected)
         if tools.sign_first and outcome.archive_digest is not None:
-            load_module(outcome, job, tools)  # this signs the module
+            ensure_signed(outcome, job, tools)
         return outcome
 
     def keep(outcome: Outcome) -> bool:

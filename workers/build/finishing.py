@@ -27,7 +27,7 @@ from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectNotAuthentic
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build, load_samples, reuse_outcome
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.delivery.stored_image import StoredImage, store_device_image
 
 
@@ -94,7 +94,7 @@ def _pack_and_sign(work: FinishTask, action: str, tools: BuildTools) -> tuple[Ou
         sandbox=built.report.sandbox,
     )
     outcome = Outcome(report=report, archive_digest=digest)
-    load_module(outcome, job, tools, image)  # this signs the module
+    ensure_signed(outcome, job, tools, image)
     return outcome, image
 
 

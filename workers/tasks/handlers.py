@@ -48,7 +48,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import plan_build
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, plan_inspection
 from tinymlaas.workers.build.inspection.unpacked_files import needs_unpacking, unpack_upload
 from tinymlaas.workers.build.models.task_keys import make_result_key
@@ -106,7 +106,7 @@ def _build(work: BuildTask, task: PoolTask, tools: BuildTools) -> TaskPlan[Outco
 
     def sign_if_cached(outcome: Outcome) -> Outcome:
         if tools.sign_first and outcome.archive_digest is not None and outcome.report.cached:
-            load_module(outcome, work.job, tools)  # it may be signed by another key only
+            ensure_signed(outcome, work.job, tools)  # it may be signed by another key only
         return outcome
 
     return TaskPlan([plan_build(work.job, tools, (work.version, work.build))], sign_if_cached)

@@ -17,7 +17,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.stored_image import StoredImage, store_device_image
 
 
-def load_module(
+def ensure_signed(
     outcome: Outcome, job: CandidateJob, tools: BuildTools, image: StoredImage | None = None
 ) -> tuple[bytes, bytes]:
     """Return a built candidate's module archive and its signature envelope, signing if needed.

@@ -32,7 +32,7 @@ from tinymlaas.signing.trust import Trust
 from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import CompilerRegistry
 
@@ -127,7 +127,7 @@ def test_with_a_farms_module_windows_needs_no_compiler(
     native = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
     outcome, store, job = build_with(native, MODEL.read_bytes(), MODEL.name, cache, "portable", M4)
     signer, builder = LocalSigner.generate(), LOCAL_BUILDER
-    load_module(
+    ensure_signed(
         outcome,
         job,
         BuildTools(CompilerRegistry({}, {}), store, signer, cache, Silent(), builder, "native"),

@@ -32,7 +32,7 @@ from tinymlaas.verify.reference.runners import FLOAT64
 from tinymlaas.verify.replay.archive_run import replay_golden
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.delivery.signing import load_module
+from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 MODEL = bytes(small_onnx().SerializeToString())
@@ -85,14 +85,14 @@ def test_correct_module_is_built_once_and_signed_for_each_requester(bench: Bench
     outcome, job = bench.build()
     assert outcome.report.status is CandidateStatus.VERIFIED
     assert outcome.report.level is Level.MEASURED
-    archive, envelope = load_module(outcome, job, bench.workbench)
+    archive, envelope = ensure_signed(outcome, job, bench.workbench)
     trusted = trusted_key(bench.signer.public_key.pem)
     manifest = verify_module(archive, envelope, [trusted]).manifest
     assert manifest.action_digest == job.action_digest
     again, _ = bench.build()
     assert (again.report.cached, bench.compiler.asked) == (True, 1)
     bench.signer = LocalSigner.generate()
-    same, anew = load_module(again, job, bench.workbench)
+    same, anew = ensure_signed(again, job, bench.workbench)
     assert same == archive
     with pytest.raises(VerificationError, match="trusted key"):
         verify_module(same, anew, [trusted])
@@ -178,7 +178,7 @@ def test_oversized_module_is_rejected_with_its_memory_table_and_cached(bench: Be
 
 def test_golden_vectors_that_were_changed_are_noticed(bench: Bench) -> None:
     outcome, job = bench.build()
-    read = read_archive(load_module(outcome, job, bench.workbench)[0])
+    read = read_archive(ensure_signed(outcome, job, bench.workbench)[0])
     assert replay_golden(read, bench.cache).numerics.max_rel_error <= 1e-4
     wrong = bytearray(read.members["verify/output_0.bin"])
     wrong[3] ^= 0x40  # the exponent of the first number
