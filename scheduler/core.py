@@ -71,7 +71,7 @@ from tinymlaas.scheduler.jobs.requests import (
 from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.phases.job_end import (
     FinishedJobs,
-    JobFinisher,
+    JobEnder,
     check_outcome_matches_task,
     end_event,
 )
@@ -100,7 +100,7 @@ class Term:
         began_at: When the scheduler became active, in seconds of its clock.
         jobs: The unfinished jobs, by tenant and job id.
         intake: Decides on clients' requests and cancellations.
-        turns: The jobs that wait to be planned.
+        planning_queue: The jobs that wait to be planned.
         lifecycle: Passes each event to the present phase of its job.
         actions: The work that jobs wait for, and its dispatch to workers.
         ending: Ends jobs.
@@ -115,10 +115,10 @@ class Term:
     began_at: float
     jobs: dict[JobKey, FarmJob]
     intake: RequestIntake
-    turns: PlanningQueue
+    planning_queue: PlanningQueue
     lifecycle: Lifecycle
     actions: Actions
-    ending: JobFinisher
+    ending: JobEnder
     deadlines: Deadlines
     dropped_files: DroppedFiles
     outages: Outages
@@ -167,13 +167,13 @@ class Core:
     def _begin_term(self, saved_cancellations: Sequence[bytes] = ()) -> Term:
         """Return a term with no job and no task."""
         jobs: dict[JobKey, FarmJob] = {}
-        turns = PlanningQueue(self._policy)
+        planning_queue = PlanningQueue(self._policy)
         actions = Actions(self._policy, self._effects, self._meter, self._current, self._observer)
-        ending = JobFinisher(
+        ending = JobEnder(
             jobs=jobs,
             effects=self._effects,
             clock=self._clock,
-            turns=turns,
+            planning_queue=planning_queue,
             actions=actions,
             meter=self._meter,
             observer=self._observer,
@@ -183,7 +183,7 @@ class Core:
             jobs=jobs,
             effects=self._effects,
             clock=self._clock,
-            turns=turns,
+            planning_queue=planning_queue,
             actions=actions,
             pools=self.known,
             status=self._status,
@@ -211,14 +211,14 @@ class Core:
             began_at=self._clock.seconds(),
             jobs=jobs,
             intake=intake,
-            turns=turns,
+            planning_queue=planning_queue,
             lifecycle=lifecycle,
             actions=actions,
             ending=ending,
             deadlines=deadlines,
             dropped_files=dropped_files,
             outages=Outages(shared, self.faults, dropped_files),
-            unfinished=UnfinishedJobs(jobs, turns, self._clock),
+            unfinished=UnfinishedJobs(jobs, planning_queue, self._clock),
             heard_workers=SilentProcesses(self._policy.worker_seconds),
         )
 
@@ -355,13 +355,13 @@ class Core:
     def on_job_record_saved(self, key: JobKey, record: JobEnded) -> bool:
         """Note that a job's final `record` is stored, and return whether to publish it."""
         with self._current.mark_in_progress(key):
-            self._term.turns.on_record_write_finished(key)
+            self._term.planning_queue.on_record_write_finished(key)
             job = self._term.jobs.get(key)
             is_same_order = job is None or has_same_order(job, record)
             if job is not None and not is_same_order:
                 self._term.intake.refuse_reused_id(job)
             elif job is not None and job.end is not None and job.end.time == record.time:
-                job.saved = True
+                job.is_end_stored = True
                 self._term.intake.on_record_saved(job)
             elif job is not None and job.end is not None:  # it had ended before
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
@@ -374,18 +374,18 @@ class Core:
     def set_job_aside(self, key: JobKey) -> None:
         """Let other jobs take the place of one whose request the store keeps failing."""
         if (job := self._term.jobs.get(key)) is not None:
-            self._term.turns.mark_stuck(job)
+            self._term.planning_queue.mark_stuck(job)
 
     def on_module_lost(self, key: JobKey, reason: str) -> None:
         """Have a job's module made again, since it could not be copied to the tenant."""
-        self._term.turns.on_record_write_finished(key)
+        self._term.planning_queue.on_record_write_finished(key)
         job = self._term.jobs.get(key)
         if job is None or job.end is None:
             return
-        job.saved = False
+        job.is_end_stored = False
         reasons = (Code.UNUSABLE_OBJECT(why=reason),)
         with self._current.mark_in_progress(key):
-            if not job.order:  # it was not admitted: it only repeats a record, which is gone now
+            if not job.is_admitted:  # it only repeats a record, which is gone now
                 failed = {"state": JobState.FAILED, "reasons": reasons, "result": None}
                 end = job.end.model_copy(update={"data": job.end.data.model_copy(update=failed)})
                 self._term.ending.save_and_publish_end(job, end)
@@ -393,8 +393,8 @@ class Core:
                 self._term.ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))
             elif not self._term.lifecycle.repair(job):
                 self._term.ending.end_with_state(job, JobState.FAILED, reasons)
-            elif job.deadline is not None:  # it is ignored while a job ends
-                self._term.deadlines.add(job.deadline, key)
+            elif job.times.deadline is not None:  # it is ignored while a job ends
+                self._term.deadlines.add(job.times.deadline, key)
 
     def on_finished(self, key: JobKey, state: JobState, received: float | None = None) -> None:
         """Forget a job whose final record is stored and published. `state` is the record's.
@@ -403,7 +403,7 @@ class Core:
         `received`.
         """
         job = self._term.jobs.get(key)
-        if job is not None and received not in (None, job.received):
+        if job is not None and received not in (None, job.times.received_at):
             return
         with self._current.mark_in_progress(key):
             self._term.intake.release(key, state)
@@ -483,7 +483,7 @@ class Core:
         for key in self._current.iterate_marking_current(list(action.waiters)):
             job = self._term.jobs[key]
             plan = plan_of(job)
-            job.build_seconds += seconds_per_job
+            job.times.build_seconds += seconds_per_job
             if (note := self.faults.keyring_note(end)) is not None and note not in plan.notes:
                 plan.notes += (note,)
             self._observer.on_task_end(job, action.item, end, traceparent)
@@ -512,7 +512,7 @@ class Core:
         # Fail the jobs that have missed their deadline.
         for deadline, key in self._term.deadlines.pop_expired(now):
             job = self._term.jobs.get(key)
-            if job is not None and job.deadline == deadline and job.phase is not Phase.ENDING:
+            if job is not None and job.times.deadline == deadline and job.phase is not Phase.ENDING:
                 reason = missed_deadline_message(job, self.actions, self.known)
                 with self._current.mark_in_progress(key):
                     self._term.ending.end_with_state(job, JobState.FAILED, (reason,))
@@ -523,17 +523,19 @@ class Core:
             if not pool.workers.count():
                 self.known.on_pool_empty(pool.name)
         self._count_waiting_time(now)
-        self._term.turns.workers = sum(pool.workers.count() for pool in self.actions.pools.values())
+        self._term.planning_queue.workers = sum(
+            pool.workers.count() for pool in self.actions.pools.values()
+        )
         self._term.lifecycle.tick()
         self.actions.kill_unwanted(now, self._all_planned)
 
     def _count_waiting_time(self, now: float) -> None:
         """Add the time since the last tick to each job that needs a worker, and has none."""
-        for job in self._term.turns.planned_jobs():
+        for job in self._term.planning_queue.planned_jobs():
             awaited_actions = self.actions.wanted_by(job)
             idle = bool(awaited_actions) and not any(map(self.actions.is_running, awaited_actions))
             if idle or job.phase is Phase.WAITING_FOR_POOL:
-                job.waited_seconds += now - max(self._last_tick, job.since)
+                job.times.waited_seconds += now - max(self._last_tick, job.times.stage_began_at)
         self._last_tick = now
 
     def _all_planned(self) -> bool:
@@ -541,7 +543,7 @@ class Core:
         expects_redeliveries = self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
         if (
             expects_redeliveries
-            or self._term.turns.has_pending_store_reads()
+            or self._term.planning_queue.has_pending_store_reads()
             or self.actions.has_work(PREPARE_POOL)
         ):
             return False
@@ -556,12 +558,12 @@ class Core:
             return
         key = name.tenant, name.job_id
         job = self._term.jobs.get(key)
-        if job is None or job.saved:
+        if job is None or job.is_end_stored:
             reasons = self._term.intake.find_busy_reasons(key)
             self._status.answer_unknown_job(name, reply, reasons)
         else:
             self._status.answer_query(
-                name, reply, job, self._term.turns.queue, self.actions, self.known
+                name, reply, job, self._term.planning_queue.queue, self.actions, self.known
             )
 
     def acknowledge(self, token: AckToken) -> None:
@@ -580,9 +582,9 @@ class Core:
         """Return the log fields of a job: tenant, id and trace."""
         job = self._term.jobs.get(key)
         log_fields = {"tenant": key[0], "job_id": key[1]}
-        if job is not None and job.traceparent is not None:
+        if job is not None and job.request.traceparent is not None:
             # A W3C traceparent is "version-trace id-span id-flags".
-            _, log_fields["trace_id"], log_fields["span_id"], _ = job.traceparent.split("-")
+            _, log_fields["trace_id"], log_fields["span_id"], _ = job.request.traceparent.split("-")
         return log_fields
 
     # Answers and information
@@ -603,7 +605,7 @@ class Core:
         unknown.
         """
         job = self._term.jobs.get(key)
-        if job is None or not job.order:
+        if job is None or not job.is_admitted:
             return None
         return end_event(job, JobState.FAILED, (reason,), None, self._clock.utc())
 
@@ -620,14 +622,18 @@ class Core:
         job = self._term.jobs.get(key)
         if job is None:
             return ()
-        tokens = job.tokens
-        job.tokens = ()
+        tokens = job.request.tokens
+        job.request.tokens = ()
         return tokens
 
     def reply_queues_of(self, key: JobKey, received: float | None = None) -> tuple[Reply, ...]:
         """Return the reply queues that get a job's result, or none if the job is not known."""
         job = self._term.jobs.get(key)
-        return job.replies if job is not None and received in (None, job.received) else ()
+        return (
+            job.request.replies
+            if job is not None and received in (None, job.times.received_at)
+            else ()
+        )
 
     def current_pool_loads(self) -> dict[str, PoolLoad]:
         """Return the load of each pool."""
@@ -644,7 +650,7 @@ class Core:
         if job is None or job.phase not in phases or not plan_of(job).reads_store:
             return None
         plan_of(job).reads_store = False
-        self._term.turns.on_store_read_finished(key)
+        self._term.planning_queue.on_store_read_finished(key)
         return job
 
     def _emit(self, effect: Effect) -> None:

@@ -6,6 +6,7 @@ import heapq
 import json
 from collections.abc import Iterator
 from itertools import islice
+from typing import Any
 
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_filter import JobFilter
@@ -133,7 +134,11 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
 
 def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
     # False sorts first: jobs with a begun task, then other compiling jobs, each oldest first.
-    return not (job.plan and job.plan.progress), job.state is not JobState.COMPILING, job.received
+    return (
+        not (job.plan and job.plan.progress),
+        job.state is not JobState.COMPILING,
+        job.times.received_at,
+    )
 
 
 def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
@@ -148,7 +153,7 @@ def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
         board=board,
         labels=labels,
         is_training=_is_training(job),
-        seconds=max(0.0, core.unfinished.clock_seconds() - job.received),
+        seconds=max(0.0, core.unfinished.clock_seconds() - job.times.received_at),
         waits_for=short_wait_reason(job, core.actions),
         **{
             field_name: progress[field_name]
@@ -158,10 +163,15 @@ def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
     )
 
 
+def _read_order_fields(job: FarmJob) -> dict[str, Any]:
+    """Return the order's fields that differ from their defaults. A refused order may be huge."""
+    return dict(json.loads(job.order)) if job.is_admitted else {}
+
+
 def _is_training(job: FarmJob) -> bool:
     if job.plan is not None:
         return job.plan.order.training is not None
-    return "training" in json.loads(job.order or b"{}")
+    return "training" in _read_order_fields(job)
 
 
 def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str]]:
@@ -170,7 +180,7 @@ def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str
         order = job.plan.order
         board = order.board or (order.device.name if order.device else None)
         return order.name, board, order.labels or {}
-    order_fields = json.loads(job.order or b"{}")  # written by us, without default values
+    order_fields = _read_order_fields(job)
     board = order_fields.get("board") or order_fields.get("device", {}).get("name")
     return order_fields.get("name", "model"), board, order_fields.get("labels") or {}
 

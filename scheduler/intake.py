@@ -1,10 +1,9 @@
 """Takes requests in: each becomes a job, joins the job that it repeats, or is refused.
 
 A job's *record* is its stored end. A job whose end is `repeatable`, such as a failure, may be sent
-again under the same id; each such run is a *try*. A job's `sendings` are the ids of its
-submissions, and its `mark` is the start of its order's digest. A cancellation is *doubtful* while
-only the record can tell which try it means. It is *held* while it is unacknowledged, and *saved*
-once the broker keeps a copy for later schedulers. A *term* is one period as the active scheduler.
+again under the same id; each such run is a *try*. A cancellation is *doubtful* while only the
+record can tell which try it means. It is *held* while it is unacknowledged, and *saved* once the
+broker keeps a copy for later schedulers.
 """
 
 from __future__ import annotations
@@ -104,7 +103,7 @@ class RequestIntake:
         except MalformedMessage as error:
             self._refuse_request(delivery, error.reasons)
             return
-        job.is_backlog = self._backlog.includes(job)
+        job.request.is_backlog = self._backlog.includes(job)
         with self._shared.current.mark_in_progress(job.key):
             self._add_or_merge_job(delivery, job, files)
 
@@ -130,7 +129,6 @@ class RequestIntake:
             elif has_same_order(job, record):
                 self._accept(job)
                 self._shared.ending.repeat_stored_end(job, record)
-                job.order = b""  # it was not counted, so it must not be released
             else:
                 self._refuse_request(delivery, (_ID_REUSED.format(job.job_id),))
 
@@ -147,7 +145,7 @@ class RequestIntake:
         `has_read_record` says that the store was already asked for the job's record.
         """
         existing_job = self._shared.jobs.get(job.key)
-        if existing_job is not None and existing_job.mark != job.mark:
+        if existing_job is not None and existing_job.order_digest != job.order_digest:
             self._refuse_request(
                 delivery,
                 (
@@ -158,7 +156,7 @@ class RequestIntake:
         elif existing_job is None:
             self._admit(delivery, job, files, has_read_record=has_read_record)
         elif (
-            existing_job.saved
+            existing_job.is_end_stored
             and existing_job.end is not None
             and retries_failure(job, existing_job.end)
         ):
@@ -174,9 +172,9 @@ class RequestIntake:
             self._deferred_retries[job.key] = delivery, job, files
         else:
             if _may_retry(job, existing_job):
-                self._extend_deadline(existing_job, job.deadline)
+                self._extend_deadline(existing_job, job.times.deadline)
             is_cancelled = self._cancellations.pop_if_meant_for(job, existing_job)
-            existing_job.merge_redelivery(job)
+            existing_job.request.merge(job.request)
             if is_cancelled:
                 self._end_as_cancelled(existing_job)
             elif files and job.key in self._dropped_files:
@@ -184,8 +182,8 @@ class RequestIntake:
 
     def _extend_deadline(self, job: FarmJob, deadline: float | None) -> None:
         """Keep a retry that joins `job` from failing by the deadline of the try before it."""
-        if job.deadline is not None and (deadline is None or deadline > job.deadline):
-            job.deadline = deadline
+        if job.times.deadline is not None and (deadline is None or deadline > job.times.deadline):
+            job.times.deadline = deadline
             if deadline is not None:
                 self._deadlines.add(deadline, job.key)
 
@@ -205,18 +203,18 @@ class RequestIntake:
     def refuse_reused_id(self, job: FarmJob) -> None:
         """Refuse a job whose id already belongs to a finished job with another order."""
         reason = _ID_REUSED.format(job.job_id)
-        self._shared.turns.withdraw(job)
+        self._shared.planning_queue.withdraw(job)
         self._shared.ending.drop_plan(job)
         self._shared.jobs.pop(job.key, None)
         self._shared.observer.on_request_refused(job, reason)
         self._admission.unmark_recorded(*job.key)
-        if job.order:
+        if job.is_admitted:
             self._admission.release(job.tenant, job.order)
         self._shared.meter.count_invalid_request()
-        for number, token in enumerate(reversed(job.tokens)):
-            if job.replies:  # the same request may have come from several senders
+        for number, token in enumerate(reversed(job.request.tokens)):
+            if job.request.replies:  # the same request may have come from several senders
                 # Pair the tokens with the reply queues, the newest of each first.
-                reply = job.replies[-1 - number % len(job.replies)]
+                reply = job.request.replies[-1 - number % len(job.request.replies)]
                 self._emit(Refuse(token, reply, refused_event(job, (reason,))))
             else:
                 self._emit(DeadLetter(token, reason))
@@ -225,10 +223,10 @@ class RequestIntake:
     def _reject_as_busy(self, delivery: Delivery, job: FarmJob, busy: FarmBusy) -> None:
         """Tell the client that the farm is busy. Nothing is stored, so the job id stays free."""
         self._shared.meter.count_busy_refusal(job.tenant)
-        self._rejected_as_busy[job.key] = busy.reasons, job.sendings[0]
+        self._rejected_as_busy[job.key] = busy.reasons, job.request.submission_ids[0]
         if len(self._rejected_as_busy) > _MAX_BUSY_REJECTIONS:
             self._rejected_as_busy.popitem(last=False)
-        reply = job.replies[0] if job.replies else None
+        reply = job.request.replies[0] if job.request.replies else None
         self._emit(ReplyBusy(delivery.token, reply, busy_event(job, busy), delivery.correlation_id))
 
     def _accept(self, job: FarmJob) -> None:
@@ -254,18 +252,19 @@ class RequestIntake:
             self._read_record(delivery, job, files)
             return
         refused: tuple[JobState, tuple[str, ...]] | None = None
-        may_have_been_accepted = job.redelivered or self._finished_jobs.has_ended_permanently(
-            job.key
+        may_have_been_accepted = (
+            job.request.redelivered or self._finished_jobs.has_ended_permanently(job.key)
         )
         try:
             self._admission.admit(job.tenant, job.order, again=may_have_been_accepted)
+            job.is_admitted = True
         except FarmBusy as busy:
             # "Try later" would tell all listeners that a job which is done has failed.
             if not has_read_record and job.key not in self._rejected_as_busy:
                 self._read_record(delivery, job, files)
                 return
             # A `promised` job must end with a stored record, so it fails instead.
-            if not job.promised:
+            if not job.request.promised:
                 self._reject_as_busy(delivery, job, busy)
                 return
             refused = JobState.FAILED, busy.reasons
@@ -275,18 +274,17 @@ class RequestIntake:
         if refused:
             state, reasons = refused
             self._shared.ending.end_with_state(job, state, reasons)
-            job.order = b""  # it was not counted, so it must not be released
             return
         if self._cancellations.pop(job.key):
             self._shared.ending.end_with_state(
                 job, JobState.CANCELLED, ("cancelled before it started",)
             )
             return
-        if job.deadline is not None and job.deadline <= job.received:
+        if job.times.deadline is not None and job.times.deadline <= job.times.received_at:
             self._shared.ending.end_with_state(job, JobState.FAILED, (_TOO_LATE,))
             return
-        if job.deadline is not None:
-            self._deadlines.add(job.deadline, job.key)
+        if job.times.deadline is not None:
+            self._deadlines.add(job.times.deadline, job.key)
         if files:
             self._store_files(job, files)
         else:
@@ -340,7 +338,9 @@ class RequestIntake:
     def _is_held(self, cancellation: tuple[AckToken, JobKey]) -> bool:
         token, key = cancellation
         job = self._shared.jobs.get(key)
-        return token in self._doubtful_cancellations or (job is not None and token in job.tokens)
+        return token in self._doubtful_cancellations or (
+            job is not None and token in job.request.tokens
+        )
 
     def _apply_cancellation(self, order: _CancelOrder, record: JobEnded | None) -> None:
         """Cancel a job, unless its stored `record` shows that another try is meant."""
@@ -352,12 +352,12 @@ class RequestIntake:
             or (record and not retries_failure(job, record))
         ):
             self._remember_cancellation(order)
-        elif record is not None and job.was_sent_after(order.sent):
+        elif record is not None and job.request.was_sent_after(order.sent):
             if order.token is not None:
                 self._emit(Ack(order.token))
         else:
             if order.token is not None:
-                job.tokens = (*job.tokens, order.token)
+                job.request.tokens = (*job.request.tokens, order.token)
             self._end_as_cancelled(job)
 
     def _remember_cancellation(self, order: _CancelOrder) -> None:
@@ -386,7 +386,7 @@ class RequestIntake:
 
     def on_record_saved(self, job: FarmJob) -> None:
         """Note that a job has become part of its tenant's usage."""
-        if job.order:  # else it was not admitted
+        if job.is_admitted:
             self._admission.mark_recorded(*job.key)
 
     def release(self, key: JobKey, state: JobState) -> None:
@@ -403,17 +403,20 @@ class RequestIntake:
 
 def _has_failed(job: FarmJob) -> bool:
     """Return whether the job's failure is stored, so that a retry may be on its way."""
-    return job.saved and job.end is not None and job.end.data.state.repeatable
+    return job.is_end_stored and job.end is not None and job.end.data.state.repeatable
 
 
 def _is_failing(job: FarmJob) -> bool:
     """Return whether the job's failure is being stored."""
-    return not job.saved and job.end is not None and job.end.data.state.repeatable
+    return not job.is_end_stored and job.end is not None and job.end.data.state.repeatable
 
 
 def _may_retry(job: FarmJob, existing_job: FarmJob) -> bool:
     """Return whether `job` may retry `existing_job`, which an earlier scheduler may have failed."""
-    return existing_job.redelivered and job.sendings[0] not in existing_job.sendings
+    return (
+        existing_job.request.redelivered
+        and job.request.submission_ids[0] not in existing_job.request.submission_ids
+    )
 
 
 def _may_mean_another_try(job: FarmJob, sent: float) -> bool:
@@ -421,5 +424,5 @@ def _may_mean_another_try(job: FarmJob, sent: float) -> bool:
 
     Its time alone cannot, since it may come from another machine's clock.
     """
-    may_have_ended = job.redelivered and job.state is not JobState.COMPILING
-    return may_have_ended or job.was_sent_after(sent)
+    may_have_ended = job.request.redelivered and job.state is not JobState.COMPILING
+    return may_have_ended or job.request.was_sent_after(sent)

@@ -582,8 +582,8 @@ class Actions:
 
     def wanted_by(self, job: FarmJob) -> list[Action]:
         """Return the pending work items that `job` waits for."""
-        wants = sorted(job.plan.wants) if job.plan else ()
-        return [self._actions[digest] for digest in wants if digest in self._actions]
+        awaited_tasks = sorted(job.plan.awaited_tasks) if job.plan else ()
+        return [self._actions[digest] for digest in awaited_tasks if digest in self._actions]
 
     def sent_to(self, pool: Pool) -> list[Action]:
         """Return the pending work items that have been sent to `pool`."""
@@ -598,7 +598,7 @@ class Actions:
         oldest_by_pool: dict[str, float] = {}
         for action in self._actions.values():
             if action.waiters and not self.is_running(action):
-                first = next(iter(action.waiters.values())).received
+                first = next(iter(action.waiters.values())).times.received_at
                 pool = action.item.pool
                 oldest_by_pool[pool] = min(first, oldest_by_pool.get(pool, first))
         return oldest_by_pool

@@ -54,7 +54,7 @@ class Lane:
             job.priority,
             job.key,
             len(group),
-            is_backlog=job.is_backlog,
+            is_backlog=job.request.is_backlog,
             may_catch_up=may_catch_up,
         )
 

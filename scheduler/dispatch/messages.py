@@ -47,8 +47,8 @@ def task_message(
         id=action.task_id,
         source=SOURCE,
         data=task,
-        traceparent=sent.traceparent if sent else first_job.traceparent,
-        tracestate=None if sent else first_job.tracestate,
+        traceparent=sent.traceparent if sent else first_job.request.traceparent,
+        tracestate=None if sent else first_job.request.tracestate,
     )
     return event.to_json()
 

@@ -30,11 +30,11 @@ class TakeoverBacklog:
         A request's time comes from its client, which could gain a share by a wrong one. So times
         are ignored after the first new request, and after a pause.
         """
-        is_trusted = job.received <= self._trust_times_until
-        is_old = job.sent is not None and job.sent < self._activated
-        is_included = job.redelivered or (is_old and is_trusted)
+        is_trusted = job.times.received_at <= self._trust_times_until
+        is_old = job.request.sent_at is not None and job.request.sent_at < self._activated
+        is_included = job.request.redelivered or (is_old and is_trusted)
         if is_included and is_trusted:
-            self._trust_times_until = job.received + _MAX_PAUSE_SECONDS
-        elif job.sent is not None:
+            self._trust_times_until = job.times.received_at + _MAX_PAUSE_SECONDS
+        elif job.request.sent_at is not None:
             self._trust_times_until = -math.inf
         return is_included

@@ -32,8 +32,10 @@ class _Cancellation(NamedTuple):
         `answered` has the ids of the earlier sendings, separated by spaces.
         """
         # A request that is sent again byte for byte still has the time of its first sending.
-        is_new = job.sendings[0] not in answered.split()
-        return bool(is_new and job.sent and self.sent and self.sent > job.sent)
+        is_new = job.request.submission_ids[0] not in answered.split()
+        return bool(
+            is_new and job.request.sent_at and self.sent and self.sent > job.request.sent_at
+        )
 
 
 class PendingCancellations:
@@ -89,8 +91,8 @@ class PendingCancellations:
         cancellation = self._pending.get(job.key)
         if cancellation is None:
             return False
-        is_meant = cancellation.is_meant_for(job, " ".join(existing_job.sendings))
-        if is_meant or job.was_sent_after(cancellation.sent):
+        is_meant = cancellation.is_meant_for(job, " ".join(existing_job.request.submission_ids))
+        if is_meant or job.request.was_sent_after(cancellation.sent):
             del self._pending[job.key]
         return is_meant
 
@@ -111,14 +113,14 @@ class PendingCancellations:
         meant for the new try `job`.
         """
         cancellation = self._pending.get(job.key)
-        if cancellation is not None and job.was_sent_after(cancellation.sent):
+        if cancellation is not None and job.request.was_sent_after(cancellation.sent):
             del self._pending[job.key]
             return
         if cancellation is None:
             return
         # If the request is delivered again, an earlier scheduler had it before this cancellation.
         if cancellation.received is not None and (
-            cancellation.received > job.received or job.redelivered
+            cancellation.received > job.times.received_at or job.request.redelivered
         ):
             return
         if not cancellation.is_meant_for(job, record.sendings or ""):

@@ -35,7 +35,7 @@ class DroppedFiles:
         """Note that a job's files were dropped. Its pause is its age, and so doubles each time."""
         if self._needs_files(key):
             now = self._clock.seconds()
-            age = now - self._jobs[key].received
+            age = now - self._jobs[key].times.received_at
             self._due_times[key] = now + min(max(age, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
 
     def discard(self, key: JobKey) -> None:
@@ -61,8 +61,8 @@ class DroppedFiles:
         if self._needs_files(key):
             self._requested.add(key)
             job = self._jobs[key]
-            self._effects.extend(map(Requeue, job.tokens))
-            job.tokens = ()
+            self._effects.extend(map(Requeue, job.request.tokens))
+            job.request.tokens = ()
 
     def _needs_files(self, key: JobKey) -> bool:
         return key in self._jobs and self._jobs[key].phase is Phase.STORING_FILES

@@ -209,7 +209,7 @@ class PlanningQueue:
             job.tenant,
             job.priority,
             job.key,
-            is_backlog=job.is_backlog,
+            is_backlog=job.request.is_backlog,
             may_catch_up=job.may_catch_up(now),
         )
 
@@ -299,7 +299,7 @@ class PlanningQueue:
                 surplus[tenant, priority] = count - limit
         surplus_jobs = []
         jobs = self._planned.values() if surplus else ()
-        for job in sorted(jobs, key=lambda job: job.received, reverse=True):
+        for job in sorted(jobs, key=lambda job: job.times.received_at, reverse=True):
             if surplus[job.tenant, job.priority]:
                 surplus[job.tenant, job.priority] -= 1
                 surplus_jobs.append(job)

@@ -20,92 +20,116 @@ _MAX_PLANNING_SECONDS = 30.0
 
 
 @dataclass(slots=True, eq=False)
-class FarmJob:
-    """The scheduler's state for one compile job.
+class JobRequest:
+    """The messages that ask for one job: a request may be sent, or delivered, more than once.
 
     Attributes:
-        order: The order as JSON, with references to its files. It lacks the reply queue, so the
-            same order from two senders compares equal.
-        mark: The first bytes of the order's digest.
-        tokens: What acknowledges the job's messages at the broker.
-        received: When its request arrived, in seconds on the scheduler's clock.
-        replies: The clients' queues that get its result.
-        deadline: When the job expires, in seconds on the scheduler's clock.
-        until: When the build budget ends, on the same clock. None until the first build begins.
-        since: When the current stage began.
-        plan: The state shared by the job's phases. None while the job is queued.
-        end: The final record that is being stored.
-        saved: Whether `end` has been stored.
-        sendings: The ids of the submissions of the job's request.
-        redelivered: Whether the broker had delivered the first submission before.
-        is_backlog: Whether its request was sent before this scheduler became active.
-        queued_at: When it first joined the queue for planning.
-        held_up: The unavailable service that the job waits for, if any.
+        tokens: What acknowledges the messages at the broker.
+        replies: The clients' queues that get the result.
+        submission_ids: One id for each time that a client has sent the request.
+        sent_at: The time of the latest request, by the client's clock.
+        correlation_id: That of the first request.
+        redelivered: Whether the broker had delivered the first request before.
+        promised: See `CompileRequested`.
+        is_backlog: Whether the request was sent before this scheduler became active.
     """
 
-    tenant: str
-    job_id: str
-    order: bytes
-    mark: bytes
-    priority: int
     tokens: tuple[AckToken, ...]
-    received: float
-    deadline: float | None
     replies: tuple[Reply, ...]
+    submission_ids: tuple[str, ...]
+    sent_at: float | None
+    correlation_id: str | None
     traceparent: str | None
     tracestate: str | None
-    phase: Phase = Phase.STORING_FILES
-    state: JobState = JobState.QUEUED  # for clients; only the stored record says how it has ended
-    replans: int = 0  # how often it was planned again because no worker of its version took it
-    repairs: int = 0  # how often it was planned again because a stored object could not be used
-    has_packed_file: bool = False  # a worker has found that one of its files must be unpacked
-    has_new_model: bool = False  # see `OrderFacts.model_is_new`
-    cancel_requested: bool = False
-    until: float | None = None
-    since: float = 0.0
-    plan: Plan | None = None
-    end: JobEnded | None = None
-    saved: bool = False
-    sendings: tuple[str, ...] = ()
-    redelivered: bool = False
+    redelivered: bool
+    promised: bool
     is_backlog: bool = False
-    queued_at: float | None = None
-    promised: bool = False  # see `CompileRequested`
-    held_up: str | None = None
-    sent: float | None = None  # the time of its latest request, by the client's clock
-    correlation_id: str | None = None  # of its first request
-    build_seconds: float = 0.0  # its share of the time of workers
-    waited_seconds: float = 0.0  # for its turn, and for workers while none worked for it
-    key: JobKey = field(init=False)  # tenant and job id; all queues and tables share this tuple
-
-    def __post_init__(self) -> None:
-        self.key = self.tenant, self.job_id
-
-    def may_catch_up(self, now: float) -> bool:
-        """Return whether this job lets its tenant make up a share that it missed in a takeover."""
-        if not self.is_backlog or self.queued_at is None:
-            return False
-        return now < self.queued_at + _MAX_PLANNING_SECONDS
 
     def was_sent_after(self, time: float | None) -> bool:
-        """Return whether its latest request is known to be later than a client's `time`."""
-        return time is not None and self.sent is not None and self.sent > time
+        """Return whether the latest request is known to be later than a client's `time`."""
+        return time is not None and self.sent_at is not None and self.sent_at > time
 
-    def merge_redelivery(self, other: FarmJob) -> None:
-        """Add the reply queues, submission ids and ack token of a repeated request to this job.
+    def merge(self, repeated: JobRequest) -> None:
+        """Add the reply queues, submission ids and ack token of a `repeated` request.
 
         Ack tokens of closed connections are dropped.
         """
-        (token,) = other.tokens
-        self.sent = max(filter(None, (self.sent, other.sent)), default=None)
-        self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_MAX_REPLIES:]
-        self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_MAX_REPLIES:]
+        (token,) = repeated.tokens
+        self.sent_at = max(filter(None, (self.sent_at, repeated.sent_at)), default=None)
+        self.replies = tuple(dict.fromkeys(self.replies + repeated.replies))[-_MAX_REPLIES:]
+        submission_ids = dict.fromkeys(self.submission_ids + repeated.submission_ids)
+        self.submission_ids = tuple(submission_ids)[-_MAX_REPLIES:]
         # A token's `source` is its queue, and its `epoch` tells one connection from the next.
         same_connection_tokens = (
             t for t in self.tokens if (t.source, t.epoch) == (token.source, token.epoch)
         )
         other_tokens = (t for t in self.tokens if t.source != token.source)
         self.tokens = (*other_tokens, *same_connection_tokens, token)
+
+
+@dataclass(slots=True, eq=False)
+class JobTimes:
+    """A job's moments and durations, in seconds on the scheduler's clock."""
+
+    received_at: float
+    deadline: float | None
+    queued_at: float | None = None  # when the job first joined the planning queue
+    stage_began_at: float = 0.0
+    budget_ends_at: float | None = None  # set by ``--budget`` when the first build begins
+    build_seconds: float = 0.0  # the job's share of the time of workers
+    waited_seconds: float = 0.0  # for its turn, and for workers while none worked for it
+
+
+@dataclass(slots=True, eq=False)
+class FarmJob:
+    """The scheduler's state for one compile job.
+
+    Attributes:
+        order: The order as JSON, with references to its files. It lacks the reply queue, so the
+            same order from two senders compares equal.
+        order_digest: The first bytes of the order's digest.
+        key: The tenant and the job id; all queues and tables share this tuple.
+        is_admitted: Whether the job counts towards its tenant's limits. A job that does not has
+            been refused, or only repeats its stored end.
+        state: What clients see; only the stored record says how the job has ended.
+        plan: The state shared by the job's phases. None while the job is queued.
+        unavailable_service: The service that the job waits for, if any.
+        end: The final record, from the moment at which the scheduler begins to store it.
+    """
+
+    tenant: str
+    job_id: str
+    order: bytes
+    order_digest: bytes
+    priority: int
+    request: JobRequest
+    times: JobTimes
+    key: JobKey = field(init=False)
+
+    is_admitted: bool = False
+    phase: Phase = Phase.STORING_FILES
+    state: JobState = JobState.QUEUED
+    plan: Plan | None = None
+    unavailable_service: str | None = None
+    cancel_requested: bool = False
+    end: JobEnded | None = None
+    is_end_stored: bool = False
+
+    # What the job keeps when its plan is dropped and it is queued again.
+    was_planned: bool = False
+    version_mismatches: int = 0  # plans that no worker of their version took
+    repairs: int = 0  # plans that met a lost or damaged stored object
+    has_packed_file: bool = False  # a worker has found that one of the files must be unpacked
+    has_new_model: bool = False  # see `OrderFacts.model_is_new`
+
+    def __post_init__(self) -> None:
+        self.key = self.tenant, self.job_id
+
+    def may_catch_up(self, now: float) -> bool:
+        """Return whether this job lets its tenant make up a share that it missed in a takeover."""
+        if not self.request.is_backlog or self.times.queued_at is None:
+            return False
+        return now < self.times.queued_at + _MAX_PLANNING_SECONDS
 
 
 @functools.lru_cache(maxsize=_MAX_CACHED_ORDERS)

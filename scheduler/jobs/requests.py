@@ -1,8 +1,4 @@
-"""Reads requests: turns a message into a job, or into a refusal for its sender.
-
-An order's *mark* is the start of its digest. It tells whether two requests with the same job id ask
-for the same thing.
-"""
+"""Reads requests: turns a message into a job, or into a refusal for its sender."""
 
 from __future__ import annotations
 
@@ -33,7 +29,7 @@ from tinymlaas.contract.job.delivery import (
 from tinymlaas.contract.job.order import CompileOrder, ReplyQueue, TenantName
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
-from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.jobs.job import FarmJob, JobRequest, JobTimes
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.targets import catalog
 
@@ -65,7 +61,7 @@ def has_same_order(job: FarmJob, record: JobEnded) -> bool:
     if record is job.end:
         return True
     order = record.data.order
-    return order is None or bytes.fromhex(order.mark()) == job.mark
+    return order is None or bytes.fromhex(order.mark()) == job.order_digest
 
 
 def retries_failure(job: FarmJob, record: JobEnded) -> bool:
@@ -75,10 +71,12 @@ def retries_failure(job: FarmJob, record: JobEnded) -> bool:
     """
     if not record.data.state.repeatable or not has_same_order(job, record):
         return False
-    if not job.redelivered and not job.promised:
+    if not job.request.redelivered and not job.request.promised:
         return True
     # `sendings` are submission ids. It is a retry if it has one that the record does not list.
-    return record.sendings is not None and not {*job.sendings} <= {*record.sendings.split()}
+    return record.sendings is not None and not {*job.request.submission_ids} <= {
+        *record.sendings.split()
+    }
 
 
 def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes, ...]]:
@@ -95,10 +93,10 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     order = _with_resolved_board(message.data.by_reference())
     # The order as JSON without its reply queue, so that it is the same from any sender.
     encoded = order.asked("reply")
-    # An order's mark may omit these. Without them it is the digest of `encoded`, which is quicker.
+    # An order's digest may omit these. Without them it is that of `encoded`, which is quicker.
     omitted = (order.deadline, order.device, order.labels, order.prepared)
     is_fully_encoded = all(order_field is None for order_field in omitted)
-    mark = sha256(encoded)[:32] if is_fully_encoded else order.mark()
+    order_digest = sha256(encoded)[:32] if is_fully_encoded else order.mark()
     now = clock.seconds()
     deadline = None
     reply = find_reply_queue(delivery, order.reply)
@@ -106,23 +104,25 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
         deadline = now + message.deadlineseconds
     elif order.deadline is not None:
         deadline = now + (order.deadline - clock.utc()).total_seconds()
+    request = JobRequest(
+        tokens=(delivery.token,),
+        replies=(reply,) if reply else (),
+        submission_ids=(message.submission_id(),),
+        sent_at=message.time.timestamp() if message.time else None,
+        correlation_id=delivery.correlation_id,
+        traceparent=message.traceparent,
+        tracestate=message.tracestate,
+        redelivered=delivery.earlier > 0,
+        promised=message.promised,
+    )
     job = FarmJob(
         tenant=order.tenant,
         job_id=message.id,
         order=encoded,
-        mark=bytes.fromhex(mark),
+        order_digest=bytes.fromhex(order_digest),
         priority=order.priority,
-        tokens=(delivery.token,),
-        received=now,
-        deadline=deadline,
-        replies=(reply,) if reply else (),
-        sent=message.time.timestamp() if message.time else None,
-        correlation_id=delivery.correlation_id,
-        traceparent=message.traceparent,
-        tracestate=message.tracestate,
-        sendings=(message.submission_id(),),
-        redelivered=delivery.earlier > 0,
-        promised=message.promised,
+        request=request,
+        times=JobTimes(received_at=now, deadline=deadline),
     )
     inline = (
         payload.content() for payload in message.data.payloads() if payload.inline is not None

@@ -20,7 +20,7 @@ from tinymlaas.scheduler.effects import Effect, JobKey
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
-from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.job_end import JobEnder
 from tinymlaas.scheduler.phases.job_status import StatusMessages
 from tinymlaas.scheduler.ports import Boards, Clock
 from tinymlaas.scheduler.rules.plan import OnTaskEnd, Phase, Plan
@@ -54,7 +54,7 @@ class SharedState:
         jobs: The unfinished jobs, by tenant and job id.
         effects: Phases request I/O by appending to this list.
         clock: The source of time.
-        turns: The jobs that wait to be planned.
+        planning_queue: The jobs that wait to be planned.
         actions: The work that jobs wait for, and its dispatch to workers.
         pools: The compilers of all pools.
         status: Publishes the status of jobs.
@@ -71,11 +71,11 @@ class SharedState:
     jobs: dict[JobKey, FarmJob]
     effects: list[Effect]
     clock: Clock
-    turns: PlanningQueue
+    planning_queue: PlanningQueue
     actions: Actions
     pools: KnownPools
     status: StatusMessages
-    ending: JobFinisher
+    ending: JobEnder
     meter: Meter
     observer: JobObserver
     current: CurrentJobs
@@ -118,8 +118,7 @@ class JobPhase:
 
     def is_waiting(self) -> bool:
         """Return whether the phase is not over yet."""
-        # `wants` has the digests of the tasks that the job waits for.
-        return bool(self.plan.wants) or self.plan.reads_store
+        return bool(self.plan.awaited_tasks) or self.plan.reads_store
 
     @property
     def plan(self) -> Plan:
@@ -134,7 +133,8 @@ class JobPhase:
     @property
     def is_budget_spent(self) -> bool:
         """Whether the time that ``--budget`` gives the job's builds is over."""
-        return self.job.until is not None and self.shared.clock.seconds() >= self.job.until
+        ends_at = self.job.times.budget_ends_at
+        return ends_at is not None and self.shared.clock.seconds() >= ends_at
 
     def read_store(self, request: Effect) -> None:
         """Queue a read of the object store. The job stays in this phase until the answer comes."""
@@ -150,7 +150,7 @@ class JobPhase:
         if not tasks:
             return
         self.update_public_state()
-        self.plan.wants.update((item.digest, on_end) for item, on_end in tasks)
+        self.plan.awaited_tasks.update((item.digest, on_end) for item, on_end in tasks)
         items = [item for item, _ in tasks]
         self.shared.actions.add_waiting_job(self.job, items, self.shared.clock.seconds())
         self.park_if_stalled()
@@ -158,8 +158,8 @@ class JobPhase:
 
     def abandon_tasks(self) -> None:
         """Stop waiting for tasks. Those that no other job needs are stopped."""
-        self.shared.actions.detach(self.job, sorted(self.plan.wants))
-        self.plan.wants.clear()
+        self.shared.actions.detach(self.job, sorted(self.plan.awaited_tasks))
+        self.plan.awaited_tasks.clear()
 
     def update_public_state(self) -> None:
         """Set the job state that clients see to this phase's `state`.
@@ -175,9 +175,9 @@ class JobPhase:
 
         Only a limited number of jobs are active at once, and a parked job does not count.
         """
-        wants = self.plan.wants
-        is_stalled = bool(wants) and all(map(self.shared.actions.is_stalled, wants))
-        self.shared.turns.set_parked(
+        awaited_tasks = self.plan.awaited_tasks
+        is_stalled = bool(awaited_tasks) and all(map(self.shared.actions.is_stalled, awaited_tasks))
+        self.shared.planning_queue.set_parked(
             self.job, is_stalled or self.job.phase is Phase.WAITING_FOR_POOL
         )
 

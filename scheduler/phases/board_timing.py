@@ -117,7 +117,7 @@ class TimeOnBoard(JobPhase):
         """Request the modules' timing on the board. Unsigned modules are signed first."""
 
         def time_if_signed(*_: object) -> None:
-            if not self.plan.wants:  # the board skips a module whose signing has failed
+            if not self.plan.awaited_tasks:  # the board skips a module whose signing has failed
                 attempt.counted_until = self.shared.clock.seconds()
                 self.wait_for(attempt.item, partial(self._on_timed, attempt))
 

@@ -60,13 +60,13 @@ class BudgetedPhase(JobPhase):
 
     def on_task_begun(self) -> None:
         """Start the clock of ``--budget``, unless it is running already."""
-        if (budget := self.plan.order.budget) is not None and self.job.until is None:
-            self.job.until = self.shared.clock.seconds() + budget
+        if (budget := self.plan.order.budget) is not None and self.job.times.budget_ends_at is None:
+            self.job.times.budget_ends_at = self.shared.clock.seconds() + budget
 
     def tick(self) -> None:
         """Skip the unfinished candidates if the time that ``--budget`` allows is over."""
         self.detect_begun_task()
-        if self.plan.wants and self.is_budget_spent:
+        if self.plan.awaited_tasks and self.is_budget_spent:
             self.end_early()
 
     def detect_begun_task(self) -> None:
@@ -130,7 +130,7 @@ class BuildCandidates(BudgetedPhase):
         needs_history = pending and plan.early_end_rules.may_end_early
         core = core_kind_digest(candidate_of(pending[0]).task.target) if needs_history else None
         outdated = partial(retries_failure, self.job)
-        self.shared.turns.on_store_read_started(self.job.key)
+        self.shared.planning_queue.on_store_read_started(self.job.key)
         self.read_store(ReadOutcomes(self.job.key, actions, core, plan.order.has_samples, outdated))
 
     def _has_looked_up(self, builds: Sequence[WorkItem]) -> bool:
@@ -241,7 +241,7 @@ class BuildCandidates(BudgetedPhase):
         self.wait_for_all(
             [*sample_tasks, *((row.item, self._on_built) for row in rows if row.item)]
         )
-        if not self.plan.wants:
+        if not self.plan.awaited_tasks:
             self._on_all_built()
         elif _may_end_early(self):
             self.end_early()

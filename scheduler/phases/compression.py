@@ -81,7 +81,7 @@ class Compress(BudgetedPhase):
 
     def start(self) -> None:
         """Request the next loss measurement, compression or build, unless tasks are pending."""
-        while not self.plan.wants and (tasks := self._take_step()) is not None:
+        while not self.plan.awaited_tasks and (tasks := self._take_step()) is not None:
             self.wait_for_all(tasks)
 
     def end_early(self) -> None:

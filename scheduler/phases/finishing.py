@@ -45,7 +45,7 @@ from tinymlaas.scheduler.work_items import (
 )
 
 
-class FinishWinner(JobPhase):
+class SignWinner(JobPhase):
     """The last phase: chooses the winner, has its record completed and signed, and ends the job."""
 
     state = JobState.COMPILING

@@ -69,7 +69,7 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     """
     reports = plan.reports()
     result = make_compile_result(
-        reports, plan.order.objective, plan.order.race, plan.unsampled_places()
+        reports, plan.order.objective, plan.order.race, plan.unsampled_indices()
     )
     rows = [row for row in plan.table if row.report is not None]
     winner_quantisation = None if result.chosen is None else rows[result.chosen].quantisation
@@ -163,14 +163,14 @@ def end_event(
         id=digest_of([job.tenant, job.job_id, "end"])[:32],
         source=SOURCE,
         time=time,
-        traceparent=job.traceparent,
-        tracestate=job.tracestate,
+        traceparent=job.request.traceparent,
+        tracestate=job.request.tracestate,
         data=end,
         notes=json.dumps(notes) if notes else None,
         notecodes=to_json(entries_of(notes)).decode() if notes else None,
-        sendings=" ".join(job.sendings) if state.repeatable else None,
+        sendings=" ".join(job.request.submission_ids) if state.repeatable else None,
         milliseconds=round(1000 * seconds) or None,
-        buildmilliseconds=round(1000 * job.build_seconds) or None,
+        buildmilliseconds=round(1000 * job.times.build_seconds) or None,
     )
 
 
@@ -190,7 +190,8 @@ def busy_event(job: FarmJob, busy: FarmBusy) -> JobEnded:
     Clients that do not know `retryafter` read a failure, which may be tried again.
     """
     end = JobEnd(tenant=job.tenant, job_id=job.job_id, state=JobState.FAILED, reasons=busy.reasons)
-    name = f"refusal-{job.job_id}-{job.received:.6f}"  # receivers drop events whose id they know
+    # Receivers drop events whose id they know.
+    name = f"refusal-{job.job_id}-{job.times.received_at:.6f}"
     return JobEnded(id=name, source=SOURCE, data=end, retryafter=busy.retry_after)
 
 
@@ -204,7 +205,7 @@ def check_outcome_matches_task(end: TaskEnd) -> TaskEnd:
     )
 
 
-class JobFinisher:
+class JobEnder:
     """Ends jobs. New `effects` are appended to the list."""
 
     def __init__(
@@ -212,7 +213,7 @@ class JobFinisher:
         jobs: dict[JobKey, FarmJob],
         effects: list[Effect],
         clock: Clock,
-        turns: PlanningQueue,
+        planning_queue: PlanningQueue,
         actions: Actions,
         meter: Meter,
         observer: JobObserver,
@@ -222,7 +223,7 @@ class JobFinisher:
         self._jobs = jobs
         self._effects = effects
         self._clock = clock
-        self._turns = turns
+        self._planning_queue = planning_queue
         self._actions = actions
         self._meter = meter
         self._observer = observer
@@ -240,7 +241,7 @@ class JobFinisher:
     def choose_result(self, job: FarmJob) -> tuple[JobState, CompileResult]:
         """Return the final state and the result of a job whose candidates are all finished."""
         assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
-        state, result = self._cached_final_result(job.mark, job.plan)
+        state, result = self._cached_final_result(job.order_digest, job.plan)
         job.plan.notes += skipped_compilers_note(job.plan, has_module=result.chosen is not None)
         return state, result
 
@@ -276,13 +277,13 @@ class JobFinisher:
         """End a job with `state`, unless the store already has its record."""
         log = job.plan.failures.last_words if job.plan and state is JobState.QUARANTINED else None
         now = self._clock.utc()
-        took = max(0.0, self._clock.seconds() - job.received)
+        took = max(0.0, self._clock.seconds() - job.times.received_at)
         self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
 
     def repeat_stored_end(self, job: FarmJob, record: JobEnded) -> None:
         """Publish the `record` that a job had before. Its client may know it, and try again."""
         self.save_and_publish_end(job, record, is_repeated=True)
-        job.saved = True
+        job.is_end_stored = True
 
     def save_and_publish_end(
         self, job: FarmJob, event: JobEnded, log: bytes | None = None, *, is_repeated: bool = False
@@ -292,14 +293,14 @@ class JobFinisher:
         if stage is not JobState.QUEUED:
             self.record_stage_duration(job, stage)
         # A job that is queued to be planned again has waited only since it was put back.
-        elif job.replans:
-            job.waited_seconds += self._clock.seconds() - job.since
+        elif job.was_planned:
+            job.times.waited_seconds += self._clock.seconds() - job.times.stage_began_at
         else:
-            job.waited_seconds = self._clock.seconds() - job.received
-        job.since = self._clock.seconds()
-        self._turns.withdraw(job)
+            job.times.waited_seconds = self._clock.seconds() - job.times.received_at
+        job.times.stage_began_at = self._clock.seconds()
+        self._planning_queue.withdraw(job)
         self.drop_plan(job)
-        self._turns.on_record_write_started(job.key)
+        self._planning_queue.on_record_write_started(job.key)
         job.phase = Phase.ENDING
         job.end = event
         self._observer.on_job_ending(job, event)
@@ -316,7 +317,13 @@ class JobFinisher:
 
         self._effects.append(
             SaveFinalRecord(
-                job.key, event, job.replies, log, outdated, job.received, job.correlation_id
+                job.key,
+                event,
+                job.request.replies,
+                log,
+                outdated,
+                job.times.received_at,
+                job.request.correlation_id,
             )
         )
 
@@ -326,7 +333,7 @@ class JobFinisher:
         The store keeps the failure of the job's earlier try, so the job may be sent again.
         """
         job = self._jobs.get(key)
-        sendings = " ".join(job.sendings) if job else None
+        sendings = " ".join(job.request.submission_ids) if job else None
         end = JobEnd(
             tenant=record.data.tenant,
             job_id=record.data.job_id,
@@ -344,26 +351,26 @@ class JobFinisher:
             data=end,
             sendings=sendings,
         )
-        self._turns.on_record_write_finished(key)
+        self._planning_queue.on_record_write_finished(key)
         if job is not None:
             job.end = failure
-            job.saved = True
+            job.is_end_stored = True
             self._finished_jobs.add_unpublished(key, failure, self._clock.utc())
         return failure
 
     def record_stage_duration(self, job: FarmJob, stage: str) -> None:
         """Record how long `job` was in `stage`, which is over."""
         now = self._clock.seconds()
-        self._meter.record_stage_duration(stage, now - job.since)
-        job.since = now
+        self._meter.record_stage_duration(stage, now - job.times.stage_began_at)
+        job.times.stage_began_at = now
 
     def drop_plan(self, job: FarmJob) -> None:
         """Drop the job's plan. Work that no other job needs is stopped."""
-        self._turns.on_store_read_finished(job.key)
+        self._planning_queue.on_store_read_finished(job.key)
         if job.plan is not None:
-            self._actions.detach(job, sorted(job.plan.wants))
+            self._actions.detach(job, sorted(job.plan.awaited_tasks))
             job.plan = None
-            self._turns.unmark_planned(job)
+            self._planning_queue.unmark_planned(job)
 
     def forget_finished_job(self, key: JobKey, state: JobState, admission: Admission) -> None:
         """Forget a job whose final record is stored and published. `state` is the record's.
@@ -371,20 +378,20 @@ class JobFinisher:
         If the request was delivered again meanwhile, the job has restarted: it will find its
         record.
         """
-        self._turns.on_record_write_finished(key)
+        self._planning_queue.on_record_write_finished(key)
         job = self._jobs.get(key)
         if job is None or job.phase is not Phase.ENDING:
             return
         del self._jobs[key]
-        if job.order:
+        if job.is_admitted:
             admission.release(job.tenant, job.order)
         self._observer.on_finished(job, state)
-        seconds = self._clock.seconds() - job.received
+        seconds = self._clock.seconds() - job.times.received_at
         self.record_stage_duration(job, "publishing")
         self._meter.record_finished_job(job.tenant, state, seconds)
-        self._meter.record_total_wait(job.tenant, job.waited_seconds)
+        self._meter.record_total_wait(job.tenant, job.times.waited_seconds)
         self._finished_jobs.mark_published(key)
-        for token in job.tokens:
+        for token in job.request.tokens:
             self._effects.append(Ack(token))
 
 

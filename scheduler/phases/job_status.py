@@ -47,8 +47,8 @@ def current_job_status(
     position: int | None = None
     waits: list[str] = []
     estimate: float | None = None
-    if job.held_up is not None:
-        waits.append(job.held_up)
+    if job.unavailable_service is not None:
+        waits.append(job.unavailable_service)
     elif job.phase is Phase.STORING_FILES:
         waits.append("the store, which is saving its files")
     elif job.phase is Phase.ENDING:
@@ -58,7 +58,7 @@ def current_job_status(
         waits.append(f"its turn; {_describe_jobs_ahead(position)}")
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
         waits += _describe_missing_pools(plan, known_pools)
-    elif plan is not None and plan.wants:
+    elif plan is not None and plan.awaited_tasks:
         awaited_actions = actions.wanted_by(job)
         lanes = {actions.pool(action.item.pool).lane_of(action.item) for action in awaited_actions}
         position = max((lane.count_jobs_ahead(job) for lane in lanes), default=None)
@@ -102,8 +102,8 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known_pools: KnownPo
     plan = job.plan
     waits = list[str]()
     awaited_actions = actions.wanted_by(job)
-    if job.held_up is not None:
-        waits = [job.held_up]
+    if job.unavailable_service is not None:
+        waits = [job.unavailable_service]
     elif job.phase is Phase.QUEUED:
         waits = ["its turn"]
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
@@ -123,7 +123,7 @@ def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
     progress = _latest_progress(plan) if plan else None
     return JobDetails(
         order=order,
-        seconds=max(0.0, now - job.received),
+        seconds=max(0.0, now - job.times.received_at),
         candidates=tuple(_candidate_statuses(plan, actions)) if plan else (),
         tail=progress.tail if progress else None,
     )
@@ -155,7 +155,7 @@ def _latest_progress(plan: Plan) -> TaskStanding | None:
         (
             standing
             for standing in reversed(plan.progress.values())
-            if standing.action in plan.wants
+            if standing.action in plan.awaited_tasks
         ),
         None,
     )
@@ -164,15 +164,15 @@ def _latest_progress(plan: Plan) -> TaskStanding | None:
 def short_wait_reason(job: FarmJob, actions: Actions) -> str:
     """Return a few words on what `job` waits for, without scanning any queue."""
     plan = job.plan
-    if job.held_up is not None:
-        return job.held_up
+    if job.unavailable_service is not None:
+        return job.unavailable_service
     if job.phase in _AT_THE_STORE or (plan is not None and plan.reads_store):
         return "the store"
     if job.phase is Phase.QUEUED or plan is None:
         return "its turn"
     if job.phase is Phase.WAITING_FOR_POOL:
         return "a pool's first worker"
-    names = {a.item.pool for digest in plan.wants if (a := actions.get(digest))}
+    names = {a.item.pool for digest in plan.awaited_tasks if (a := actions.get(digest))}
     return f"pool {', '.join(sorted(names))}" if names else ""
 
 
@@ -193,7 +193,7 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
             if report.status is CandidateStatus.FAILED and report.reasons
         )
     # Clients show progress in place of `waits_for`, so a job that is held up reports none.
-    progress = None if job.held_up else _latest_progress(plan)
+    progress = None if job.unavailable_service else _latest_progress(plan)
     if progress is not None:
         status_fields |= {
             "pool": progress.pool,
@@ -274,7 +274,7 @@ class StatusMessages:
             tenant=job.tenant,
             job_id=job.job_id,
             state=job.state,
-            waits_for=(job.held_up,) if job.held_up else (),
+            waits_for=(job.unavailable_service,) if job.unavailable_service else (),
             labels=_labels(job),
             **progress_of(job),
         )
@@ -291,7 +291,7 @@ class StatusMessages:
     ) -> None:
         """Send a job's status to the client that asked for it."""
         status = current_job_status(job, queue, actions, known_pools, self._clock.seconds())
-        if name.details and job.order:
+        if name.details and job.is_admitted:
             details = job_details(job, actions, self._clock.seconds())
             status = status.model_copy(update={"details": details})
         self._emit_status(status, job, reply)
@@ -307,7 +307,7 @@ class StatusMessages:
             id=f"{status.job_id}-{self._clock.seconds():.6f}-{self.count}",
             source=SOURCE,
             time=self._clock.utc(),
-            traceparent=job.traceparent if job else None,
+            traceparent=job.request.traceparent if job else None,
             data=status,
         )
         self._effects.append(PublishStatus(event, reply))
@@ -320,10 +320,12 @@ _AT_THE_STORE = frozenset({Phase.STORING_FILES, Phase.ENDING})
 class UnfinishedJobs:
     """Counts and lists `jobs`, which are in order of arrival."""
 
-    def __init__(self, jobs: Mapping[JobKey, FarmJob], turns: PlanningQueue, clock: Clock) -> None:
+    def __init__(
+        self, jobs: Mapping[JobKey, FarmJob], planning_queue: PlanningQueue, clock: Clock
+    ) -> None:
         """Share the core's state."""
         self._jobs = jobs
-        self._turns = turns
+        self._planning_queue = planning_queue
         self._clock = clock
         self._counted: dict[tuple[str, JobState], TenantLoad] = {}
         self._counted_at = float("-inf")
@@ -346,7 +348,7 @@ class UnfinishedJobs:
             if kind in groups:
                 groups[kind][0] += 1
             else:
-                groups[kind] = [1, job.received]
+                groups[kind] = [1, job.times.received_at]
         now = self._clock.seconds()
         return {
             kind: TenantLoad(int(number), max(0.0, now - received))
@@ -355,7 +357,9 @@ class UnfinishedJobs:
 
     def count_messages(self, queue: str) -> int:
         """Return how many messages of `queue` the jobs hold unacknowledged."""
-        return sum(token.source == queue for job in self._jobs.values() for token in job.tokens)
+        return sum(
+            token.source == queue for job in self._jobs.values() for token in job.request.tokens
+        )
 
     def cached_counts(self) -> dict[tuple[str, JobState], TenantLoad]:
         """Return the job counts by tenant and state, recomputed at most about once a second."""
@@ -371,7 +375,7 @@ class UnfinishedJobs:
 
     def planned_jobs(self) -> list[FarmJob]:
         """Return the planned jobs, which are a few thousand at most."""
-        return self._turns.planned_jobs()
+        return self._planning_queue.planned_jobs()
 
     def unplanned(self, of: str | None = None) -> Iterator[FarmJob]:
         """Yield the unfinished jobs that have no plan, of all tenants or of the tenant `of`.
@@ -382,9 +386,9 @@ class UnfinishedJobs:
         if of is None:
             yield from (job for job in self._jobs.values() if job.plan is None)
             return
-        yield from map(self._jobs.__getitem__, self._turns.queue.keys_of(of))
+        yield from map(self._jobs.__getitem__, self._planning_queue.queue.keys_of(of))
         for job in self._jobs.values():
-            if job.tenant == of and job.phase in _AT_THE_STORE and not job.saved:
+            if job.tenant == of and job.phase in _AT_THE_STORE and not job.is_end_stored:
                 yield job
 
     def clock_seconds(self) -> float:

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobState
@@ -33,7 +33,7 @@ from tinymlaas.scheduler.phases.base import JobPhase, SharedState
 from tinymlaas.scheduler.phases.board_timing import TimeOnBoard
 from tinymlaas.scheduler.phases.builds import BuildCandidates, TimeOnWorker
 from tinymlaas.scheduler.phases.compression import Compress
-from tinymlaas.scheduler.phases.finishing import FinishWinner
+from tinymlaas.scheduler.phases.finishing import SignWinner
 from tinymlaas.scheduler.phases.listing import ListCandidates, WaitForPools
 from tinymlaas.scheduler.phases.preparation import (
     CheckOrder,
@@ -47,6 +47,8 @@ from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.rules.plan import Phase, Plan
 from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
 from tinymlaas.scheduler.work_items import WorkItem
+
+_Runner = TypeVar("_Runner", bound=JobPhase)
 
 
 class Step(NamedTuple):
@@ -68,17 +70,17 @@ SEQUENCE = {
     Phase.TIMING_ON_WORKER: Step(TimeOnWorker),
     Phase.COMPRESSING: Step(Compress, lambda plan: plan.has_loss_limit),
     Phase.TIMING_ON_BOARD: Step(TimeOnBoard, lambda plan: bool(plan.order.measure)),
-    Phase.FINISHING: Step(FinishWinner),
+    Phase.FINISHING: Step(SignWinner),
 }
 _FOLLOWING = dict(pairwise(SEQUENCE))
 # A job may return to these phases, so their objects are kept.
-_REPEATABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
+_RESUMABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
 _MAX_REPAIRS = 3  # one is enough, unless the job joins a task that has begun before the repair
 
 
 def next_phase(ended: Phase, plan: Plan) -> Phase:
     """Return the phase that follows the one that has `ended`."""
-    if ended is Phase.TIMING_ON_BOARD and plan.runner.attempt is not None:
+    if ended is Phase.TIMING_ON_BOARD and _runner_as(plan, TimeOnBoard).attempt is not None:
         phase = Phase.COMPRESSING  # a new winner needs its loss measured, and its own time
     else:
         phase = _FOLLOWING[ended]
@@ -101,9 +103,9 @@ class Lifecycle:
         job.phase = Phase.QUEUED
         job.state = JobState.QUEUED
         now = self._shared.clock.seconds()
-        if job.queued_at is None:
-            job.queued_at = now
-        self._shared.turns.enqueue(job, now)
+        if job.times.queued_at is None:
+            job.times.queued_at = now
+        self._shared.planning_queue.enqueue(job, now)
 
     def plan_waiting_jobs(self) -> None:
         """Resume jobs whose worker pools have appeared, and start queued jobs as limits allow."""
@@ -112,7 +114,7 @@ class Lifecycle:
             del self._waiting_for_pool[waiting]
             if (job := shared.jobs.get(waiting)) is not None:
                 self._advance(job)
-        while (key := shared.turns.pop_next_job()) is not None:
+        while (key := shared.planning_queue.pop_next_job()) is not None:
             with shared.current.mark_in_progress(key):
                 self._start_planning(shared.jobs[key])
 
@@ -122,35 +124,41 @@ class Lifecycle:
         job.state = JobState.PLANNING
         now = shared.clock.seconds()
         # A job that was planned before has waited only since it was queued again.
-        if job.replans or job.repairs or job.has_packed_file:
-            job.waited_seconds += now - job.since
+        if job.was_planned:
+            job.times.waited_seconds += now - job.times.stage_began_at
         else:
-            job.waited_seconds = now - job.received
-            shared.meter.record_queue_time(job.tenant, job.waited_seconds)
-        job.since = now
+            job.times.waited_seconds = now - job.times.received_at
+            shared.meter.record_queue_time(job.tenant, job.times.waited_seconds)
+        job.was_planned = True
+        job.times.stage_began_at = now
         order = read_order(job.order)
         unpacks = job.has_packed_file or has_zipped_samples(order) or order.index is not None
         job.plan = Plan(order, unpacks=unpacks)
-        shared.turns.mark_planned(job)
+        shared.planning_queue.mark_planned(job)
         if (traceparent := shared.observer.on_planning_started(job)) is not None:
-            job.traceparent = traceparent
-            job.tracestate = None
+            job.request.traceparent = traceparent
+            job.request.tracestate = None
         self._enter(job, Phase.CHECKING_ORDER)
 
     def _enter(self, job: FarmJob, phase: Phase) -> None:
         """Start `phase`. A phase that the job returns to still has its data."""
         plan = plan_of(job)
         job.phase = phase
-        plan.runner = SEQUENCE[phase].runner(job, self._shared)
-        if phase in _REPEATABLE:
-            plan.runner = plan.repeatable.setdefault(phase, plan.runner)
+        runner_type = SEQUENCE[phase].runner
+        earlier_runners = (
+            runner for runner in plan.resumable_runners if type(runner) is runner_type
+        )
+        plan.runner = next(earlier_runners, None)
+        if plan.runner is None:
+            plan.runner = runner_type(job, self._shared)
+            if phase in _RESUMABLE:
+                plan.resumable_runners += (plan.runner,)
         plan.runner.start()
 
     def _advance(self, job: FarmJob) -> None:
         """Enter one phase after the other, until the job waits for something or has ended."""
         if job.plan is not None and job.plan.is_outdated and not job.plan.reads_store:
-            job.replans = max(job.replans, 1)  # this happens once for a pool, so it needs no limit
-            self._plan_again(job)
+            self._plan_again(job)  # this happens once for a pool, so it needs no limit
         while job.plan is not None and not _present_phase(job).is_waiting():
             self._enter(job, next_phase(job.phase, job.plan))
         if job.plan is not None:
@@ -160,8 +168,8 @@ class Lifecycle:
 
     def replan(self, job: FarmJob) -> None:
         """Drop the job's plan and queue it again, or fail it if that has happened too often."""
-        job.replans += 1
-        if job.replans > self._shared.policy.replans:
+        job.version_mismatches += 1
+        if job.version_mismatches > self._shared.policy.replans:
             reason = "workers of several versions are running: try again when the farm is updated"
             self._shared.ending.end_with_state(job, JobState.FAILED, (reason,))
         else:
@@ -172,7 +180,7 @@ class Lifecycle:
 
         A job that is reading the object store restarts when that read ends.
         """
-        for job in self._shared.turns.planned_jobs():
+        for job in self._shared.planning_queue.planned_jobs():
             builds = (row.build or row.item for row in plan_of(job).table)
             if any(build is not None and build.pool == pool for build in builds):
                 with self._shared.current.mark_in_progress(job.key):
@@ -181,7 +189,7 @@ class Lifecycle:
 
     def _plan_again(self, job: FarmJob) -> None:
         self._shared.ending.drop_plan(job)
-        job.since = self._shared.clock.seconds()
+        job.times.stage_began_at = self._shared.clock.seconds()
         self.enqueue(job)
 
     def repair(self, job: FarmJob) -> bool:
@@ -194,14 +202,13 @@ class Lifecycle:
             return False
         job.repairs += 1
         job.end = None
-        job.until = None
+        job.times.budget_ends_at = None
         self._plan_again(job)
         return True
 
     def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:
         """Tell the job's phase what the store knows of its files, and move the job on."""
-        phase: CheckOrder = plan_of(job).runner
-        phase.on_order_facts_read(facts)
+        _runner_as(plan_of(job), CheckOrder).on_order_facts_read(facts)
         self._advance(job)
 
     def on_stored_outcomes_read(
@@ -213,8 +220,7 @@ class Lifecycle:
 
     def on_times_read(self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]) -> None:
         """Give the `stored` board timings for the task `action` to the job's phase, and move on."""
-        phase: TimeOnBoard = plan_of(job).runner
-        phase.on_stored_times_read(action, stored)
+        _runner_as(plan_of(job), TimeOnBoard).on_stored_times_read(action, stored)
         self._advance(job)
 
     def on_task_begun(self, job: FarmJob) -> None:
@@ -227,7 +233,7 @@ class Lifecycle:
         The job is planned again instead if the worker has another version, a file must first be
         unpacked, or a stored object is unusable.
         """
-        on_end = plan_of(job).wants.pop(item.digest)
+        on_end = plan_of(job).awaited_tasks.pop(item.digest)
         # A new plan does not help if it is the worker's board that does not fit.
         if end.status is TaskStatus.STALE and item.kind.board(item.work) is None:
             self.replan(job)
@@ -244,7 +250,7 @@ class Lifecycle:
             self._shared.effects.append(StorePool(overdue))
             if overdue.pool == PREPARE_POOL:
                 self._use_earlier_inspections()
-        for job in self._shared.turns.planned_jobs():
+        for job in self._shared.planning_queue.planned_jobs():
             with self._shared.current.mark_in_progress(job.key):
                 _present_phase(job).tick()
                 self._advance(job)
@@ -255,19 +261,18 @@ class Lifecycle:
 
     def _use_earlier_inspections(self) -> None:
         """Have jobs that wait for their model look it up under the pool's stored version."""
-        for job in self._shared.turns.planned_jobs():
+        for job in self._shared.planning_queue.planned_jobs():
             if job.phase in (Phase.CHECKING_ORDER, Phase.PREPARING_MODEL):
                 plan_of(job).is_outdated = True
 
     def _requeue_surplus(self) -> None:
         """Requeue a tenant's active jobs that exceed its share and so delay other tenants."""
-        turns = self._shared.turns
-        for job in turns.list_surplus_jobs():
+        planning_queue = self._shared.planning_queue
+        for job in planning_queue.list_surplus_jobs():
             if self._can_requeue(job):
                 with self._shared.current.mark_in_progress(job.key):
-                    job.replans = max(job.replans, 1)  # its time in the queue is already recorded
                     self._plan_again(job)
-                    turns.queue.move_to_front(job.tenant, job.priority, job.key)
+                    planning_queue.queue.move_to_front(job.tenant, job.priority, job.key)
 
     def _can_requeue(self, job: FarmJob) -> bool:
         """Return whether a planned job loses nothing by waiting for its turn again.
@@ -276,11 +281,16 @@ class Lifecycle:
         quarantined one would kill workers again, and the clock of ``--budget`` would not stop.
         """
         plan = plan_of(job)
-        if plan.reads_store or plan.failures.quarantined or job.until is not None:
+        if plan.reads_store or plan.failures.quarantined or job.times.budget_ends_at is not None:
             return False
         return all(not action.has_task for action in self._shared.actions.wanted_by(job))
 
 
 def _present_phase(job: FarmJob) -> JobPhase:
-    phase: JobPhase = plan_of(job).runner
-    return phase
+    return _runner_as(plan_of(job), JobPhase)
+
+
+def _runner_as(plan: Plan, phase_type: type[_Runner]) -> _Runner:
+    """Return the runner of the present phase, whose type the caller knows from the event."""
+    assert isinstance(plan.runner, phase_type)  # noqa: S101 - for the type checker
+    return plan.runner

@@ -165,7 +165,7 @@ class ListCandidates(JobPhase):
             UsageError: the order's features do not go with the model.
         """
         model = self.plan.model
-        original_and_quantised = ((model.given, None), (model.quantised, model.quantisation))
+        original_and_quantised = ((model.original, None), (model.quantised, model.quantisation))
         forms = [
             (inspection, report)
             for inspection, report in original_and_quantised
@@ -174,7 +174,7 @@ class ListCandidates(JobPhase):
         if model.int8_weights is not None:
             forms.append(model.int8_weights)
         model.may_be_pruned = bool(model.quantised and model.quantised.packable)
-        model.given = model.quantised = model.int8_weights = None
+        model.original = model.quantised = model.int8_weights = None
         if (features := self.plan.order.features) is None:
             return forms
         target = board.capability_class()
@@ -205,7 +205,7 @@ class ListCandidates(JobPhase):
         pools = self.shared.pools
         compilers = pools.all_compilers()
         # `mark` is the start of the order's digest.
-        key = self.job.mark, inspection.source_digest
+        key = self.job.order_digest, inspection.source_digest
         cached = self.shared.listed.get(key)
         if (
             cached

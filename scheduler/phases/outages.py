@@ -39,31 +39,34 @@ class Outages:
         for job in shared.jobs.values() if had_outage or self._has_outage else ():
             cause = self._find_blocking_cause(job, away)
             # `until` is the end of the job's time budget; moving it pauses the budget.
-            if cause is not None and job.until is not None:
-                job.until += seconds
+            if cause is not None and job.times.budget_ends_at is not None:
+                job.times.budget_ends_at += seconds
             # Workers that cannot start do not pause the budget, just as missing ones do not.
             cause = cause or self._find_worker_start_fault(job)
-            if cause != job.held_up:
-                job.held_up = cause
+            if cause != job.unavailable_service:
+                job.unavailable_service = cause
                 # Queued jobs get no event, since there may be 50,000 of them.
-                if job.phase is not Phase.QUEUED and not job.saved:
+                if job.phase is not Phase.QUEUED and not job.is_end_stored:
                     shared.status.publish_change(job)
 
     def _find_blocking_cause(self, job: FarmJob, away: Unreachable) -> str | None:
         """Return the outage or fault that blocks the job's store request or its tasks, if any."""
         if job.plan is None or job.plan.reads_store:
             return self._find_store_fault(job) or away.store or away.broker
-        wants = sorted(job.plan.wants)
-        causes = chain(map(self._faults.wait_text, wants), map(self._shared.actions.blocker, wants))
+        awaited_tasks = sorted(job.plan.awaited_tasks)
+        causes = chain(
+            map(self._faults.wait_text, awaited_tasks),
+            map(self._shared.actions.blocker, awaited_tasks),
+        )
         return away.broker or next(filter(None, causes), None)
 
     def _find_store_fault(self, job: FarmJob) -> str | None:
         """Return the store fault that blocks a job, or the jobs that take its room."""
         requests = self._faults.requests
         fault = requests.get(job.key)
-        turns = self._shared.turns
+        planning_queue = self._shared.planning_queue
         lacks_turn = job.phase is Phase.QUEUED and (
-            turns.is_full() or turns.has_too_many_stuck_jobs(job.tenant)
+            planning_queue.is_full() or planning_queue.has_too_many_stuck_jobs(job.tenant)
         )
         if requests and (lacks_turn or job.key in self._dropped_files):
             fault = requests[next(iter(requests))]
@@ -79,6 +82,6 @@ class Outages:
             pools = self._shared.pools.missing_pools_for(plan.order.compiler)
             pools += self._shared.pools.waking_pools_for(plan.order.compiler)
         else:
-            idle = filter(actions.has_no_workers, sorted(plan.wants))
+            idle = filter(actions.has_no_workers, sorted(plan.awaited_tasks))
             pools = [action.item.pool for action in map(actions.get, idle) if action is not None]
         return next(filter(None, map(self._faults.worker_start_fault_text, pools)), None)

@@ -44,12 +44,12 @@ class CheckOrder(JobPhase):
 
     def start(self) -> None:
         """Ask the store for the order's files and for a cached inspection."""
-        self.shared.turns.on_store_read_started(self.job.key)
+        self.shared.planning_queue.on_store_read_started(self.job.key)
         self.read_store(ReadOrderFacts(self.job.key, self.plan.order, repair=self.job.repairs > 0))
 
     def on_order_facts_read(self, facts: OrderFacts) -> None:
         """Keep the model's cached inspection; reject the job if the store lacks a file."""
-        self.plan.model.given = facts.inspection
+        self.plan.model.original = facts.inspection
         if facts.missing:
             reason = f"not in the store: {', '.join(facts.missing)}; upload it first"
             self.end_job(JobState.REJECTED, (reason,))
@@ -131,8 +131,8 @@ class PrepareModel(JobPhase):
         work_item = self.shared.pools.work_item
         tasks: list[AwaitedTask] = []
         if not order.float_races:
-            self.plan.model.given = None
-        elif self.plan.model.given is None:
+            self.plan.model.original = None
+        elif self.plan.model.original is None:
             tasks.append((work_item(make_inspect_task(order)), self._on_inspected))
         if order.quantises:
             tasks.append((work_item(make_quantise_task(order)), self._on_quantised))
@@ -141,7 +141,7 @@ class PrepareModel(JobPhase):
         self.wait_for_all(tasks)
 
     def _on_inspected(self, _: WorkItem, end: TaskEnd) -> None:
-        self.plan.model.given = end.inspection
+        self.plan.model.original = end.inspection
         if end.inspection is None:
             _fail_job(self, end)
 

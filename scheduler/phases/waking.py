@@ -32,7 +32,11 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
         for name in shared.pools.missing_pools_for(choice):
             shared.actions.wake(name)
     # The job waits for a task but has no candidates yet, and `prepare` has no worker to do it.
-    if plan.wants and not plan.table and not shared.actions.pool(PREPARE_POOL).workers.count():
+    if (
+        plan.awaited_tasks
+        and not plan.table
+        and not shared.actions.pool(PREPARE_POOL).workers.count()
+    ):
         compilers = shared.pools.all_compilers()
         likely = required_pools(predict_compiler(choice), compilers)
         for name in sorted(likely & {compiler.name for compiler in compilers}):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Any
+from typing import Protocol
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
@@ -59,6 +59,16 @@ class Phase(Enum):
     TIMING_ON_BOARD = auto()
     FINISHING = auto()
     ENDING = auto()
+
+
+class PhaseRunner(Protocol):
+    """Runs one phase of one job. `phases.base.JobPhase` implements it."""
+
+    def start(self) -> None:
+        """Begin the phase."""
+
+    def is_waiting(self) -> bool:
+        """Return whether the phase is not over yet."""
 
 
 @dataclass(slots=True, eq=False)
@@ -157,7 +167,7 @@ class PreparedModel:
     """What the phases before the builds have found out about a job's model."""
 
     trained: TrainedModel | None = None
-    given: Inspection | None = None  # of the user's model; dropped once candidates are listed
+    original: Inspection | None = None  # of the user's model; dropped once candidates are listed
     quantised: Inspection | None = None  # of the quantised model; dropped at the same time
     quantisation: QuantisationReport | None = None
     int8_weights: tuple[Inspection, QuantisationReport] | None = None  # races if int8 does harm
@@ -170,7 +180,7 @@ class PreparedModel:
     def is_converted(self) -> bool:
         """Whether a worker has converted the model from Keras or TensorFlow."""
         of_keras = self.quantisation is not None and self.quantisation.source is FloatFormat.KERAS
-        return of_keras or bool(self.given and self.given.converted)
+        return of_keras or bool(self.original and self.original.converted)
 
 
 @dataclass(slots=True)
@@ -208,12 +218,12 @@ class Plan:
         rows_by_build: the candidates that are not held back, by the action that builds each.
         rows_by_judge: the candidates that are being run on samples, by the action that runs them.
         core: the kind of core, for the race history; empty until a worker is asked for a build.
-        wants: the actions that the job waits for, each with the function that takes its end.
+        awaited_tasks: the actions that the job waits for, each with the callback for its end.
         progress: the last report of each action that has begun, the most recent one last.
         reads_store: whether the job waits for an answer of the store.
         is_outdated: whether the candidates follow a description that has turned out to be wrong.
-        runner: the `JobPhase` that the job is in; only `Lifecycle` uses it.
-        repeatable: the runners of the phases that the job may return to.
+        runner: runs the phase that the job is in; only `Lifecycle` uses it.
+        resumable_runners: the runners of the phases that the job may return to.
     """
 
     order: CompileOrder
@@ -229,12 +239,12 @@ class Plan:
     left_out: LeftOut = field(default_factory=LeftOut)
     core: str = ""
 
-    wants: dict[str, OnTaskEnd] = field(default_factory=dict)
+    awaited_tasks: dict[str, OnTaskEnd] = field(default_factory=dict)
     progress: dict[str, TaskStanding] = field(default_factory=dict)
     reads_store: bool = False
     is_outdated: bool = False
-    runner: Any = None
-    repeatable: dict[Phase, Any] = field(default_factory=dict)
+    runner: PhaseRunner | None = None
+    resumable_runners: tuple[PhaseRunner, ...] = ()
 
     @property
     def has_given_order(self) -> bool:
@@ -271,7 +281,7 @@ class Plan:
         """Return the reports of finished candidates, in order."""
         return [row.report for row in self.table if row.report is not None]
 
-    def unsampled_places(self) -> set[int]:
+    def unsampled_indices(self) -> set[int]:
         """Return the indices in `reports` of the candidates whose run on samples is put off."""
         finished = (row for row in self.table if row.report is not None)
         return {index for index, row in enumerate(finished) if row.unsampled is not None}

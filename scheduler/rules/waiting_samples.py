@@ -34,7 +34,9 @@ def can_rank_without_samples(plan: Plan, row: CandidateRow, report: CandidateRep
 def find_winner(plan: Plan) -> CandidateRow | None:
     """Return the best finished candidate. It may still have to be run on the samples."""
     order = plan.order
-    winner_index = rank(plan.reports(), order.objective, order.race, plan.unsampled_places()).chosen
+    winner_index = rank(
+        plan.reports(), order.objective, order.race, plan.unsampled_indices()
+    ).chosen
     return None if winner_index is None else [row for row in plan.table if row.report][winner_index]
 
 

@@ -87,7 +87,9 @@ class FinalRecords:
         answer: Future[Exception | None] = Future()
         topic = routing_key(end.tenant, end.job_id, end.state)
         job = self._core.unfinished.get(key)
-        self._events.publish(topic, body, answer.set_result, job.correlation_id if job else None)
+        self._events.publish(
+            topic, body, answer.set_result, job.request.correlation_id if job else None
+        )
         try:
             problem = answer.result(_RECORD_SECONDS)
         except TimeoutError:

@@ -38,7 +38,7 @@ from tinymlaas.scheduler.runtime.defect_log import log_defects
 from tinymlaas.scheduler.runtime.error_log import internal_error_message, log, reason_field
 from tinymlaas.scheduler.runtime.fair_threads import FairThreads
 from tinymlaas.scheduler.runtime.final_records import FinalRecords
-from tinymlaas.scheduler.runtime.inbox import MessageDispatcher, MessageMemoryBudget
+from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher, MessageMemoryBudget
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 from tinymlaas.scheduler.runtime.store_queries import StoreQueries
 from tinymlaas.storage.port import ReplaceRefused

@@ -71,10 +71,10 @@ class JobLoggerAndTracer:
             traceparent = self._start_job_spans(job)
             self._start_phase_span(job, "wait", ago=_job_age_seconds(job))
             sender = {}
-            if traceparent and job.traceparent:
-                sender = {"sender_trace_id": SpanRef(job.traceparent).ids["trace_id"]}
+            if traceparent and job.request.traceparent:
+                sender = {"sender_trace_id": SpanRef(job.request.traceparent).ids["trace_id"]}
             # A job that is planned again has been logged before.
-            if not job.replans:
+            if not job.version_mismatches:
                 waited = round(_job_age_seconds(job), 3)
                 _log.info("job begun", waited=waited, **sender, **_job_log_fields(job, traceparent))
         self._start_phase_span(job, "plan")
@@ -86,7 +86,9 @@ class JobLoggerAndTracer:
         """
         request = self._tracing.begin(
             "request",
-            links=[SpanRef(job.traceparent, job.tracestate)] if job.traceparent else (),
+            links=[SpanRef(job.request.traceparent, job.request.tracestate)]
+            if job.request.traceparent
+            else (),
             kind=SpanKind.CONSUMER,
             facts=_span_attributes(job)
             | {spans.PRIORITY: job.priority}
@@ -240,7 +242,7 @@ class JobLoggerAndTracer:
 
 def _job_age_seconds(job: FarmJob) -> float:
     """Return the seconds since a job arrived, by the clock that the core uses."""
-    return max(0.0, time.monotonic() - job.received)
+    return max(0.0, time.monotonic() - job.times.received_at)
 
 
 def _span_attributes(job: FarmJob) -> dict[str, AttributeValue]:
@@ -249,7 +251,7 @@ def _span_attributes(job: FarmJob) -> dict[str, AttributeValue]:
 
 def _job_log_fields(job: FarmJob, traceparent: str | None = None) -> dict[str, str]:
     """Return the fields by which a log line names a job and its trace."""
-    context = traceparent or job.traceparent
+    context = traceparent or job.request.traceparent
     ids = SpanRef(context).ids if context else {}
     return {"tenant": job.tenant, "job_id": job.job_id, **ids}
 

@@ -423,7 +423,7 @@ def test_jobs_waiting_for_an_empty_pool_do_not_block_others() -> None:
     world.run()
     assert set(states(world).values()) == {JobState.DONE}
     assert len(states(world)) == 13
-    assert world.core._term.turns.is_idle()
+    assert world.core._term.planning_queue.is_idle()
 
 
 def test_held_jobs_are_bounded_and_do_not_block_others() -> None:
@@ -432,7 +432,7 @@ def test_held_jobs_are_bounded_and_do_not_block_others() -> None:
     for number in range(40):
         world.submit(request("a", f"late-{number}", name=f"n{number}", compiler="late"))
     world.settle()
-    assert len(world.core._term.turns.planned_jobs()) == 32 // 4 + 2
+    assert len(world.core._term.planning_queue.planned_jobs()) == 32 // 4 + 2
     world = World(pools={"cc": 1, "late": 0}, policy=policy)
     for number in range(6):
         world.submit(request("a", f"late-{number}", name=f"n{number}", compiler="late"))
@@ -446,7 +446,7 @@ def test_planned_jobs_are_bounded_for_any_number_of_tenants() -> None:
     for number in range(40):
         world.submit(request(f"t{number}", "1", name=f"n{number}"))
     world.settle()
-    assert len(world.core._term.turns.planned_jobs()) == 16
+    assert len(world.core._term.planning_queue.planned_jobs()) == 16
 
 
 def test_broker_prefetch_exceeds_the_job_limit() -> None:

@@ -14,7 +14,7 @@ from tinymlaas.contract.job.pool_messages import RollCall, RollCalled, WorkerSee
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
+from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.tasks import pool_worker
 

@@ -94,7 +94,7 @@ def test_no_job_is_lost_or_ends_twice(jobs, mishaps, seed, inspected) -> None:
     assert not any(worker.task for worker in world.workers)
     assert len(world.core) == 0
     assert len(world.core.actions) == 0
-    assert world.core._term.turns.is_idle()
+    assert world.core._term.planning_queue.is_idle()
     assert all(not pool.out for pool in world.core.actions.pools.values())
     assert not any(p.short.groups or p.long.groups for p in world.core.actions.pools.values())
 

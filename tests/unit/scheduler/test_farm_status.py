@@ -23,7 +23,7 @@ from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import answer_query, farm_overview
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
+from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
 
 
 def asked(world: World) -> QueueStatusReply:

@@ -13,7 +13,7 @@ from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.phases import listing
 from tinymlaas.scheduler.phases.builds import BuildCandidates
-from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.job_end import JobEnder
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 
 
@@ -33,9 +33,9 @@ def cancelled(world: World) -> None:
         (BuildCandidates, "on_stored_outcomes_read", World.settle),
         (listing, "make_build_work_items", World.settle),
         (Actions, "_send", World.settle),
-        (JobFinisher, "choose_result", World.run),
-        (JobFinisher, "end_with_state", cancelled),
-        (JobFinisher, "forget_finished_job", World.run),
+        (JobEnder, "choose_result", World.run),
+        (JobEnder, "end_with_state", cancelled),
+        (JobEnder, "forget_finished_job", World.run),
     ],
 )
 def test_scheduler_exception_names_the_job_that_caused_it(

@@ -12,7 +12,7 @@ from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.queue_messages import QueueAsked, QueueQuestion
 from tinymlaas.scheduler.effects import Refuse
-from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
+from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
 
 KINDS = ("compile", "status", "queue")
 OWN, FOREIGN = "tenant.a.results", ("tenant.b.results", "tenant.a-2.results", "tenant.aa.a.x")

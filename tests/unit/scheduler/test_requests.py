@@ -41,7 +41,7 @@ def order_for(board: str) -> CompileOrder:
 )
 def test_a_request_has_the_mark_of_the_order_in_its_record(more: dict[str, object]) -> None:
     job = job_for(board="nucleo-f446re", **more)
-    assert job.mark.hex() == read_order(job.order).mark()
+    assert job.order_digest.hex() == read_order(job.order).mark()
 
 
 @pytest.mark.parametrize("board", SPELLINGS)

@@ -33,11 +33,11 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
-from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.job_end import JobEnder
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.ports import Confirmed
 from tinymlaas.scheduler.runtime.in_memory import MemorySource, SystemClock
-from tinymlaas.scheduler.runtime.inbox import MessageMemoryBudget
+from tinymlaas.scheduler.runtime.incoming_messages import MessageMemoryBudget
 from tinymlaas.scheduler.runtime.service import Service
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.scheduler.work_items import inspection_hash
@@ -153,7 +153,7 @@ def test_request_that_crashes_the_core_is_dead_lettered(
         "looked": (Lifecycle, "on_order_facts_read"),
         "go_on": (PlanningQueue, "on_store_read_started"),
         "found": (Lifecycle, "on_stored_outcomes_read"),
-        "finished": (JobFinisher, "forget_finished_job"),
+        "finished": (JobEnder, "forget_finished_job"),
     }[where]
     real = getattr(owner, name)
 

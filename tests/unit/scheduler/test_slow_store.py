@@ -52,7 +52,7 @@ def test_tenant_with_a_huge_weight_leaves_room_to_plan_the_jobs_of_others() -> N
     world.settle()
     submit_jobs(world, "c", 10)
     world.settle()
-    planned = Counter(job.tenant for job in world.core._term.turns.planned_jobs())
+    planned = Counter(job.tenant for job in world.core._term.planning_queue.planned_jobs())
     assert planned == {"a": 1, "b": 8, "c": 4}
 
 

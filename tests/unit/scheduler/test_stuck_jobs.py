@@ -15,7 +15,7 @@ from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.runtime.inbox import MessageMemoryBudget
+from tinymlaas.scheduler.runtime.incoming_messages import MessageMemoryBudget
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ReplaceRefused, StoreUnavailable
@@ -67,7 +67,7 @@ def test_stuck_jobs_do_not_hold_up_others_of_their_tenant(
         store.error = None
         farm.until(lambda: not len(farm.requests))
     assert farm.ends() == dict.fromkeys([*_STUCK_IDS, "sound"], JobState.DONE)
-    assert core._term.turns.is_idle()
+    assert core._term.planning_queue.is_idle()
 
 
 def test_records_that_cannot_be_read_do_not_hold_up_other_cancelled_requests() -> None:

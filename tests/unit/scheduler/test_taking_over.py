@@ -33,7 +33,7 @@ def test_reactivated_scheduler_drops_jobs_that_another_has_ended() -> None:
     assert len(world.events) == told, "an end is told once"
     assert len(first) == 0
     assert len(first.actions) == 0
-    assert first._term.turns.is_idle()
+    assert first._term.planning_queue.is_idle()
     admission = first._term.intake._admission
     assert admission._jobs.total() == admission._bytes == 0
 

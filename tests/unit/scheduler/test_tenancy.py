@@ -26,7 +26,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.scheduler.ports import CacheMiss
-from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
+from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -51,7 +51,7 @@ def test_estimates_match_when_the_tasks_really_end(workers: int) -> None:
     farm.settle()
     asked, wanted, told = farm.now, {}, {}
     for job in farm.core.unfinished.planned_jobs():
-        (wanted[job.key],) = job.plan.wants
+        (wanted[job.key],) = job.plan.awaited_tasks
         told[job.key] = status(farm, *job.key).estimate_seconds
     farm.run()
     ends = {task.action: at + farm.seconds_of(task) for at, _, task in farm.started}

@@ -92,7 +92,7 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
     ],
     "unreadable-keyring-keeps-lead": [Change("farm.suspect_reads", "self._read_keyring()", "pass")],
     "stuck-jobs-take-all-room": [
-        Change("scheduler.core", "self._term.turns.mark_stuck(job)", "pass")
+        Change("scheduler.core", "self._term.planning_queue.mark_stuck(job)", "pass")
     ],
     "stuck-models-take-all-room": [
         Change("scheduler.runtime.service", "make_room=drop_unless_room,", "")

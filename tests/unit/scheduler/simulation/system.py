@@ -35,7 +35,7 @@ from tinymlaas.broker import consumer, nodes, publisher
 from tinymlaas.farm import scheduler, worker, worker_process
 from tinymlaas.farm.policy import TenantClasses
 from tinymlaas.scheduler.dispatch import actions
-from tinymlaas.scheduler.runtime import inbox
+from tinymlaas.scheduler.runtime import incoming_messages
 from tinymlaas.storage import s3
 from tinymlaas.workers.tasks import health, pool_worker
 
@@ -205,7 +205,7 @@ def _replace_process_state(world: FaultyWorld) -> Iterator[Replacement]:
     yield actions, "id", lambda _: world.next_number()
     if world.schedule.has_small_buffers:
         yield consumer, "_BACKLOG_BYTES", _SMALL_BUFFER_BYTES
-        yield inbox.MessageMemoryBudget.__init__, "__defaults__", (_SMALL_BUFFER_BYTES,)
+        yield incoming_messages.MessageMemoryBudget.__init__, "__defaults__", (_SMALL_BUFFER_BYTES,)
 
 
 class _PerProcessDict(dict):
