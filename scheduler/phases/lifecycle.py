@@ -129,7 +129,6 @@ class Lifecycle:
         else:
             job.times.waited_seconds = now - job.times.received_at
             shared.meter.record_queue_time(job.tenant, job.times.waited_seconds)
-        job.was_planned = True
         job.times.stage_began_at = now
         order = read_order(job.order)
         unpacks = job.has_packed_file or has_zipped_samples(order) or order.index is not None
@@ -138,6 +137,7 @@ class Lifecycle:
         if (traceparent := shared.observer.on_planning_started(job)) is not None:
             job.request.traceparent = traceparent
             job.request.tracestate = None
+        job.was_planned = True
         self._enter(job, Phase.CHECKING_ORDER)
 
     def _enter(self, job: FarmJob, phase: Phase) -> None:

@@ -73,8 +73,7 @@ class JobLoggerAndTracer:
             sender = {}
             if traceparent and job.request.traceparent:
                 sender = {"sender_trace_id": SpanRef(job.request.traceparent).ids["trace_id"]}
-            # A job that is planned again has been logged before.
-            if not job.version_mismatches:
+            if not job.was_planned:
                 waited = round(_job_age_seconds(job), 3)
                 _log.info("job begun", waited=waited, **sender, **_job_log_fields(job, traceparent))
         self._start_phase_span(job, "plan")
@@ -84,11 +83,10 @@ class JobLoggerAndTracer:
         """Start the spans of a job, dated back to its arrival: waiting jobs, which may be many,
         have none.
         """
+        traceparent = job.request.traceparent
         request = self._tracing.begin(
             "request",
-            links=[SpanRef(job.request.traceparent, job.request.tracestate)]
-            if job.request.traceparent
-            else (),
+            links=[SpanRef(traceparent, job.request.tracestate)] if traceparent else (),
             kind=SpanKind.CONSUMER,
             facts=_span_attributes(job)
             | {spans.PRIORITY: job.priority}
