@@ -146,6 +146,7 @@ _FEATURE_MODULES = (
     "tinymlaas.inputs.data_set_summary",
 )
 
+_FORMER_NAMES = "tinymlaas.former_names"
 # In a clone these are links to folders beside this one.
 _LINKED_PACKAGES = tuple(
     f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers")
@@ -178,11 +179,11 @@ class _FallbackFinder:
             from os.path import dirname
 
             return PathFinder.find_spec(name, [dirname(__path__[0])])
-        if not name.startswith(("tinymlaas.", "workers.")) or name == "tinymlaas.retired":
+        if not name.startswith(("tinymlaas.", "workers.")) or name.startswith(_FORMER_NAMES):
             return None
         from importlib import import_module
 
-        return import_module("tinymlaas.retired").find_spec(name)
+        return import_module(_FORMER_NAMES).find_spec(name)
 
 
 sys.meta_path.append(_FallbackFinder)  # type: ignore[arg-type]

@@ -42,3 +42,27 @@ def test_the_retired_package_boards_does_not_hide_the_function() -> None:
         "assert tinymlaas.boards.catalog.get('rpi-pico') in tinymlaas.boards()"
     )
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.parametrize("first", ["{}", "tinymlaas.{}"])
+def test_a_clone_has_one_module_under_both_names(first: str) -> None:
+    program = f"""
+from importlib import import_module
+for name in "broker.errors", "scheduler.rules.plan", "storage.port", "workers.tasks":
+    import_module({first!r}.format(name))
+    for module in name, name.partition(".")[0]:
+        assert import_module(module) is import_module("tinymlaas." + module), module
+        assert import_module(module).__spec__.name == "tinymlaas." + module
+import broker.errors, tinymlaas
+try:
+    raise broker.errors.BrokerUnavailable("down")
+except tinymlaas.BrokerError:
+    pass
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
+
+
+@pytest.mark.parametrize("program", ["scheduler", "workers"])
+def test_a_clone_runs_a_program_under_its_former_name(program: str) -> None:
+    command = [sys.executable, "-m", program, "--help"]
+    assert "--http-port" in subprocess.check_output(command, cwd=ROOT, text=True)

@@ -12,7 +12,8 @@ import sys
 import pytest
 
 from tests.integration.farm.versions.released import released
-from tinymlaas import Options, RolloutPlan, UnknownJob, moved_modules
+from tinymlaas import Options, RolloutPlan, UnknownJob
+from tinymlaas.former_names import moved
 from tinymlaas.samples.readers.labels import class_labels
 
 pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")
@@ -28,9 +29,9 @@ sys.stdout.buffer.write(pickle.dumps(things))
 
 
 def test_every_former_name_leads_to_a_module_that_exists() -> None:
-    found = map(moved_modules.find_present_names, moved_modules._PRESENT_NAMES)
+    found = map(moved.find_present_names, moved._PRESENT_NAMES)
     present = [name for names in found for name in names]
-    assert len(present) >= len(moved_modules._PRESENT_NAMES)
+    assert len(present) >= len(moved._PRESENT_NAMES)
     assert [name for name in present if importlib.util.find_spec(name) is None] == []
 
 

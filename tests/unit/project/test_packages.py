@@ -33,7 +33,8 @@ def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path, lin
     installed = {
         (path if path.parts[0] == "tinymlaas" else Path("tinymlaas", path)).as_posix()
         for path in expected
-        if not (ROOT / path).is_symlink() and not path.match("former_names/[!_]*")
+        if not (ROOT / path).is_symlink()
+        and not (path.parent.name == "former_names" and path.name in DOORS)
     }
     rest = [Path(name) for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore")]
     project = copy([*expected, *rest], tmp_path / "project")

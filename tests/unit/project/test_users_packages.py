@@ -14,7 +14,9 @@ from tests.unit.project.project import ROOT
 
 def run_python(folder: Path, *arguments: str) -> str:
     """Run Python in ``folder/project``, with the shims before ``folder/later`` on its path."""
-    shutil.copytree(ROOT / "tinymlaas/former_names", folder / "site", dirs_exist_ok=True)
+    (folder / "site").mkdir(exist_ok=True)
+    for shim in ("scheduler.py", "workers.py"):
+        shutil.copy(ROOT / "tinymlaas/former_names" / shim, folder / "site")
     (folder / "project").mkdir(exist_ok=True)
     return subprocess.check_output(
         [sys.executable, *arguments],

@@ -1,20 +1,15 @@
-"""Keeps the modules that examples of earlier releases imported from `tinymlaas`, with a warning.
+"""Lists the modules that are gone, but that the examples of earlier releases imported.
 
-Each has the names that those examples used, and no others. A module that has only moved keeps
-all its names under its former one. Nothing in tinymlaas imports them.
+Each has the names that those examples used, and no others.
 """
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
-from importlib import import_module, util
-from importlib.machinery import ModuleSpec
+from importlib import import_module
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
-
-from tinymlaas.moved_modules import find_present_names
 
 # The attributes of a retired module, by name. Each function below returns those of one module.
 _Names = dict[str, Any]
@@ -86,7 +81,7 @@ def _cli_options() -> _Names:
 
 
 # A module is named after its function, without the underscore: `_local` gives `tinymlaas.local`.
-_MODULES: dict[str, Callable[[], _Names]] = {
+RETIRED_MODULES: dict[str, Callable[[], _Names]] = {
     f"tinymlaas.{names.__name__[1:]}": names
     for names in (
         *(_local, _modules, _quantising, _terminal, _render),
@@ -99,7 +94,7 @@ def _moved_names(module: str, *names: str) -> Callable[[], _Names]:
     return lambda: {name: getattr(import_module(module), name) for name in names}
 
 
-_MODULES |= {
+RETIRED_MODULES |= {
     f"tinymlaas.{name}": names
     for name, names in {
         # These packages have no attributes of their own, so their function is `dict`.
@@ -120,56 +115,3 @@ _MODULES |= {
         ),
     }.items()
 }
-
-
-def _full_module_name(name: str) -> str:
-    """Prefix a module name with ``tinymlaas.``, since `workers` was once a top-level package."""
-    return "tinymlaas." + name.removeprefix("tinymlaas.")
-
-
-class _BoardsPackage(ModuleType):
-    """Importing this package replaces the function `tinymlaas.boards`, so it serves as that too."""
-
-    @property
-    def __wrapped__(self) -> Callable[[], object]:
-        from tinymlaas.checks.fit.interface import boards
-
-        return boards
-
-    def __call__(self) -> object:
-        return self.__wrapped__()
-
-
-class _Loader:
-    def create_module(self, spec: ModuleSpec) -> ModuleType | None:
-        return _BoardsPackage(spec.name) if spec.name == "tinymlaas.boards" else None
-
-    def exec_module(self, module: ModuleType) -> None:
-        # Python shows this category only if it is blamed on the program, past importlib's frames.
-        warnings.warn(
-            f"{module.__name__} is retired: use tinymlaas.compile and tinymlaas.Client",
-            DeprecationWarning,
-            stacklevel=2,
-        )
-        vars(module).update(_MODULES[_full_module_name(module.__name__)]())
-
-
-class _MovedLoader(_Loader):
-    """Gives no warning, since most former names come from pickles, which nobody can edit."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        for present in find_present_names(module.__name__):
-            names = vars(import_module(present)).items()
-            # Not `__path__`, by which a package's files would be loaded a second time.
-            vars(module).update({name: value for name, value in names if not name.startswith("__")})
-
-
-def find_spec(name: str) -> ModuleSpec | None:
-    """Return how to import the module `name`; None unless it is retired or has moved."""
-    if _full_module_name(name) in _MODULES:
-        loader = _Loader()
-    elif any(map(util.find_spec, find_present_names(name))):
-        loader = _MovedLoader()
-    else:
-        return None
-    return ModuleSpec(name, loader, is_package=True)  # type: ignore[arg-type]
