@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from tests.support.quantisation_errors import signal_to_noise_db
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
@@ -190,7 +191,7 @@ def qualities() -> dict[str, dict[str, float | str]]:
                 errors = quantise(
                     QuantisationRequest(data, "m", given, "c.npz", kind), Path()
                 ).report.errors
-                found[kind][name] = min(error.sqnr_db or 100 for error in errors)
+                found[kind][name] = min(map(signal_to_noise_db, errors))
             except UnsupportedModel as error:
                 found[kind][name] = str(error)
     return found

@@ -7,6 +7,7 @@ import onnx
 import pytest
 
 from tests.integration.workers.compilers.tvm.node_cases import collect
+from tests.support.quantisation_errors import signal_to_noise_db
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
@@ -83,4 +84,4 @@ def test_onnx_grid_sample_and_deform_conv_cases_quantise_with_constants():
         report = quantise(
             QuantisationRequest(model.SerializeToString(), "m", samples, "c.npz"), Path()
         ).report
-        assert (report.errors[0].sqnr_db or 100) > 30, case.name
+        assert signal_to_noise_db(report.errors[0]) > 30, case.name

@@ -114,7 +114,7 @@ def explained(report: CandidateReport, chosen: CandidateReport, objective: Objec
     own, other = (getattr(each, NUMBERS[objective]) for each in (report, chosen))
     if report.status is CandidateStatus.BUILT:
         wanted = "not run"
-    elif not (report.bit_exact or (report.max_rel_error or 0.0) <= 1e-4):
+    elif not report.bit_exact and (report.max_rel_error is None or report.max_rel_error > 1e-4):
         wanted = "only close to the reference's"
     elif own > 1.02 * other:
         wanted = f"{own:,} .* {own / other:.3g} times the chosen one's {other:,}"
