@@ -187,8 +187,9 @@ ENTRYPOINT ["tinymlaas", "farm", "up", "--private", "--state", "/farm/state", "-
 FROM ${IMAGE} AS image
 ARG BASE_IMAGE
 ARG IMAGE
-COPY sbom.py /usr/share/tinymlaas/
-RUN python -B /usr/share/tinymlaas/sbom.py --image "${IMAGE}" --base "${BASE_IMAGE}" \
+COPY check_imports.py sbom.py /usr/share/tinymlaas/
+RUN python -B /usr/share/tinymlaas/check_imports.py --image "${IMAGE}" \
+    && python -B /usr/share/tinymlaas/sbom.py --image "${IMAGE}" --base "${BASE_IMAGE}" \
         ${TINYMLAAS_CMSIS_NN_ROOT:+--tree cmsis-nn=/opt/cmsis-nn} ${TINYMLAAS_TFLM_ROOT:+--tree tflm=/opt/tflm} \
         > /usr/share/tinymlaas/sbom.cdx.json
 ARG VERSION

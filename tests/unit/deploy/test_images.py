@@ -184,6 +184,7 @@ def test_build_context_contains_only_needed_files():
     assert [line for line in kept if line and not line.startswith("#")] == [
         "*",
         "!requirements/*.txt",
+        "!check_imports.py",
         "!sbom.py",
         "!prune/*.sh",
     ]
