@@ -1,9 +1,11 @@
 """Runs the signer, `tinymlaas.signing.signer`: ``python -m tinymlaas.signer``."""
 
 from tinymlaas.system import startup
+from tinymlaas.system.init_process import fork_if_pid_1
 
 if __name__ == "__main__":
-    # This comes before the import below, so that it applies while the signer is loaded.
+    # These come before the import below, so that they apply while the signer is loaded.
+    fork_if_pid_1()
     startup.reduce_garbage_collection()
 
 from tinymlaas.signing.signer import main

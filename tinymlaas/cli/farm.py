@@ -64,7 +64,7 @@ def up(
 ) -> None:
     """Run a scheduler and a worker for each compiler until Ctrl-C."""
     require_linux("a farm")
-    from tinymlaas.farm.init_process import fork_if_pid_1
+    from tinymlaas.system.init_process import fork_if_pid_1
 
     fork_if_pid_1()
     from tinymlaas.farm import up as farm

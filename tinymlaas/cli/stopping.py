@@ -50,9 +50,9 @@ def handle_signals() -> Iterator[None]:
     except Stopped as stop:
         notes = getattr(stop, "__notes__", ())
         print("; ".join([f"stopped by {stop}", *notes]), file=sys.stderr, flush=True)
-        if sys.platform == "win32":  # there `kill` makes the number our status, and 2 is "rejected"
-            os._exit(128 + stop.number)
-        os.kill(os.getpid(), stop.number)
+        if sys.platform != "win32":  # there `kill` makes the number our status, and 2 is "rejected"
+            os.kill(os.getpid(), stop.number)
+        os._exit(128 + stop.number)  # the first process of a container outlives its own signal
 
 
 def _raise_stopped(number: int, frame: FrameType | None) -> NoReturn:

@@ -2,13 +2,17 @@
 
 import sys
 
-from tinymlaas.system import extras, startup
+from tinymlaas.system import startup
+from tinymlaas.system.init_process import fork_if_pid_1
 
 if __name__ == "__main__":
+    fork_if_pid_1()
     try:
         with startup.pause_gc_for_imports():
             from tinymlaas.farm.device_server import main
     except ModuleNotFoundError as error:
+        from tinymlaas.system import extras
+
         if extras.advice_for_import_error(error) is None:
             raise
         print(

@@ -40,7 +40,6 @@ from tinymlaas.farm.environment import Environment, from_environment, with_built
 from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import HttpServer
-from tinymlaas.farm.init_process import fork_if_pid_1
 from tinymlaas.farm.job_logging import JobLoggerAndTracer
 from tinymlaas.farm.old_broker import OldBrokerWarning
 from tinymlaas.farm.policy import TenantClasses, read_policy
@@ -139,9 +138,8 @@ def default_pools(environment: Environment) -> tuple[str, ...]:
     return (*registry.list_compiler_names(environment.own.compilers), PREPARE_POOL)
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None, *, is_in_container: bool = False) -> int:
     """Run a scheduler until SIGTERM; return the exit status."""
-    is_in_container = fork_if_pid_1()
     parser = argparse.ArgumentParser(prog="python -m tinymlaas.scheduler", description=__doc__)
     parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
     options = parser.parse_args(arguments)
@@ -155,7 +153,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         configure(environment.log, log_identity, with_secrets(os.environ))
         stop = Stop()
         try:
-            _Scheduler(environment, stop, _process_display_name(is_in_container)).run()
+            with stop.guard_startup():
+                scheduler = _Scheduler(environment, stop, _process_display_name(is_in_container))
+            scheduler.run()
         except StartupInterrupted:
             _log.info("stopped during startup")
 

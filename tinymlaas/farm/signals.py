@@ -6,18 +6,21 @@ and 1 for anything else.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import select
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import FrameType
 
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
-from tinymlaas.observability.logs import print_exit_reasons
+from tinymlaas.observability.logs import get_logger, print_exit_reasons
 
 WRONG_ENVIRONMENT = 2
+_STARTUP_GRACE_SECONDS = 2.0  # after a stop signal, the time in which a start may end by itself
+_log = get_logger(__name__)
 
 
 class Stop:
@@ -60,6 +63,27 @@ class Stop:
         """Wait up to `seconds`; return whether a stop was requested."""
         select.select([self._first_signal[0]], [], [], seconds)
         return self._is_requested
+
+    @contextlib.contextmanager
+    def guard_startup(self) -> Iterator[None]:
+        """End the process if a stop is requested, and the start in this context does not end.
+
+        A server that does not answer would hold the start for minutes, and there is no work to
+        drain yet.
+        """
+        has_ended = threading.Event()
+
+        def end_stuck_process() -> None:
+            while not has_ended.is_set():
+                if self.wait(1.0) and not has_ended.wait(_STARTUP_GRACE_SECONDS):
+                    _log.info("stopped during startup")
+                    os._exit(0)
+
+        threading.Thread(target=end_stuck_process, name="startup guard", daemon=True).start()
+        try:
+            yield
+        finally:
+            has_ended.set()
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         # After the last signal that is handled here, the default action returns, which kills.

@@ -33,7 +33,6 @@ from tinymlaas.farm import board_worker
 from tinymlaas.farm.connections import Services, StartupInterrupted
 from tinymlaas.farm.environment import Environment, from_environment, parse_pools
 from tinymlaas.farm.failed_start import report_failed_start
-from tinymlaas.farm.init_process import fork_if_pid_1
 from tinymlaas.farm.roles import bucket_rights
 from tinymlaas.farm.self_checks import check_store_writable
 from tinymlaas.farm.signals import Stop, kill_own_process, run_for_exit_status
@@ -74,7 +73,6 @@ _TASK_MODULES = ("tinymlaas.farm.task_imports",)
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a worker until SIGTERM; return the exit status."""
-    fork_if_pid_1()
     parser = argparse.ArgumentParser(
         prog="python -m tinymlaas.workers", description="one worker of a pool"
     )
@@ -119,7 +117,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         worker: list[WorkerProcess] = []
         stop = Stop(lambda: worker[0].announce_stop_and_die() if worker else kill_own_process())
         try:
-            worker.append(_create_worker_process(environment, pools[0], stop, options))
+            with stop.guard_startup():
+                worker.append(_create_worker_process(environment, pools[0], stop, options))
             worker[0].run()
         except StartupInterrupted:
             _log.info("stopped during startup")

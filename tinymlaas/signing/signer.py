@@ -77,11 +77,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _make_sigterm_pipe() -> int:
-    """Return the read end of a pipe that is closed when the process receives SIGTERM.
-
-    The first process of a container must handle SIGTERM itself, because the kernel applies no
-    default action to it.
-    """
+    """Return the read end of a pipe that is closed when the process receives SIGTERM."""
     life, end = os.pipe()
     signalled = False
 

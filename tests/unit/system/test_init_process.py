@@ -13,7 +13,7 @@ from tests.unit.project.project import ROOT
 # Orphans come to it as to a first process, of which it asks only whether it is called 1.
 CODE = """
 import ctypes, os, signal, sys, time
-from tinymlaas.farm.init_process import fork_if_pid_1
+from tinymlaas.system.init_process import fork_if_pid_1
 assert fork_if_pid_1() is False
 PR_SET_CHILD_SUBREAPER = 36
 assert ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0

@@ -1,4 +1,7 @@
-"""Reaps orphaned processes where a farm's process is the first of a container.
+"""Passes on signals and reaps orphans where a farm's process is the first of a container.
+
+The kernel drops a signal for process 1 unless it has a handler. So an entry point forks before its
+slow imports: SIGTERM then ends the child also while it is starting.
 
 A process whose parent has ended becomes a child of process 1, and stays as a zombie until process 1
 waits for it. Each task of a worker may leave such orphans (guardians, sandboxes), which would use
