@@ -197,6 +197,8 @@ def run(spec: FarmSpec, say: Say) -> None:
             private = stack.enter_context(
                 run_private_servers(state, _roles(spec), salts, former_roles)
             )
+            if warning := private.store.durability_warning:
+                say(f"warning: {warning}")
             # With such a prefix, the farm's own queues would be among those deleted.
             if spec.without and not settings.prefix_from_environment().startswith(TENANT_QUEUES):
                 private.broker.delete_queues(tuple(map(tenant_queue_prefix, spec.without)))

@@ -15,6 +15,8 @@ from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.farm.services.state import State
 from tinymlaas.storage.rights import Rights, operator_rights, seaweedfs_actions
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
+from tinymlaas.system import files
+from tinymlaas.system.durable_folder import make_durable
 
 ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
 BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
@@ -52,6 +54,8 @@ class SeaweedFS(PrivateServer):
         super().__init__(folder, salts)
         self._bucket = bucket
         self._roles = dict(roles or {})
+        # Set at a start, if a power cut could lose writes that the server has confirmed.
+        self.durability_warning: str | None = None
 
     @property
     def endpoint(self) -> str:
@@ -97,9 +101,10 @@ class SeaweedFS(PrivateServer):
 
     def _launch(self, state: State) -> None:
         data = self._folder / "data"
-        data.mkdir(exist_ok=True)
+        files.make_private_folder(data)
         program = weed_program.find_program()
         weed_program.claim_folder(program, self._folder, has_data=any(data.iterdir()))
+        self.durability_warning = make_durable(data)
         identities = self._folder / "s3.json"
         identities.touch(0o600)
         users = {name: (self._secret_of(name), rights) for name, rights in self._roles.items()}

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services.ports import are_free, find_free_ports
-from tinymlaas.system.files import make_private_folder
+from tinymlaas.system import files
 
 _FILE = "service.json"
 _LOCK = "lock"
@@ -58,7 +58,7 @@ def lock_state_folder(folder: Path) -> Iterator[None]:
         Failure: another process has it, or it cannot be made.
     """
     try:
-        make_private_folder(folder)
+        files.make_private_folder(folder)
         lock = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise Failure(f"cannot use the folder {folder}: {error.strerror or error}") from error
@@ -84,7 +84,4 @@ def _read_state(path: Path) -> State | None:
 
 
 def _write_state(path: Path, state: State) -> None:
-    scratch = path.with_suffix(".new")
-    scratch.touch(0o600)
-    scratch.write_text(json.dumps(asdict(state)))
-    scratch.replace(path)
+    files.replace(path, json.dumps(asdict(state)).encode(), path.parent)

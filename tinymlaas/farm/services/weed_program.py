@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.system import extras
+from tinymlaas.system import extras, files
 
 PROGRAM_VARIABLE = "TINYMLAAS_WEED"
 _RECORD = "weed-version"
@@ -100,11 +100,7 @@ def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:
         )
     if has_data and version == writer and record.exists():  # a full disk must not stop a restart
         return
-    scratch = record.with_suffix(".new")
-    with scratch.open("w") as file:
-        print(version, file=file, flush=True)
-        os.fsync(file.fileno())
-    scratch.replace(record)
+    files.replace(record, f"{version}\n".encode(), folder)
 
 
 def _find_writer(record: Path, version: WeedVersion) -> WeedVersion:

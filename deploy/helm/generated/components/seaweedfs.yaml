@@ -52,6 +52,46 @@ objects:
           fsGroupChangePolicy: OnRootMismatch
           seccompProfile:
             type: RuntimeDefault
+        initContainers:
+        - name: durable-writes
+          image: tinymlaas/scheduler
+          restartPolicy: Always
+          command:
+          - python
+          - -m
+          - tinymlaas.system.durable_folder
+          args:
+          - /data
+          - --watch
+          - /run/durable-writes/ready
+          startupProbe:
+            exec:
+              command:
+              - test
+              - -e
+              - /run/durable-writes/ready
+            periodSeconds: 1
+            failureThreshold: 300
+          resources:
+            requests:
+              cpu: 10m
+              memory: 32Mi
+              ephemeral-storage: 8Mi
+            limits:
+              cpu: 500m
+              memory: 128Mi
+              ephemeral-storage: 16Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop:
+              - ALL
+          volumeMounts:
+          - name: data
+            mountPath: /data
+          - name: durable-writes
+            mountPath: /run/durable-writes
         containers:
         - name: seaweedfs
           image: seaweedfs
@@ -131,6 +171,10 @@ objects:
         - name: tmp
           emptyDir:
             sizeLimit: 128Mi
+        - name: durable-writes
+          emptyDir:
+            medium: Memory
+            sizeLimit: 1Mi
         - name: identities
           secret:
             secretName: seaweedfs-identities

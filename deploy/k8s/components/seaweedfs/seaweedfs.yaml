@@ -41,6 +41,28 @@ spec:
         fsGroup: 10002
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # SeaweedFS confirms writes before they are on the disk. This sidecar has the file system
+        # flush them, and logs a warning if the volume cannot do that: docs/store.md.
+        - name: durable-writes
+          image: tinymlaas/scheduler
+          restartPolicy: Always
+          command: [python, -m, tinymlaas.system.durable_folder]
+          args: [/data, --watch, /run/durable-writes/ready]
+          startupProbe:
+            exec: {command: [test, -e, /run/durable-writes/ready]}
+            periodSeconds: 1
+            failureThreshold: 300
+          resources:
+            requests: {cpu: 10m, memory: 32Mi, ephemeral-storage: 8Mi}
+            limits: {cpu: 500m, memory: 128Mi, ephemeral-storage: 16Mi}
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: durable-writes, mountPath: /run/durable-writes}
       containers:
         - name: seaweedfs
           image: seaweedfs
@@ -87,10 +109,7 @@ spec:
           resources:
             requests: {cpu: 250m, memory: 256Mi, ephemeral-storage: 64Mi}
             limits: {cpu: "2", memory: 1Gi, ephemeral-storage: 256Mi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: *restricted
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
@@ -98,6 +117,8 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {sizeLimit: 128Mi}
+        - name: durable-writes
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
         - name: identities
           secret: {secretName: seaweedfs-identities}
   volumeClaimTemplates:
