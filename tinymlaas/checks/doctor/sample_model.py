@@ -1,6 +1,6 @@
-"""Writes the small model and the samples that `doctor` sends to a farm.
+"""Writes the small model, the samples and the table that `doctor` sends to a farm.
 
-The scheduler's image has neither onnx nor NumPy, so both files are written by hand. The model is a
+The scheduler's image has neither onnx nor NumPy, so all files are written by hand. The model is a
 float ONNX graph with one dense layer. With the samples the farm also makes an int8 TFLite model of
 it, so every compiler gets a form that it reads.
 """
@@ -16,6 +16,7 @@ from collections.abc import Sequence
 INPUTS = 8
 OUTPUTS = 4
 SAMPLES = 32
+_TABLE_ROWS = 120
 _FLOAT = 1
 _IR_VERSION = 8
 _OPSET = 13
@@ -58,6 +59,15 @@ def make_calibration_samples() -> bytes:
     with zipfile.ZipFile(packed, "w") as archive:
         archive.writestr(zipfile.ZipInfo("x.npy"), array)
     return packed.getvalue()
+
+
+def make_table() -> bytes:
+    """Return a CSV file to train on, whose two classes differ in the first column."""
+    rows = ["level,noise,label"]
+    for index in range(_TABLE_ROWS):
+        label, level = ("low", -2) if math.sin(0.9 * index * index) < 0 else ("high", 2)
+        rows.append(f"{level + math.sin(5.0 * index):.3f},{math.cos(0.7 * index**2):.3f},{label}")
+    return "\n".join(rows).encode()
 
 
 def _initializer(name: str, shape: Sequence[int], values: Sequence[float]) -> bytes:

@@ -1,7 +1,7 @@
 """Sends one small job through each pool of a farm, and verifies the module that comes back.
 
 A pool is the group of workers that run one compiler. The pool ``prepare`` inspects and quantises a
-model before any compiler gets it.
+model before any compiler gets it, and trains models.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from enum import Enum
+from itertools import product
+from typing import Any
 
 from tinymlaas.checks.doctor import sample_model
 from tinymlaas.client.client import Client
@@ -23,7 +25,15 @@ from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.client_errors import FarmBusy, NotFinished
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import NATIVE, choice_selecting_only
+from tinymlaas.contract.compiler_names import (
+    CMSIS_NN,
+    CMSIS_NN_SOURCE,
+    NATIVE,
+    TFLM,
+    TFLM_ARM,
+    TFLM_SOURCE,
+    choice_selecting_only,
+)
 from tinymlaas.contract.errors import (
     Failure,
     Rejection,
@@ -34,8 +44,10 @@ from tinymlaas.contract.errors import (
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.results.report import CandidateStatus, name_of
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant
 from tinymlaas.signing.provenance import builder_name, pool_builder
 from tinymlaas.targets import catalog
@@ -48,6 +60,15 @@ _ANSWER_SECONDS = 5.0  # the wait for the farm to answer a request
 _BUSY_SECONDS = 2.0  # the pause before a job is submitted again to a busy farm
 _CANCEL_SECONDS = 3.0  # the wait for a job to be cancelled
 _POLL_SECONDS = 0.5
+# A farm runs few trainings at once, so the test does not wait long behind those of its users.
+_TRAINING_SECONDS = 120.0
+_TRAINING_EFFORT = 0.05
+_NO_TRAINING_LIBRARY = "scikit-learn is not installed"
+# The values of --compiler for the pools that give only source code without a vendor's source tree.
+_CHOICES = {
+    CMSIS_NN: (choice_selecting_only(CMSIS_NN), f"{CMSIS_NN}/{CMSIS_NN_SOURCE}"),
+    TFLM: (f"{TFLM}/{TFLM_ARM}", f"{TFLM}/{TFLM_SOURCE}"),
+}
 
 
 class PoolVerdict(Enum):
@@ -82,7 +103,7 @@ class FarmUnderTest:
     def test(self, pools: Sequence[str], seconds: float, board: str | None) -> list[PoolResult]:
         """Send a trial job through each of the worker `pools`, or all if none is named.
 
-        Each job also passes through the pool ``prepare``.
+        Each job also passes through the pool ``prepare``, whose own test is a training.
 
         Raises:
             Rejection: there is no such pool or `board`.
@@ -97,7 +118,8 @@ class FarmUnderTest:
         trial_pools = [pool for pool in self.pools if pool in pools or not pools]
         # Only a job for a compiler reaches `prepare`.
         trial_pools = trial_pools or [NATIVE if NATIVE in self.pools else self.pools[0]]
-        return _PoolTester(self, seconds, board).test(trial_pools)
+        trains = PREPARE_POOL in pools or not pools
+        return _PoolTester(self, seconds, board).test(trial_pools, trains=trains)
 
 
 @contextlib.contextmanager
@@ -151,27 +173,61 @@ class _PoolTester:
         self._name = f"doctor_{secrets.token_hex(8)}"
         self._model = sample_model.make_onnx_model(self._name)
 
-    def test(self, pools: Sequence[str]) -> list[PoolResult]:
-        """Send a trial job to each of the worker `pools` in parallel, and return the results."""
+    def test(self, pools: Sequence[str], *, trains: bool) -> list[PoolResult]:
+        """Send a trial job to each of the worker `pools` in parallel, and return the results.
+
+        If it `trains`, a training follows.
+        """
         threads = ThreadPoolExecutor(len(pools), "doctor")
         try:
             tests = list(threads.map(self._test_pool, pools))
+            if passed_pools := [test.pool for test in tests if test.verdict is PoolVerdict.PASSED]:
+                builder = NATIVE if NATIVE in passed_pools else passed_pools[0]
+                tests.append(threads.submit(self._test_prepare, builder, trains=trains).result())
         finally:
             self._until = 0.0  # after Ctrl-C the threads cancel their jobs
             threads.shutdown(wait=False)
-        if any(pool_test.verdict is PoolVerdict.PASSED for pool_test in tests):
-            tests.append(
-                PoolResult(PREPARE_POOL, PoolVerdict.PASSED, "inspected and quantised the model")
-            )
         return tests
 
+    def _test_prepare(self, builder: str, *, trains: bool) -> PoolResult:
+        """Report on ``prepare``, which has served a job of the pool `builder`; try a training."""
+        verdict, detail = PoolVerdict.PASSED, "inspected and quantised the model"
+        if trains:
+            verdict, outcome = self._try_training(builder)
+            detail = f"{detail}, {outcome}"
+        return PoolResult(PREPARE_POOL, verdict, detail)
+
+    def _try_training(self, builder: str) -> tuple[PoolVerdict, str]:
+        """Return the verdict of a small training, and the end of a sentence about it."""
+        self._seconds = min(self._seconds, _TRAINING_SECONDS)
+        self._until = min(self._until, time.monotonic() + _TRAINING_SECONDS)
+        # A new seed keeps the farm from using a stored training.
+        training = Training(table=True, effort=_TRAINING_EFFORT, seed=secrets.randbits(31))
+        table = replace(UserFile.of(sample_model.make_table(), "doctor.csv"), training=training)
+        board = self._boards_for(builder)[0]
+        try:
+            status = self._run_trial_job(table, board, compiler=_choices_for(builder)[-1])
+        except TinymlaasError as error:
+            return PoolVerdict.PASSED, f"but training was not tested: {error}"
+        reasons = "; ".join(status.reasons)
+        if status.training is not None:
+            return PoolVerdict.PASSED, "and trained one"
+        if _NO_TRAINING_LIBRARY in reasons:  # the operator may have left it out on purpose
+            return PoolVerdict.PASSED, f"but cannot train: {reasons}"
+        if status.status is JobState.FAILED:
+            return PoolVerdict.FAILED, f"but its training {status.job_id} failed: {reasons}"
+        return PoolVerdict.PASSED, f"but training was not tested: {reasons}"
+
     def _test_pool(self, pool: str) -> PoolResult:
-        """Try one board after another until `pool` accepts the job, and verify its module."""
+        """Try kernels and boards in turn until `pool` accepts the job, and verify its module."""
         start_time = time.monotonic()
         declined = list[str]()
         try:
-            for board in [self._board] if self._board else map(catalog.find, _boards_for(pool)):
-                status = self._run_trial_job(pool, board)
+            for choice, board in product(_choices_for(pool), self._boards_for(pool)):
+                samples = sample_model.make_calibration_samples()
+                status = self._run_trial_job(
+                    self._model, board, compiler=choice, calibration=samples
+                )
                 if status.status is not JobState.REJECTED:
                     detail = (
                         f"{self._verify(pool, status)}, in {time.monotonic() - start_time:.0f} s"
@@ -184,20 +240,32 @@ class _PoolTester:
             pool, PoolVerdict.UNTRIED, f"not tried: {'; '.join(dict.fromkeys(declined))}"
         )
 
-    def _run_trial_job(self, pool: str, board: catalog.Board) -> JobStatus:
-        """Run a trial job on `pool` and return its final status; retry while it is busy."""
+    def _boards_for(self, pool: str) -> list[catalog.Board]:
+        """Return the boards to try, in order. An accelerator's compiler needs a board with it."""
+        if self._board is not None:
+            return [self._board]
+        accelerator_boards = [
+            board.name
+            for board in catalog.all_boards()
+            if COMPILER_OF.get(board.accelerator) == pool
+        ]
+        return [catalog.find(name) for name in accelerator_boards[:1] or _BOARDS]
+
+    def _run_trial_job(
+        self, model: bytes | UserFile, board: catalog.Board, **options: Any
+    ) -> JobStatus:
+        """Run a trial job and return its final status; retry while the farm is busy."""
         while True:
             try:
                 # A farm knows the boards that ship with tinymlaas by name. Others are sent whole.
                 job = with_cli_flags(self._client.submit)(
-                    self._model,
+                    model,
                     board.profile.name if board.shipped else None,
                     device=None if board.shipped else board.profile,
                     name=self._name,
-                    compiler=choice_selecting_only(pool),
-                    calibration=sample_model.make_calibration_samples(),
                     labels=LABELS,
                     deadline=max(self._seconds_left(), 0.0) + _GRACE_SECONDS,
+                    **options,
                 )
                 return self._poll_until_ended(job)
             except FarmBusy:
@@ -267,16 +335,16 @@ class _PoolTester:
         builder = provenance.run_details.builder.id
         if builder != pool_builder(pool):
             raise Failure(f"job {status.job_id} was built by {builder_name(builder)} instead")
-        achievement = "built and verified" if winner.status is CandidateStatus.VERIFIED else "built"
-        return (
-            f"{achievement} a module for {status.board}, "
-            f"signed by the trusted key {module.signer[:16]}"
-        )
+        if winner.status is CandidateStatus.VERIFIED:
+            achievement = f"built and verified a module for {status.board}"
+        else:
+            achievement = (
+                f"built a module of {winner.compiler}/{winner.kernels} for {status.board}, "
+                "which the farm cannot run or verify"
+            )
+        return f"{achievement}, signed by the trusted key {module.signer[:16]}"
 
 
-def _boards_for(pool: str) -> Sequence[str]:
-    """Return the boards to try, in order. An accelerator's compiler needs a board that has it."""
-    accelerator_boards = (
-        board for board in catalog.all_boards() if COMPILER_OF.get(board.accelerator) == pool
-    )
-    return [board.name for board in accelerator_boards][:1] or _BOARDS
+def _choices_for(pool: str) -> Sequence[str]:
+    """Return the values of ``--compiler`` to try, from the most that `pool` may do to the least."""
+    return _CHOICES.get(pool, (choice_selecting_only(pool),))

@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.cli.runner import Cli, Ran
 from tests.integration.client.remote.conftest import TOKEN
-from tests.support.farm import RunningFarm
+from tests.support.farm import RunningFarm, farm
 from tests.support.running import rabbitmq
 from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
@@ -45,8 +45,11 @@ def test_each_doctor_run_builds_and_verifies_a_new_module_over_http(user: Cli, u
         assert (ran.status, ran.json["farm"]) == (0, True), ran.out
         assert [*findings(ran)] == ["farm", "pool native", "pool prepare"]
         assert "built and verified a module" in findings(ran)["pool native"][1]
+        assert findings(ran)["pool prepare"][1].endswith("and trained one")
     client = HttpClient(url, TOKEN)
-    jobs = [client.status(each.job_id) for each in client.jobs(labels="tinymlaas=doctor").ended[:2]]
+    jobs = [client.status(each.job_id) for each in client.jobs(labels="tinymlaas=doctor").ended[:4]]
+    assert len({job.module for job in jobs}) == 4
+    jobs = [job for job in jobs if job.training is None]
     assert len({job.module for job in jobs}) == 2
     assert not any(each.cached for job in jobs for each in job.candidates)
     assert not any(job.quantisation.cached for job in jobs)
@@ -57,8 +60,31 @@ def test_doctor_runs_with_the_packages_and_settings_of_a_scheduler(
     cli: Cli, running: RunningFarm, tmp_path: Path
 ) -> None:
     variables = running.environment | {"PYTHONPATH": only_the_schedulers_packages(tmp_path)}
-    ran = cli(*DOCTOR, "--tenant", "doctor", "--pool", "native", **variables)
+    ran = cli(*DOCTOR, "--tenant", "doctor", **variables)
     assert (ran.status, findings(ran)["pool native"][0]) == (0, True), ran.out
+    assert findings(ran)["pool prepare"][1].endswith("and trained one")
+
+
+@pytest.mark.parametrize(
+    ("hidden_module", "status", "words"),
+    [
+        ("numpy.f2py", 1, "numpy.f2py"),  # as in the image worker-prepare of 0.6.0
+        ("sklearn", 0, "cannot train: "),
+    ],
+)
+def test_doctor_reports_source_only_pools_and_a_pool_that_cannot_train(
+    cli: Cli, tmp_path: Path, hidden_module: str, status: int, words: str
+) -> None:
+    (hiding := tmp_path / "hiding").mkdir()
+    (hiding / "sitecustomize.py").write_text(f"import sys\nsys.modules[{hidden_module!r}] = None\n")
+    with farm(tmp_path / "farm", ["cmsis-nn", "native"], PYTHONPATH=f"{hiding}:{ROOT}") as started:
+        ran = cli(*DOCTOR, **started.environment | {"PYTHONPATH": str(ROOT)})
+    assert ran.status == status, ran.out
+    is_ok, detail = findings(ran)["pool prepare"]
+    assert (is_ok, words in detail) == (status == 0, True), detail
+    is_ok, detail = findings(ran)["pool cmsis-nn"]
+    assert is_ok
+    assert "cmsis-nn/source for mps2-an386, which the farm cannot run or verify" in detail
 
 
 def test_doctor_fails_on_a_module_without_a_trusted_signature(
