@@ -88,7 +88,10 @@ class Builder:
         self, file: Path, contexts: Mapping[str, Path], *options: str, **arguments: str
     ) -> Image:
         """Build the Dockerfile `file` with Buildah's `options`; mount the result until `close`."""
-        name = self.build_named(file, contexts, arguments, *options)
+        return self.mount(self.build_named(file, contexts, arguments, *options))
+
+    def mount(self, name: str) -> Image:
+        """Mount the image `name` until `close`."""
         facts = json.loads(self._buildah("inspect", "--type", "image", name))
         self._mounted.append(self._buildah("from", "--pull-never", name))
         return Image(
