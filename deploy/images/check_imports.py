@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
@@ -51,15 +51,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--image", required=True, help="its name, such as worker-prepare")
     image = parser.parse_args(arguments).image
     status = 0
-    for library, statements in sorted(find_needed_imports(image).items()):
+    imports = list_imports(Path(tinymlaas.__file__).parent)
+    for library, statements in sorted(select_imports(imports, image).items()):
         if reason := _find_import_error(statements):
             print(f"error: the image {image} cannot use {library}: {reason}", file=sys.stderr)
             status = 1
     return status
 
 
-def find_needed_imports(image: str) -> dict[str, set[str]]:
-    """Return the import statements of tinymlaas that must work in `image`, by their library."""
+def select_imports(imports: Iterable[tuple[str, str]], image: str) -> dict[str, set[str]]:
+    """Return the statements among `imports` that must work in `image`, by their library."""
     absent_libraries = {"tinymlaas", *sys.stdlib_module_names}
     for libraries, patterns in _IMAGES_BY_LIBRARIES.items():
         if not any(fnmatchcase(image, pattern) for pattern in patterns):
@@ -67,13 +68,13 @@ def find_needed_imports(image: str) -> dict[str, set[str]]:
     if platform.machine() != "x86_64":
         absent_libraries.update(_X86_ONLY)
     statements = defaultdict(set)
-    for module, statement in _list_imports(Path(tinymlaas.__file__).parent):
+    for module, statement in imports:
         if (library := module.partition(".")[0]) not in absent_libraries:
             statements[library].add(statement)
     return statements
 
 
-def _list_imports(package: Path) -> Iterator[tuple[str, str]]:
+def list_imports(package: Path) -> Iterator[tuple[str, str]]:
     """Yield the module and the text of each absolute import that `package` can run."""
     for folder, _, names in os.walk(package, followlinks=True):
         for name in names:

@@ -4,11 +4,14 @@ import json
 import re
 import subprocess
 import sys
+from importlib.metadata import packages_distributions
 
 import jsonschema
 import pytest
+from packaging.utils import canonicalize_name
 
 from deploy.check.model import name_of
+from deploy.images import check_imports
 from scripts import image_locks
 from tests.unit.project.project import ROOT
 from tinymlaas.targets import catalog, cores, xtensa
@@ -56,6 +59,55 @@ def test_image_build_fetches_only_debian_and_locked_packages():
 def test_lock_file_matches_the_project_requirements(name):
     assert image_locks.mistakes(name) == []
     assert not re.search(r"https?://|--index", image_locks.path(name).read_text())
+
+
+@pytest.fixture(scope="module")
+def package_imports() -> list[tuple[str, str]]:
+    return list(check_imports.list_imports(ROOT / "tinymlaas"))
+
+
+@pytest.fixture(scope="module")
+def packages() -> dict[str, list[str]]:
+    return dict(packages_distributions())
+
+
+@pytest.mark.full_setup  # only an installed library tells the name of its package
+@pytest.mark.parametrize("name", NAMES)
+def test_lock_file_has_every_library_that_the_images_build_imports(name, package_imports, packages):
+    pins = image_locks.pins(name)
+    libraries = check_imports.select_imports(package_imports, name)
+    assert "boto3" in libraries
+    owners = {library: map(canonicalize_name, packages.get(library, ())) for library in libraries}
+    assert [library for library in libraries if pins.keys().isdisjoint(owners[library])] == []
+
+
+def test_import_check_finds_a_late_import_whose_library_is_broken(tmp_path):
+    files = {
+        "tinymlaas/__init__.py": "",
+        "tinymlaas/train.py": "def train():\n    import torch\n    from sklearn.tree import Tree\n",
+        "sklearn/__init__.py": "",
+        "sklearn/tree.py": "import deleted_part\nTree = None\n",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+
+    def check(image):
+        command = [sys.executable, "-S", IMAGES / "check_imports.py", "--image", image]
+        process = subprocess.run(
+            command, env={"PYTHONPATH": tmp_path}, capture_output=True, text=True, check=False
+        )
+        return process.returncode, process.stderr
+
+    assert check("worker-tvm") == (0, "")
+    assert check("worker-prepare") == (
+        1,
+        "error: the image worker-prepare cannot use sklearn: "
+        "ModuleNotFoundError: No module named 'deleted_part'\n",
+    )
+    (tmp_path / "deleted_part.py").touch()
+    assert check("worker-prepare") == (0, "")
+    assert "check_imports.py --image" in of("image", "RUN")[0]
 
 
 def test_stale_lock_file_is_reported(tmp_path, monkeypatch):
