@@ -155,7 +155,8 @@ def cell(target: Target, kind: str, option: str) -> str | tuple[str, str]:
     """Return how a combination works, or else the key of its reason in `REASONS`."""
     can = _described(target).can
     if _takes(target, kind, option):
-        return EMULATED if can.emulates(_summary(kind, option)) else YES
+        # One that converts quantised models has integer kernels, and emulates only rare layers.
+        return EMULATED if can.emulates(_summary(kind, option)) and not can.converted_int8 else YES
     is_float = FORMATS[kind][1] is DType.FLOAT32
     if is_float and can.integers_only and _takes(target, INT8_TFLITE, option):
         return QUANTISED

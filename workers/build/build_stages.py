@@ -136,6 +136,7 @@ class BuiltModule:
         sample_work: Its mean and worst work over several inputs.
         box_notes: A detector's layout in a sentence, or why it has no decoder.
         movable_weights: The arrays that the option ``weights=ram`` could copy into the arena.
+        emulated: Whether it computes quantised layers in float; None if its compiler has not said.
     """
 
     manifest: ModuleManifest
@@ -148,6 +149,7 @@ class BuiltModule:
     own_arithmetic: OwnArithmetic | None = None
     sample_work: SampleWork | None = None
     movable_weights: MovableWeights | None = None
+    emulated: bool | None = None
     box_notes: tuple[str, ...] = ()
 
 
@@ -408,7 +410,8 @@ class Stages:
             members |= encode_box_test(BoxDecoder(self._box_layout, output_specs))
         if self._updatable is not None:
             members |= self._updatable.members
-        members |= self._model_members | encode_record(self._make_record(evidence, threshold))
+        record = self._make_record(output.compiled, evidence, threshold)
+        members |= self._model_members | encode_record(record)
         members[NOTICE_PATH] = notice(manifest.front_end)
         members[SBOM_PATH] = make_bill_of_materials(
             manifest, self._task.format, from_float=self._from_float, converted=self._converted
@@ -433,10 +436,11 @@ class Stages:
             own_arithmetic=evidence.own_arithmetic,
             sample_work=evidence.sample_work,
             movable_weights=movable,
+            emulated=output.compiled.emulated,
         )
 
     def _make_record(
-        self, evidence: LinkAndRunOutcome, threshold: AnomalyThreshold | None
+        self, compiled: Compiled, evidence: LinkAndRunOutcome, threshold: AnomalyThreshold | None
     ) -> ModuleRecord:
         # Our ONNX reader bounds the sums of statically quantised layers, which the record notes.
         job = self._job
@@ -462,6 +466,7 @@ class Stages:
             columns=self._columns,
             readings=self._readings,
             stack_is_bound=evidence.stack_is_bound,
+            emulated=bool(compiled.emulated),
             input_costs=evidence.input_costs,
             box_meanings=job.box_meanings,
             box_words=job.task.build_options().get("box_layout"),

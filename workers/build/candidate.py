@@ -131,8 +131,8 @@ def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
     digest = sha256(product.archive)
     tools.store.put(keys.module_archive(digest), product.archive)
     report = _make_report(job, product, digest).model_copy(update=_estimate_fields(stages.estimate))
-    # Such a compiler computes this integer model in floats.
-    if compiler.describe().can.emulates(job.task.summary):
+    may_emulate = compiler.describe().can.emulates(job.task.summary)
+    if product.emulated or (may_emulate and product.emulated is None):
         report = report.model_copy(update={"emulated": True})
     return Outcome(report=report, archive_digest=digest, variants=stages.variants)
 

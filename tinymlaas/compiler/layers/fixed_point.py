@@ -16,8 +16,8 @@ _POWERS = (1672461947, 1302514674, 790015084, 290630308, 39332535, 720401, 242) 
 _FIRST_POWER_EXPONENT = -2  # the k of the first entry of `_POWERS`
 _INVERSE_OF_ZERO = -1515870788  # what `divide` multiplies by if the divisor is 0
 # In Q2.29. Newton's method for 1 / d starts from the estimate 48/17 − 32/17 × d.
-_48_OVER_17 = 1515870810
-_MINUS_32_OVER_17 = -1010580540
+FORTY_EIGHT_OVER_17 = 1515870810
+MINUS_32_OVER_17 = -1010580540
 
 
 def exp_negative(value: int, integer_bits: int) -> int:
@@ -53,7 +53,7 @@ def _newton_reciprocal(value: int) -> int:
     """Return 2 / (1 + value) as Q2.29 for value in [0, 1] as Q0.31."""
     # Three steps of Newton's method, x += x × (1 − d × x), for d = (1 + value) / 2.
     half = (value + _ONE + 1) // 2
-    x = _48_OVER_17 + doubling_high_mul(half, _MINUS_32_OVER_17)
+    x = FORTY_EIGHT_OVER_17 + doubling_high_mul(half, MINUS_32_OVER_17)
     for _ in range(3):
         error = (1 << 29) - doubling_high_mul(half, x)
         x += saturate32(doubling_high_mul(x, error) << 2)

@@ -21,7 +21,8 @@ class Abilities(Model):
 
     An `integers_only` compiler is not asked to compile a model without integer operators.
     With `converted_int8`, a compiler that reads int8 only as TFLite is given quantised ONNX
-    models, converted to int8 TFLite with their own scales.
+    models, converted to int8 TFLite with their own scales. One that also reads them converts them
+    in that way itself, where it can.
 
     `ram_limit` says that it takes the option ``max-ram``, a number of bytes to stay within.
     `packed_weights` says that it takes the option ``packing=huffman``. With `drops_weights`, a
@@ -30,8 +31,9 @@ class Abilities(Model):
     lie in the accelerator's own memory, and `Compiled` says how much of that they need.
     With `int8_weights`, it stores the float weights of a summary with `int8_weights` as int8.
 
-    `emulates_integers` says that it computes the layers of a quantised model in float. Such a
-    module is only chosen if no integer kernels are usable.
+    `emulates_integers` says that it may compute the layers of a quantised model in float. Such a
+    module is only chosen if no integer kernels are usable; `Compiled.emulated` can say that a
+    module is none.
 
     `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
     model. `source_kernels` give source code that cannot be linked or measured here, so a race
@@ -71,7 +73,7 @@ class Abilities(Model):
     sizes_compression: bool = omittable(False)
     # Weights and tensors lie in the accelerator's own memory.
     own_memory: bool = omittable(False)
-    # It computes the layers of a quantised model in float.
+    # It may compute the layers of a quantised model in float.
     emulates_integers: bool = omittable(False)
     # For each spare kernel library, the one whose refusal has it built.
     spare_kernels: Annotated[dict[str, str], Field(max_length=16)] = omittable({})
@@ -135,7 +137,7 @@ class Abilities(Model):
         return tuple(flag for flag, needed, has_ability in needs if needed and not has_ability)
 
     def emulates(self, summary: ModelSummary) -> bool:
-        """Return whether the compiler would compute this model's integer layers in float."""
+        """Return whether the compiler may compute this model's integer layers in float."""
         return self.emulates_integers and summary.quantised
 
 

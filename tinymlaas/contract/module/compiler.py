@@ -170,10 +170,9 @@ class CompilerDescription(Model):
 
     def cannot_win(self, summary: ModelSummary, objectives: Sequence[str]) -> str | None:
         """Return why ``--compiler auto`` skips this compiler for a model, or None."""
-        if self.can.emulates(summary):
-            return "it computes integer models in float"
         rules = (rule for rule in self.sits_out or () if rule.holds(summary, objectives))
-        return next((rule.why for rule in rules), None)
+        in_float = "it may compute integer layers in float" if self.can.emulates(summary) else None
+        return next((rule.why for rule in rules), in_float)
 
     def runs_on(self, target: CapabilityClass) -> bool:
         """Return whether the compiler plugin, not tinymlaas, runs its modules for `target`."""
@@ -499,7 +498,9 @@ class Compiled(Model):
     calls it once for each step; the service then adds ``<name>_step``. The `visible` tensors of a
     compiler that promises exact results are compared with the reference's. An updatable module has
     a `weights_layout`, and its own constants are in the file `constants`; both are `extras`.
-    `movable_weights` are set if the option ``weights=ram`` could be added.
+    `movable_weights` are set if the option ``weights=ram`` could be added. `emulated` says
+    whether the module computes quantised layers in float, which also withdraws a promise of exact
+    results; without it, the ability `emulates_integers` decides.
 
     The header promises of a `stateful` module only what these fields say:
 
@@ -582,6 +583,8 @@ class Compiled(Model):
     checked_inputs: tuple[int, ...] = omittable(())
     # Whether `entry` resets a state that has overflowed, and returns -1000.
     checks_state: bool = omittable(False)
+    # Whether it computes quantised layers in float.
+    emulated: bool | None = omittable(None)
 
 
 class Unsupported(Model):

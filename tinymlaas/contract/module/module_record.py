@@ -173,6 +173,7 @@ class BuildFacts(Model):
     - `columns`: the input columns that hold text categories or are unused.
     - `readings`: the layout of sensor readings in the first input.
     - `bounded_sums`: the model is quantised ONNX, and no sum can overflow. Older modules lack it.
+    - `emulated`: its compiler has said that it computes quantised layers in float.
     - `stack_is_bound`: true if the stated stack is computed from the code, and false if it is the
       deepest of all generated inputs. Older modules lack it, and state that of the golden inputs.
     - `input_costs`: how the time of an inference varies over the generated inputs.
@@ -202,6 +203,7 @@ class BuildFacts(Model):
     box_meanings: dict[str, Meaning] = omittable({})
     box_words: str | None = omittable(None)
     box_layout: BoxLayout | None = omittable(None)
+    emulated: bool = omittable(False)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

@@ -147,6 +147,7 @@ def compare_on_samples(
         runners=tools.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
+    record = read_record(archive)
     verifier = Verifier(
         job,
         model,
@@ -155,7 +156,8 @@ def compare_on_samples(
         cache,
         simulation.machine,
         say,
-        without_clamps=lacks_clamps(read_record(archive), model.summary),
+        without_clamps=lacks_clamps(record, model.summary),
+        emulated=record.emulated,
     )
     golden = decode_golden(archive.members)
     try:

@@ -86,7 +86,7 @@ def list_exact_operators(
     compiler: CompilerDescription, form: ModelFormat, kernels: str
 ) -> set[tuple[str, str]]:
     """Return the type and name of each operator for which `compiler` claims bit-exact results."""
-    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # TVM computes its layers in float
+    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # what we lack, TVM may compute in float
         return set()
     return {
         (support.dtype.value, operator)
@@ -118,6 +118,7 @@ class LayerProbe:
 
     `exact` means that the compiler promises the same bits as the reference.
     `stepwise` asks for a comparison in stretches, which mixed models and quantised ONNX always get.
+    An `emulated` module computes quantised layers in float, so nothing is promised of it.
     """
 
     job: CandidateJob
@@ -126,6 +127,7 @@ class LayerProbe:
     exact: bool
     cache: Path
     stepwise: bool = False
+    emulated: bool = False
 
     @property
     def can_compare_layers(self) -> bool:
@@ -135,6 +137,8 @@ class LayerProbe:
     @property
     def exact_operators(self) -> set[tuple[str, str]]:
         """The operators for which the module's compiler claims bit-exact results."""
+        if self.emulated:
+            return set()
         task = self.job.task
         return list_exact_operators(self.compiler.describe(), task.format, task.kernels)
 

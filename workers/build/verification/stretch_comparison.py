@@ -65,11 +65,20 @@ def verify_in_stretches(
     """
     if setup.compiler is None:
         return None
+    description = setup.compiler.describe()
+    # A compiler that also reads ONNX may have converted the model itself.
+    converts_itself = description.can.converted_int8 and not description.taps
     converted = has_quantised_activations(setup.summary) and (
-        setup.compiler.describe().needs_converted(setup.summary)
+        converts_itself or description.needs_converted(setup.summary)
     )
     probe = (ConvertedProbe if converted else LayerProbe)(
-        setup.job, setup.compiler, setup.files.static, exact=False, cache=setup.cache, stepwise=True
+        setup.job,
+        setup.compiler,
+        setup.files.static,
+        exact=False,
+        cache=setup.cache,
+        stepwise=True,
+        emulated=setup.emulated,
     )
     if not _needs_stretches(setup, probe, reference, outputs, generated=sequence):
         return None

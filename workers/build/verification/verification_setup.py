@@ -37,6 +37,8 @@ class VerificationSetup:
             A singularity rates the huge, infinite or NaN values that the model computes.
         without_clamps: Whether the module is an older one that can take new weights, and whose
             floats overflow to infinity instead of stopping at the largest one.
+        emulated: Whether the module computes quantised layers in float, whatever its compiler
+            promises of others.
     """
 
     job: CandidateJob
@@ -49,6 +51,7 @@ class VerificationSetup:
     classes: tuple[str, ...] = ()
     excused: Singularity = Singularity.OVERFLOW
     without_clamps: bool = False
+    emulated: bool = False
 
     @property
     def summary(self) -> ModelSummary:
@@ -57,7 +60,7 @@ class VerificationSetup:
 
     def requires_same_bits(self, reference: Reference) -> bool:
         """Return whether the module's outputs must equal those of `reference` bit for bit."""
-        return self.exact and reference.facts.exact
+        return self.exact and not self.emulated and reference.facts.exact
 
     def list_tolerances(self, reference: Reference, expected: Outputs) -> list[float]:
         """Return the allowed error of each output, as a share of its range."""

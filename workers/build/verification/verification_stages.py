@@ -247,7 +247,7 @@ class VerificationStages:
             )
         footprint = footprint or reported_footprint(library, compiled, task.target, vendor_run)
         evidence = LinkAndRunOutcome(footprint, golden=reference.golden, by_vendor=vendor_run)
-        evidence = self._compare_with_reference(evidence, files, reference, result)
+        evidence = self._compare_with_reference(evidence, files, compiled, reference, result)
         if vendor_run.stack_bytes is None:
             return evidence
         return replace(
@@ -284,7 +284,7 @@ class VerificationStages:
         )
         footprint = object_footprint(library, output.compiled, self._task.target)
         evidence = LinkAndRunOutcome(footprint, golden=reference.golden, remark=unlinked.reason)
-        return self._compare_with_reference(evidence, files, reference, host_run)
+        return self._compare_with_reference(evidence, files, output.compiled, reference, host_run)
 
     def _run_with_stand_ins(
         self, output: CompilerOutput, samples: Sequence[Sample]
@@ -351,7 +351,7 @@ class VerificationStages:
             footprint, None, reference.golden, remark, work, sample_work=sample_work
         )
         evidence = replace(evidence, view=view if dumped_samples else None)
-        evidence = self._compare_with_reference(evidence, files, reference, simulation)
+        evidence = self._compare_with_reference(evidence, files, compiled, reference, simulation)
         evidence = replace(
             evidence, input_costs=summarise_costs(work, simulation.costs, sample_work)
         )
@@ -366,7 +366,8 @@ class VerificationStages:
     def _make_arena_view(self, compiled: Compiled) -> ArenaView:
         """Return the intermediate tensors to compare bit for bit; none for an inexact module."""
         exact = promises_exactness(self._description, self._task.summary, self._task.kernels)
-        if not exact or self._description.can.judged_by_loss or self._calibrated is not None:
+        is_judged_by_loss = self._description.can.judged_by_loss or self._calibrated is not None
+        if not exact or compiled.emulated or is_judged_by_loss:
             return ArenaView()
         return ArenaView(tensors=compiled.visible, size=compiled.arena.size)
 
@@ -411,6 +412,7 @@ class VerificationStages:
         self,
         evidence: LinkAndRunOutcome,
         files: ModelFiles,
+        compiled: Compiled,
         reference: Reference,
         simulation: RunResult,
     ) -> LinkAndRunOutcome:
@@ -427,6 +429,7 @@ class VerificationStages:
             simulation.machine,
             self._announce,
             names,
+            emulated=bool(compiled.emulated),
         )
         verdict: PassedVerification | None
         # A chip with its own arithmetic cannot match the reference, and need only be plausible.

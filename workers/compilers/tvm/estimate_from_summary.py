@@ -1,10 +1,10 @@
 """Estimates flash and RAM of a module with TVM layers from the summary, without running TVM.
 
 Flash is the constants, a base, and a number of bytes for each convolution, dense layer and softmax.
-Quantised layers take more, since each also rounds and clamps its results. The coefficients
-are least squares over the linked modules of MLPerf Tiny's four models, int8 and float, and of six
-small models, for each kind of core and objective. `benchmarks/estimate.py` shows the remaining
-error.
+Quantised layers that are computed in float take more, since each also rounds and clamps its
+results. The coefficients are least squares over the linked modules of MLPerf Tiny's four models and
+of six small models, for each kind of core and objective. Those for int8 are fitted to the four
+models on a Cortex-M4 only. `benchmarks/estimate.py` shows the remaining error.
 
 RAM is the activations, with all element-wise operators fused, and the stack. The stack was 40 to
 160 bytes without convolutions and 80 to 600 with them.
@@ -60,6 +60,11 @@ _SOFT = {
     "latency": _CodeSizeCoefficients(2900, 490, 270, 4200, 180),
     "flash": _CodeSizeCoefficients(3200, 200, 160, 4000, 200),
 }
+# Layers of int8 need no floats. A convolution's share includes its multipliers and shifts.
+_INT8 = {
+    "latency": _CodeSizeCoefficients(400, 1150, 350, 800, 0),
+    "flash": _CodeSizeCoefficients(400, 600, 100, 800, 0),
+}
 # By the version of the core's Thumb instruction set.
 _BY_THUMB = {1: _THUMB1, 2: _THUMB2}
 
@@ -71,9 +76,10 @@ def sizes(task: CompileTask) -> Estimate:
     soft_float_table = (
         _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
     )
-    table = _HARD if has_fpu else soft_float_table
-    coefficients = table[parse(task.options).objective]
     summary = task.summary
+    is_int8 = summary.dtype is DType.INT8
+    table = _INT8 if is_int8 else _HARD if has_fpu else soft_float_table
+    coefficients = table[parse(task.options).objective]
     convolutions = _count_operators(summary, lambda name: "conv" in name.lower())
     dense = _count_operators(summary, _DENSE.__contains__)
     quantised = convolutions + dense if _is_quantised(summary) else 0
@@ -85,6 +91,8 @@ def sizes(task: CompileTask) -> Estimate:
         + coefficients.quantised * quantised
     )
     activations = summary.estimated_fused_ram_bytes or summary.estimated_ram_bytes
+    if is_int8:  # the fused figure counts four bytes for a quantised value
+        activations = min(activations, summary.estimated_ram_bytes)
     constants = summary.weight_bytes
     stack = (
         _STACK_BYTES_CONVOLUTION

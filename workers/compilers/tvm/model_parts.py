@@ -165,7 +165,7 @@ class TfliteParts:
                 )
             )
         try:
-            return supplier.compile_to_program(import_tflite(data))
+            return supplier.compile_to_program(import_tflite(data, supplier.emulated))
         except Exception as error:
             names = {
                 graph_operator.name

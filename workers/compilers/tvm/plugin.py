@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.compiler.switches import compile_task_options
@@ -15,6 +16,7 @@ from tinymlaas.contract.module.compiler import (
     SitsOut,
     Support,
 )
+from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import non_custom_cores
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release
@@ -32,6 +34,7 @@ _OBJECT_FILE = "model.o"
 _SITS_OUT = (
     SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
+    SitsOut(why="it is slower than native on int8 models", dtypes=(DType.INT8,)),
 )
 PRELOADED_MODULES = ("tinymlaas.compiler.warm", "tinymlaas.models.onnx.warm")
 """The modules to preload for sandboxed compile jobs."""
@@ -54,7 +57,9 @@ def describe() -> CompilerDescription:
         variants=({},),
         sits_out=_SITS_OUT,
         estimates=True,
-        abilities=Abilities(features=True, streams=True, state=True, emulates_integers=True),
+        abilities=Abilities(
+            features=True, streams=True, state=True, converted_int8=True, emulates_integers=True
+        ),
     )
 
 
@@ -80,25 +85,32 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         UnsupportedModel: the model cannot be compiled.
     """
     from tinymlaas.compiler.placed import no_streaming_note
-    from tinymlaas.workers.compilers.tvm.generate import generate, generate_object
+    from tinymlaas.workers.compilers.tvm.generate import generate
 
     if reasons := supports(task).reasons:
         raise UnsupportedModel(*reasons)
     options = compile_task_options(task)
-    if _needs_llvm_object(task):
-        if task.summary.stream is not None or task.summary.front_end is not None:
-            raise UnsupportedModel(
-                "--features, --stream and --state need a C compiler for this core, "
-                "and none is installed"
-            )
-        built, content = generate_object(model, task.format, task.target, task.name, options)
-        files = {"sources": (), "layers": (), "objects": (_OBJECT_FILE,)}
-        answer = built.to_record(task, NAME, release.installed_version()).model_copy(update=files)
-        (out / _OBJECT_FILE).write_bytes(content)
-        return answer
-    built = generate(model, task.format, task.target, task.name, options, task.summary)
-    flags = (_OPTIMISE["flash" if built.optimises_for_size else "latency"], *built.cflags)
+    as_object = _needs_llvm_object(task)
+    if as_object and (task.summary.stream is not None or task.summary.front_end is not None):
+        raise UnsupportedModel(
+            "--features, --stream and --state need a C compiler for this core, "
+            "and none is installed"
+        )
+    module = generate(model, task.format, task.target, task.name, options, task.summary)
+    built = module.built
     answer = built.to_record(task, NAME, release.installed_version())
+    notes = (*answer.notes, *_float_note(module.emulated), *no_streaming_note(task.summary, NAME))
+    answer = answer.model_copy(update={"notes": notes, "emulated": bool(module.emulated)})
+    if as_object:
+        (out / _OBJECT_FILE).write_bytes(module.emit_object())
+        return answer.model_copy(update={"sources": (), "layers": (), "objects": (_OBJECT_FILE,)})
     built.write(out)
-    notes = (*answer.notes, *no_streaming_note(task.summary, NAME))
-    return answer.model_copy(update={"cflags": flags, "notes": notes})
+    flags = (_OPTIMISE["flash" if built.optimises_for_size else "latency"], *built.cflags)
+    return answer.model_copy(update={"cflags": flags})
+
+
+def _float_note(operators: Sequence[str]) -> tuple[str, ...]:
+    """Return the note for a module that computes these quantised `operators` in float."""
+    if not operators:
+        return ()
+    return (f"TVM computes {', '.join(operators)} in float, and may round otherwise",)

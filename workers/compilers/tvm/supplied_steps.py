@@ -25,13 +25,17 @@ from tinymlaas.workers.compilers.tvm.schedule.reschedule import reschedule
 
 
 class TvmPartCompiler:
-    """Compiles parts of one model with TVM; `kernels` collects their functions by C name."""
+    """Compiles parts of one model with TVM; `kernels` collects their functions by C name.
+
+    `emulated` collects the names of TFLite's quantised operators that are computed in float.
+    """
 
     def __init__(self, target: CapabilityClass, switches: Switches) -> None:
         """Prepare to compile for `target`, with loops tiled for the objective in `switches`."""
         self._machine = cost_model_for(target, small=switches.objective == "flash")
         self._avr = family_of(target.core) is CoreFamily.AVR
         self.kernels: dict[str, LoopFunction] = {}
+        self.emulated: set[str] = set()
 
     def compile_to_program(self, mod: tvm.IRModule) -> Program:
         """Compile a TVM Relax module into a program of C kernel calls. TVM's errors propagate."""

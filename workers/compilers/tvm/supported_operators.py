@@ -101,6 +101,13 @@ _TFLITE_BY_TYPE = {
     DType.INT64: frozenset(_TFLITE_INT64.split()),
     DType.BOOL: frozenset(_TFLITE_BOOL.split()),
 }
+# The operators that give the bits of TensorFlow Lite Micro, which lacks TILE and RELU_N1_TO_1.
+_EXACT_FOR_ANY_TYPE = (TFLITE_MOVES - {"TILE"}) | {"CONCATENATION", "DEQUANTIZE", "QUANTIZE"}
+_EXACT = {
+    DType.INT8: TFLITE_QUANTISED - {"TILE", "RELU_N1_TO_1"},
+    DType.UINT8: _EXACT_FOR_ANY_TYPE,
+    DType.FLOAT32: _EXACT_FOR_ANY_TYPE,
+}
 
 
 def names_for(fmt: ModelFormat, dtype: DType) -> frozenset[str]:
@@ -115,10 +122,19 @@ def names_for(fmt: ModelFormat, dtype: DType) -> frozenset[str]:
 def list_supported() -> tuple[OperatorSupport, ...]:
     """Return all operators that TVM can compile, grouped by model format and element type."""
     return tuple(
-        OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(names_for(fmt, dtype))))
+        OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(names)), exact=is_exact)
         for fmt in ModelFormat
         for dtype in _COMPUTED
+        for is_exact, names in _split_by_exactness(fmt, dtype).items()
+        if names
     )
+
+
+def _split_by_exactness(fmt: ModelFormat, dtype: DType) -> dict[bool, frozenset[str]]:
+    """Return the operators that give TensorFlow Lite Micro's bits, and the others."""
+    names = names_for(fmt, dtype)
+    exact = names & _EXACT.get(dtype, frozenset()) if fmt is ModelFormat.TFLITE else frozenset()
+    return {True: exact, False: names - exact}
 
 
 def check_tensor_types(task: CompileTask) -> Iterable[str]:

@@ -21,28 +21,36 @@ from tvm.relax.frontend.tflite.tflite_frontend import (
     get_tensor_name,
 )
 
+from tinymlaas.compiler.layers.arithmetic import UnusableScale
 from tinymlaas.compiler.layers.float32 import UNBOUNDED
 from tinymlaas.compiler.lower import pooling
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.numbering import TensorNumbering
 from tinymlaas.compiler.lower.resizing import nearest_indices
+from tinymlaas.compiler.lower.table import LOWERINGS
+from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph
+from tinymlaas.contract.tensors import DType
+from tinymlaas.graph import Graph, Operator, Tensor
 from tinymlaas.graph.from_tflite import read
 from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteTensor, read_tflite
+from tinymlaas.workers.compilers.tvm.integer_layers import IntegerOperator, convert_layer
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES
 from tinymlaas.workers.compilers.tvm.tflite_operator_fixes import batch_matmul, transpose_conv
 
 
-def import_tflite(data: bytes) -> tvm.IRModule:
-    """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises."""
+def import_tflite(data: bytes, emulated: set[str]) -> tvm.IRModule:
+    """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises.
+
+    The names of quantised operators that it computes in float are added to `emulated`.
+    """
     graph = read(data)
     tensors = read_tflite(data).graphs[0].tensors
     mark_saturating_operators(graph)
     model = tflite.Model.GetRootAs(_with_unique_tensor_names(data, tensors))
-    return from_tflite(model, op_converter=partial(_Converter, graph))
+    return from_tflite(model, op_converter=partial(_Converter, graph, emulated))
 
 
 def _with_unique_tensor_names(data: bytes, tensors: Sequence[TfliteTensor]) -> bytes:
@@ -64,9 +72,10 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
 
     _SUPPORTED_QUANTIZED_OPS = OperatorConverter._SUPPORTED_QUANTIZED_OPS | TFLITE_MOVES
 
-    def __init__(self, graph: Graph, *args: Any) -> None:
+    def __init__(self, graph: Graph, emulated: set[str], *args: Any) -> None:
         """Wrap each of TVM's converters in `_convert_cast`; `graph` is our reading of the model."""
         super().__init__(*args)
+        self._emulated = emulated
         numbering = TensorNumbering(graph)
         # An operator is identified by the numbers of its outputs.
         self._contexts = {
@@ -85,6 +94,10 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             self._check_same_quantisation(context.operator.name, op)
         if context.options.offset:  # which TVM ignores
             raise OpNotImplemented("STRIDED_SLICE whose ends are offsets")
+        if (expr := self._convert_in_integers(context)) is not None:
+            return expr
+        if _rounds_to_steps(context.operator):
+            self._emulated.add(context.operator.name)
         if (expr := self._convert_with_fixes(context, op)) is None:
             expr = convert(op=op)
         if expr is None or len(context.operator.outputs) != 1:
@@ -100,6 +113,25 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             if actual_dtype is None or str(actual_dtype) == dtype
             else relax.op.astype(expr, dtype)
         )
+
+    def _convert_in_integers(self, context: Context) -> Any:
+        """Convert a quantised operator as TFLM computes it; None if that is not possible."""
+        operator = context.operator
+        if operator.name in TFLITE_MOVES or not any(map(_is_quantised, _tensors(operator))):
+            return None
+        try:
+            LOWERINGS[operator.name](context)
+            (step,) = context.steps
+        except (CannotLower, UnusableScale, *MALFORMED):  # also if there is no lowering
+            return None
+        operands = [self.bb.normalize(self.get_expr(number)) for number in step.inputs]
+        if operator.name == "CONCATENATION":  # its lowering has checked that all scales are equal
+            return relax.op.concat(operands, context.options.axis)
+        result = context.output()
+        name = operator.name.lower()
+        integer_operator = IntegerOperator(self.bb, name, operands, DType(result.dtype.name))
+        expr = convert_layer(step.layer, integer_operator)
+        return None if expr is None else relax.op.reshape(expr, result.shape)
 
     def _check_same_quantisation(self, name: str, op: Any) -> None:
         """Refuse data movement between tensors of different quantisation."""
@@ -187,6 +219,19 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         expr = self.convert_fully_connected(op)
         table[name] = original_input
         return relax.op.reshape(expr, context.output().shape)
+
+
+def _tensors(operator: Operator) -> tuple[Tensor, ...]:
+    return (*operator.inputs, *operator.outputs)
+
+
+def _is_quantised(tensor: Tensor) -> bool:
+    return tensor.affine is not None and tensor.dtype.kind in "iu"
+
+
+def _rounds_to_steps(operator: Operator) -> bool:
+    """Return whether an operator computes quantised values, and does not only move them."""
+    return operator.name not in TFLITE_MOVES and any(map(_is_quantised, operator.outputs))
 
 
 def _convert_gather(context: Context, table: Any, indices: Any) -> Any:

@@ -36,9 +36,9 @@ def emit(nest: ReductionNest, tiling: Tiling) -> Any:
     tiled = {axis for axis, _ in tiling.tile}
     outer = [axis for axis in nest.spatial if axis not in tiled]
     place: dict[Any, Expr] = {axis.var: axis.var for axis in outer}
-    body = _make_sequence(_tile_loops(nest, tiling, guards, place, ()))
+    body = make_sequence(_tile_loops(nest, tiling, guards, place, ()))
     for axis in reversed(outer):
-        body = _for_loop(axis.var, const(0, axis.var), const(axis.extent, axis.var), body)
+        body = for_loop(axis.var, const(0, axis.var), const(axis.extent, axis.var), body)
     return body
 
 
@@ -66,7 +66,7 @@ def _tile_loops(
         inner = _tile_loops(
             nest, tiling, guards, {**place, axis.var: base}, (*outer_segments, segment)
         )
-        loops.append(_for_loop(tile.var, const(0, axis.var), count, _make_sequence(inner)))
+        loops.append(for_loop(tile.var, const(0, axis.var), count, make_sequence(inner)))
     return loops
 
 
@@ -164,8 +164,8 @@ class _TileEmitter:
         if step > 1:
             axis_value = fresh.var * const(step, axis.var)
             count = const(axis.extent // step, axis.var)
-        return _for_loop(
-            fresh.var, low, count, substitute(_make_sequence(body), {axis.var: axis_value})
+        return for_loop(
+            fresh.var, low, count, substitute(make_sequence(body), {axis.var: axis_value})
         )
 
     def _guard_varies(self, guard: LoopGuard) -> bool:
@@ -256,7 +256,7 @@ def _wrap_in_if(conditions: list[Expr], body: Statements) -> Statements:
     """Wrap the TIR statements `body` in an `if` on all `conditions`, if there are any."""
     if not conditions:
         return body
-    return [tirx.IfThenElse(tirx.all(*conditions), _make_sequence(body), None)]
+    return [tirx.IfThenElse(tirx.all(*conditions), make_sequence(body), None)]
 
 
 def _add_constant(base: Expr, step: int) -> Expr:
@@ -270,9 +270,11 @@ def _store(cell: Any, value: Expr) -> Any:
     return tirx.BufferStore(buffer, value, indices)
 
 
-def _for_loop(var: Any, low: Expr, extent: Expr, body: Any) -> Any:
+def for_loop(var: Any, low: Expr, extent: Expr, body: Any) -> Any:
+    """Return a loop that runs `body` for `extent` values of `var`, from `low` on."""
     return tirx.For(var, low, extent, tirx.ForKind.SERIAL, body)
 
 
-def _make_sequence(statements: Statements) -> Any:
+def make_sequence(statements: Statements) -> Any:
+    """Return one statement that runs all `statements`."""
     return statements[0] if len(statements) == 1 else tirx.SeqStmt(statements)

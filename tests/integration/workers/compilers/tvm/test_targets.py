@@ -19,11 +19,11 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm import elf_object
 from tinymlaas.workers.compilers.tvm.generate import generate as generate_with_tvm_alone
-from tinymlaas.workers.compilers.tvm.generate import generate_object
 
 RNG = np.random.default_rng(0)
 ARM = ["arm-none-eabi-gcc", "-mthumb"]
 HARD = CapabilityClass(core=Core.CORTEX_M4, fpu=Fpu.SINGLE, dsp=True, float_abi=FloatAbi.HARD)
+MSP430 = CapabilityClass(core=Core.MSP430)
 TARGETS = {
     "m0": (CapabilityClass(core=Core.CORTEX_M0), [*ARM, "-mcpu=cortex-m0"]),
     "m4f": (HARD, [*ARM, "-mcpu=cortex-m4", "-mfloat-abi=hard", "-mfpu=fpv4-sp-d16"]),
@@ -99,9 +99,8 @@ def test_tvm_refuses_features_that_avr_lacks():
 
 
 def test_tvm_output_compiles_to_an_msp430_object():
-    made, obj = generate_object(
-        network(), ModelFormat.ONNX, CapabilityClass(core=Core.MSP430), "net"
-    )
+    module = generate_with_tvm_alone(network(), ModelFormat.ONNX, MSP430, "net")
+    made, obj = module.built, module.emit_object()
     elf = ELFFile(io.BytesIO(obj))
     assert elf["e_machine"] == "EM_MSP430"
     symbols = list(elf.get_section_by_name(".symtab").iter_symbols())
@@ -115,7 +114,7 @@ def test_tvm_output_compiles_to_an_msp430_object():
 def test_arena_beyond_16_bit_addresses_is_refused():
     model = build([helper.make_node("Softmax", ["x"], ["y"])], {"x": (1, 40000)}, ["y"])
     with pytest.raises(UnsupportedModel, match="65536"):
-        generate_object(model, ModelFormat.ONNX, CapabilityClass(core=Core.MSP430))
+        generate_with_tvm_alone(model, ModelFormat.ONNX, MSP430)
 
 
 def test_objects_compute_what_the_c_does(monkeypatch, tmp_path):
@@ -123,7 +122,8 @@ def test_objects_compute_what_the_c_does(monkeypatch, tmp_path):
     machine = {"kind": "llvm", "mtriple": "x86_64-linux-gnu"}
     monkeypatch.setattr(elf_object, "emit_object", partial(elf_object.emit_object, machine=machine))
     model = network()
-    made, obj = generate_object(model, ModelFormat.ONNX, CapabilityClass(core=Core.MSP430))
+    module = generate_with_tvm_alone(model, ModelFormat.ONNX, MSP430)
+    made, obj = module.built, module.emit_object()
     inputs = [RNG.normal(0, 1, (1, 1, 8, 8)).astype(np.float32)]
     expected = reference(model, inputs)
     for got, wanted in zip(harness.run(made, inputs, tmp_path, obj=obj), expected, strict=True):
