@@ -6,12 +6,14 @@ index of each operator that must become one to the reason.
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.compiler.layers import DelegatedLayer
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.lower.tensor_checks import CannotLower
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
@@ -83,6 +85,8 @@ class OnnxParts:
         try:
             return attempt(rewriter.inputs, rewriter.outputs)
         except Exception as error:
+            if _is_our_bug(error):
+                raise
             raise _to_unsupported_error(
                 error, _find_failing_operators(rewriter, attempt)
             ) from error
@@ -167,6 +171,8 @@ class TfliteParts:
         try:
             return supplier.compile_to_program(import_tflite(data, supplier.emulated))
         except Exception as error:
+            if _is_our_bug(error):
+                raise
             names = {
                 graph_operator.name
                 for graph in from_tflite.read(data).iter_with_subgraphs()
@@ -196,6 +202,18 @@ def _dynamic_range_operators(data: bytes) -> list[Operator]:
         if quantised(operator.inputs[1:])
         and not quantised((*operator.inputs[:1], *operator.outputs))
     ]
+
+
+def _is_our_bug(error: BaseException) -> bool:
+    """Return whether our own code has raised `error` by accident, or has misled TVM's."""
+    if isinstance(error, CannotLower | CodegenError | NotImplementedError | UnsupportedModel):
+        return False
+    # TVM adds frames for its C++, which have no module.
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    modules = [name for frame in frames if (name := frame.f_globals.get("__name__"))]
+    # An integer layer has been checked before, so TVM has no reason to refuse it.
+    in_integer_layer = f"{__package__}.integer_layers" in modules
+    return in_integer_layer or modules[-1].startswith("tinymlaas.")
 
 
 def _to_unsupported_error(error: Exception, operators: Iterable[str]) -> UnsupportedModel:

@@ -19,6 +19,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.tvm import elf_object
+from tinymlaas.workers.compilers.tvm.fixed_point import to_int32
 from tinymlaas.workers.compilers.tvm.generate import generate
 from tinymlaas.workers.compilers.tvm.supported_operators import list_supported
 
@@ -202,3 +203,17 @@ def test_mlperf_models_are_exact_and_small(name, tflm_arena_bytes, tmp_path):
     np.testing.assert_array_equal(actual, Oracle(model).run(inputs, 1)[0].ravel())
     assert built.weight_bytes < len(model)
     assert built.arena_bytes < tflm_arena_bytes
+
+
+@pytest.mark.parametrize(
+    ("function", "fault"),
+    [
+        ("supplied_steps.lower", lambda module: {}),
+        ("integer_layers.clamp", lambda value, low, high: to_int32(1 << 40)),
+    ],
+    ids=["in our code", "in what we give to TVM"],
+)
+def test_a_bug_of_ours_is_not_reported_as_a_refusal_of_tvm(function, fault, monkeypatch):
+    monkeypatch.setattr(f"tinymlaas.workers.compilers.tvm.{function}", fault)
+    with pytest.raises((KeyError, ValueError)):
+        generate(CONVOLUTIONS["dilation"](), ModelFormat.TFLITE, M4)
