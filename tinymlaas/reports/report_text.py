@@ -67,17 +67,17 @@ def format_error(value: float, bit_exact: bool | None) -> str:
     return f"{value:.1e}" if value < _SMALL_ERROR else f"{value:.1%}"
 
 
-def format_output_error(report: CandidateReport) -> str:
+def format_output_error(report: CandidateReport, exact_mark: str = _INT8_EXACT) -> str:
     """Format a candidate module's output error against the original model, quantising included.
 
-    A module that matches the quantised model bit for bit has exactly that model's error, and is
-    marked with "=".
+    A module that matches the quantised model bit for bit has exactly that model's error, and gets
+    `exact_mark`.
     """
     value = error_against_original(report)
     if value is None:
         return "–"
     equal = bool(report.bit_exact) and report.quantised and value > 0
-    return format_error(value, report.bit_exact) + (_INT8_EXACT if equal else "")
+    return format_error(value, report.bit_exact) + (exact_mark if equal else "")
 
 
 def format_in_millions(value: int | None) -> str:
@@ -292,11 +292,15 @@ def _legend(reports: Sequence[CandidateReport]) -> Iterator[str]:
             "includes quantising (on your samples, each value relative to its own range) and "
             "compiling"
         )
-    if any(format_output_error(report).endswith(_INT8_EXACT) for report in reports):
-        yield (
-            f"{_INT8_EXACT} equal to the int8 model bit for bit: all of its error comes from "
-            "quantising"
-        )
+
+
+def explain_exact_mark(reports: Sequence[CandidateReport]) -> list[str]:
+    """Return the legend for the short mark of `format_output_error`, if any report has it."""
+    if not any(format_output_error(report).endswith(_INT8_EXACT) for report in reports):
+        return []
+    return [
+        f"{_INT8_EXACT} equal to the int8 model bit for bit: all of its error comes from quantising"
+    ]
 
 
 def _describe_winner(report: CandidateReport) -> str:

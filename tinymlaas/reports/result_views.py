@@ -33,7 +33,7 @@ class FormattedCandidate:
         milliseconds: The time of one inference.
         microjoules: The energy of one inference.
         error: The error of its outputs.
-        right: Its accuracy in percent.
+        accuracy: Its accuracy in percent.
     """
 
     name: str
@@ -47,7 +47,7 @@ class FormattedCandidate:
     milliseconds: str
     microjoules: str
     error: str
-    right: str
+    accuracy: str
 
 
 @dataclass(frozen=True)
@@ -166,7 +166,7 @@ def _make_row(result: CompileResult, index: int) -> FormattedCandidate:
         report_text.format_in_millions(report.cycles),
         report_text.format_3_digits(report.milliseconds),
         report_text.format_3_digits(report.microjoules),
-        report_text.format_output_error(report),
+        report_text.format_output_error(report, exact_mark=" from quantising"),
         "–" if report.accuracy is None else f"{report.accuracy:.1%}",
     )
 

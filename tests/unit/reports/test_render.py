@@ -127,7 +127,7 @@ def test_int8_does_not_look_more_exact_than_the_float_model(known: dict, text: s
     one = report(*LINKED, quantised="quantisation_error" in known, **known)
     assert report_text.format_output_error(one) == text
     result = CompileResult(status=ResultStatus.DONE, candidates=(one,))
-    told = "\n".join(report_text.explanations(result))
+    told = "\n".join(report_text.explanations(result) + report_text.explain_exact_mark([one]))
     assert ("= equal to the int8 model" in told) == text.endswith("=")
     assert ("error of int8: the difference from the float model" in told) == (
         text in ("14.9%=", "15.9%")

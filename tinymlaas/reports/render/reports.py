@@ -168,7 +168,8 @@ def compile_result(result: CompileResult, board: str) -> RenderableType:
     """Lay out ``compile --details``: all candidates, their times, evaluation and memory map."""
     parts: list[RenderableType] = []
     if result.candidates:
-        parts += [candidates_table(result), *map(Text, report_text.explanations(result)), ""]
+        lines = report_text.explanations(result) + report_text.explain_exact_mark(result.candidates)
+        parts += [candidates_table(result), *map(Text, lines), ""]
         parts += timing_tables(result)
         parts += best_variant_layer_table(result)
     if result.chosen is not None:
