@@ -183,7 +183,7 @@ nav:
           - Device image format: device-image-format.md
       - Releases:
           - Changelog: changelog.md
-          - Upgrades from early versions: reference/upgrades.md
+          - Upgrade guide: reference/upgrades.md
   - Operations:
       - farm.md
       - store.md

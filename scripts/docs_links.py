@@ -26,6 +26,8 @@ ROOT = Path(__file__).parents[1]
 SITE = ROOT / "out" / "site"
 TOP = "benchmarks|broker|deploy|docs|examples|scheduler|scripts|storage|tests|tinymlaas|workers"
 _PATH = re.compile(rf"(?:{TOP})/[\w.*/-]*")
+# An empty anchor keeps the address of a section that has moved.
+_ALLOWED_HTML = ("<!--", "<br>", '<a id="', "</a>")
 _SLUG = slugs.slugify(case="lower")
 _MARKDOWN = MarkdownIt("commonmark").enable("table")
 _COUNTED = {"list_item_open", "table_open", "tr_open", "heading_open", "blockquote_open"}
@@ -116,9 +118,8 @@ def _links(tokens: list[Token]) -> Iterator[str]:
 def _html(tokens: list[Token]) -> Iterator[str]:
     """Yield what a browser would take for tags, and hence not show, as a `<tenant>` in prose."""
     for token in [*tokens, *_inline(tokens)]:
-        if token.type in {"html_block", "html_inline"} and not token.content.startswith(
-            ("<!--", "<br>")
-        ):
+        is_html = token.type in {"html_block", "html_inline"}
+        if is_html and not token.content.startswith(_ALLOWED_HTML):
             yield token.content.strip()
 
 
