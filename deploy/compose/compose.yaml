@@ -7,10 +7,6 @@ services:
   scheduler:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
     entrypoint:
-    - sh
-    - -c
-    - export no_proxy="s3,$${no_proxy:-$$NO_PROXY}"; exec "$$@"
-    - sh
     - python
     - -m
     - tinymlaas.scheduler
@@ -52,12 +48,7 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   worker-cmsis-nn:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-cmsis-nn:${TAG:-dev}
@@ -71,8 +62,6 @@ services:
     - --http-port
     - '9100'
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -100,7 +89,6 @@ services:
     - worker-cmsis-nn-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
-    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -111,12 +99,7 @@ services:
     - signer-cmsis-nn
     cap_drop:
     - ALL
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   signer-cmsis-nn:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-cmsis-nn:${TAG:-dev}
@@ -136,8 +119,6 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -147,19 +128,13 @@ services:
     - ./state/mounts/signing-key-cmsis-nn:/etc/tinymlaas/key:ro,z
     - worker-cmsis-nn-signer:/run/tinymlaas:z
     tmpfs:
-    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   worker-native:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -173,8 +148,6 @@ services:
     - --http-port
     - '9100'
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -202,7 +175,6 @@ services:
     - worker-native-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
-    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -213,12 +185,7 @@ services:
     - signer-native
     cap_drop:
     - ALL
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   signer-native:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -238,8 +205,6 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -249,19 +214,13 @@ services:
     - ./state/mounts/signing-key-native:/etc/tinymlaas/key:ro,z
     - worker-native-signer:/run/tinymlaas:z
     tmpfs:
-    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   worker-prepare:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-prepare:${TAG:-dev}
@@ -275,8 +234,6 @@ services:
     - --http-port
     - '9100'
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -304,7 +261,6 @@ services:
     - worker-prepare-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
-    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -318,12 +274,7 @@ services:
     - signer-prepare
     cap_drop:
     - ALL
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   signer-prepare:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-prepare:${TAG:-dev}
@@ -343,8 +294,6 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -354,19 +303,13 @@ services:
     - ./state/mounts/signing-key-prepare:/etc/tinymlaas/key:ro,z
     - worker-prepare-signer:/run/tinymlaas:z
     tmpfs:
-    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   worker-tflm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tflm:${TAG:-dev}
@@ -380,8 +323,6 @@ services:
     - --http-port
     - '9100'
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -409,7 +350,6 @@ services:
     - worker-tflm-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
-    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -420,12 +360,7 @@ services:
     - signer-tflm
     cap_drop:
     - ALL
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   signer-tflm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tflm:${TAG:-dev}
@@ -445,8 +380,6 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -456,19 +389,13 @@ services:
     - ./state/mounts/signing-key-tflm:/etc/tinymlaas/key:ro,z
     - worker-tflm-signer:/run/tinymlaas:z
     tmpfs:
-    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   worker-tvm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -482,8 +409,6 @@ services:
     - --http-port
     - '9100'
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -511,7 +436,6 @@ services:
     - worker-tvm-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
-    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -522,12 +446,7 @@ services:
     - signer-tvm
     cap_drop:
     - ALL
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   signer-tvm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -547,8 +466,6 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -558,19 +475,13 @@ services:
     - ./state/mounts/signing-key-tvm:/etc/tinymlaas/key:ro,z
     - worker-tvm-signer:/run/tinymlaas:z
     tmpfs:
-    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   volume-owners:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
@@ -581,31 +492,19 @@ services:
     - |
       if [ -O /volumes/rabbitmq-data ]; then touch /volumes/rabbitmq-data/.keep; chown 999:999 /volumes/rabbitmq-data; fi
       if [ -O /volumes/seaweedfs-data ]; then touch /volumes/seaweedfs-data/.keep; chown 10002:10002 /volumes/seaweedfs-data; fi
-      python -m tinymlaas.system.durable_folder /volumes/seaweedfs-data 2>&1 ||
-        echo 'warning: the images are too old to keep jobs through a power cut: run make images'
     user: 0:0
     read_only: true
     cap_add:
     - CHOWN
-    - DAC_OVERRIDE
-    - FOWNER
     network_mode: none
     volumes:
     - rabbitmq-data:/volumes/rabbitmq-data
     - seaweedfs-data:/volumes/seaweedfs-data
     restart: 'no'
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
     pull_policy: never
   rabbitmq:
     image: ${RABBITMQ_IMAGE:-docker.io/library/rabbitmq:4.2-management}
@@ -625,19 +524,11 @@ services:
     - farm
     stop_grace_period: 120s
     hostname: rabbitmq
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
   seaweedfs:
     image: ${SEAWEEDFS_IMAGE:-docker.io/chrislusf/seaweedfs:4.48}
     entrypoint:
@@ -665,8 +556,6 @@ services:
     - -s3.autoCreateBucket=false
     - -s3.localSocket=/run/s3/socket
     environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
       HOME: /tmp
       WEED_MASTER_VOLUME_GROWTH_COPY_1: '1'
       GOMEMLIMIT: 700MiB
@@ -686,67 +575,7 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
-  store-gc:
-    image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
-    entrypoint:
-    - python
-    - /etc/nightly/nightly.py
-    - ${STORE_GC_TIME:-03:17}
-    - python
-    - -m
-    - tinymlaas
-    command:
-    - store
-    - gc
-    - --older-than
-    - 30d
-    - --older-than
-    - ${STORE_GC_AGE:-30d}
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
-      AWS_DEFAULT_REGION: us-east-1
-      HOME: /tmp
-      TINYMLAAS_HTTP_HOST: 0.0.0.0
-      TINYMLAAS_LOG_FORMAT: json
-      TINYMLAAS_LOG_LEVEL: ${LOG_LEVEL:-INFO}
-      TINYMLAAS_QUEUE_PREFIX: ''
-      TINYMLAAS_S3_BUCKET: tinymlaas
-      TINYMLAAS_S3_ENDPOINT: http://s3:8333
-    env_file:
-    - ./state/env/store-gc.env
-    user: 10001:10001
-    read_only: true
-    mem_limit: 2112m
-    tmpfs:
-    - /tmp:exec,mode=1777,size=67108864
-    networks:
-    - farm
-    stop_grace_period: 5s
-    depends_on:
-    - s3
-    deploy:
-      mode: replicated
-      replicas: ${STORE_GC_REPLICAS:-0}
-    volumes:
-    - ./state/mounts/nightly:/etc/nightly:ro,z
-    cap_drop:
-    - ALL
-    security_opt:
-    - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
-    pull_policy: never
+    restart: unless-stopped
   s3:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
     entrypoint:
@@ -763,56 +592,11 @@ services:
     - seaweedfs
     networks:
     - farm
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
-    pull_policy: never
-  gateway:
-    image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
-    entrypoint:
-    - python
-    - /etc/relay/relay.py
-    - '8333'
-    - /run/s3/socket
-    - '5672'
-    - rabbitmq:5672
-    user: 10002:10002
-    read_only: true
-    deploy:
-      mode: replicated
-      replicas: ${GATEWAY_REPLICAS:-0}
-    ports:
-    - 127.0.0.1:${AMQP_PORT:-5672}:5672
-    - 127.0.0.1:${S3_PORT:-8333}:8333
-    volumes:
-    - ./state/mounts/relay:/etc/relay:ro,z
-    - s3-socket:/run/s3:z
-    networks:
-    - farm
-    - published
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
-    cap_drop:
-    - ALL
-    security_opt:
-    - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
     pull_policy: never
   prometheus:
     image: ${PROMETHEUS_IMAGE:-docker.io/prom/prometheus:v3.5.0}
@@ -829,29 +613,18 @@ services:
     - farm
     - published
     read_only: true
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
   grafana:
     image: ${GRAFANA_IMAGE:-docker.io/grafana/grafana:12.1.1}
     env_file:
     - ./state/env/grafana.env
     environment:
-      no_proxy: prometheus
-      NO_PROXY: prometheus
       GF_ANALYTICS_REPORTING_ENABLED: 'false'
       GF_ANALYTICS_CHECK_FOR_UPDATES: 'false'
-      GF_PLUGINS_PREINSTALL_DISABLED: 'true'
     ports:
     - 127.0.0.1:${GRAFANA_PORT:-3000}:3000
     volumes:
@@ -865,12 +638,7 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: always
-    logging:
-      driver: json-file
-      options:
-        max-size: 20m
-        max-file: '3'
+    restart: unless-stopped
 networks:
   farm:
     internal: true
