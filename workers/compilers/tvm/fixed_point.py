@@ -26,9 +26,13 @@ def clamp(value: Expr, low: int, high: int) -> Expr:
     return tirx.min(tirx.max(value, to_int32(low)), to_int32(high))
 
 
-def wrapping_shift_left(value: Expr, bits: Expr) -> Expr:
-    """Return value × 2^bits modulo 2^32. C defines that only for unsigned numbers."""
-    return (value.astype("uint32") << bits.astype("uint32")).astype("int32")
+def shift_left(value: Expr, bits: Expr) -> Expr:
+    """Return value × 2^bits, of which int32 keeps the low bits.
+
+    C cannot shift a negative number. Unsigned numbers would not help: TVM assumes that their cast
+    back to int32 is never negative, and drops the clamp that follows.
+    """
+    return (value.astype("int64") * (to_int32(1) << bits).astype("int64")).astype("int32")
 
 
 def doubling_high_mul(a: Expr, b: Expr) -> Expr:
@@ -52,7 +56,7 @@ def rescale(
     """
     right = -shift
     if np.max(shifts) > 0:
-        value = wrapping_shift_left(value, tirx.max(shift, 0))
+        value = shift_left(value, tirx.max(shift, 0))
     high = doubling_high_mul(value, multiplier)
     if np.min(shifts) >= 0:
         return high

@@ -355,9 +355,10 @@ def _softmax(layer: layers.SoftmaxLayer, operator: IntegerOperator) -> Any:
 def _lookup(layer: layers.LutLayer, operator: IntegerOperator) -> Any:
     """Convert a function of one byte. The layer's table treats uint8 as the int8 of its bits."""
     results = layer.table.view(operator.dtype.value)
-    return operator.map_elements(
-        layer.size, lambda x, table: table[to_int32(x.astype("int8")) + 128], results
-    )
+    if str(operator.operands[0].ty.dtype) == "uint8":
+        in_order = np.roll(results, 128)
+        return operator.map_elements(layer.size, lambda x, table: table[to_int32(x)], in_order)
+    return operator.map_elements(layer.size, lambda x, table: table[to_int32(x) + 128], results)
 
 
 def _quantize(layer: layers.QuantizeLayer, operator: IntegerOperator) -> Any:

@@ -113,6 +113,23 @@ def test_softmax_rounds_as_tflm(size, scale, tmp_path):
     assert_same_bits(build(tensors, [operator], [0], [1]), tmp_path)
 
 
+def test_a_mean_that_is_scaled_up_saturates_at_both_ends(tmp_path):
+    axes = Tensor((1,), "int32", np.int32([1]))
+    tensors = [Tensor((50, 6), "int8", scale=0.01), axes, Tensor((50,), "int8", scale=0.0014)]
+    assert_same_bits(
+        build(tensors, [Op("MEAN", [0, 1], [2], "ReducerOptions")], [0], [2]), tmp_path
+    )
+
+
+@pytest.mark.parametrize(("source", "result"), [("uint8", "int8"), ("int8", "uint8")])
+def test_bytes_are_requantised_between_their_types(source, result, tmp_path):
+    tensors = [
+        Tensor((2000,), source, scale=0.02, zero_point=100),
+        Tensor((2000,), result, scale=0.03, zero_point=90),
+    ]
+    assert_same_bits(build(tensors, [Op("QUANTIZE", [0], [1])], [0], [1]), tmp_path)
+
+
 def test_quantize_rounds_halves_away_from_zero_and_saturates(tmp_path):
     halves = np.arange(-300, 300, dtype="f4") / 2
     near = [np.nextafter(halves, np.float32(limit)) for limit in (-1e3, 1e3)]
