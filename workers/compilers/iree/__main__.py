@@ -11,20 +11,28 @@ from tinymlaas.workers.compilers.iree.llvm_targets import CORES
 from tinymlaas.workers.compilers.plugin_program import serve
 
 # What TOSA's and torch-mlir's importers lower without control flow or data-dependent shapes.
-_TFLITE = """
-ABS ADD ARG_MAX AVERAGE_POOL_2D BATCH_MATMUL CONCATENATION CONV_2D DEPTH_TO_SPACE
-DEPTHWISE_CONV_2D DEQUANTIZE EXPAND_DIMS FULLY_CONNECTED HARD_SWISH LEAKY_RELU LOGISTIC
-MAX_POOL_2D MAXIMUM MEAN MINIMUM MUL PACK PAD PADV2 PRELU QUANTIZE REDUCE_MAX RELU RELU6 RESHAPE
-RESIZE_BILINEAR RESIZE_NEAREST_NEIGHBOR SLICE SOFTMAX SPACE_TO_DEPTH SPLIT SPLIT_V SQUEEZE
-STRIDED_SLICE SUB SUM TANH TRANSPOSE TRANSPOSE_CONV UNPACK
+_TFLITE_ANY_TYPE = """
+ADD ARG_MAX AVERAGE_POOL_2D CONCATENATION CONV_2D DEPTH_TO_SPACE DEPTHWISE_CONV_2D DEQUANTIZE
+EXPAND_DIMS FULLY_CONNECTED HARD_SWISH LEAKY_RELU LOGISTIC MAX_POOL_2D MAXIMUM MEAN MINIMUM
+MIRROR_PAD MUL PACK PAD PRELU QUANTIZE REDUCE_MAX REDUCE_MIN RELU RELU6 RELU_N1_TO_1 RESHAPE
+RESIZE_BILINEAR REVERSE_V2 SLICE SOFTMAX SPACE_TO_DEPTH SQUEEZE STRIDED_SLICE SUB SUM TANH TILE
+TRANSPOSE TRANSPOSE_CONV
 """
-_TFLITE_FLOAT = "DIV ELU EXP GELU LOG LOG_SOFTMAX NEG POW RSQRT SQRT SQUARE SQUARED_DIFFERENCE"
+_TFLITE_SIGNED = "ABS BATCH_MATMUL PADV2 RESIZE_NEAREST_NEIGHBOR SPLIT SPLIT_V UNPACK"
+_TFLITE_FLOAT = """
+ADD_N ARG_MIN COS DIV ELU EQUAL EXP FLOOR GELU GREATER GREATER_EQUAL L2_NORMALIZATION LESS
+LESS_EQUAL LOG LOG_SOFTMAX NEG NOT_EQUAL POW REDUCE_PROD RELU_0_TO_1 RSQRT SIGN SIN SQRT SQUARE
+SQUARED_DIFFERENCE ZEROS_LIKE
+"""
+_TFLITE_BOOL = "LOGICAL_AND LOGICAL_NOT LOGICAL_OR REDUCE_ALL REDUCE_ANY SELECT SELECT_V2"
 _ONNX = """
-Abs Add ArgMax AveragePool BatchNormalization Cast Clip Concat Constant Conv ConvTranspose Div Elu
-Erf Exp Expand Flatten Gather Gelu Gemm GlobalAveragePool HardSigmoid HardSwish Identity
-LayerNormalization LeakyRelu Log LogSoftmax MatMul Max MaxPool Min Mul Neg Pad Pow PRelu
-Reciprocal ReduceMax ReduceMean ReduceSum Relu Reshape Sigmoid Slice Softmax Softplus Split Sqrt
-Squeeze Sub Sum Tanh Transpose Unsqueeze
+Abs Add ArgMax ArgMin AveragePool BatchNormalization Cast Ceil Celu Clip Concat Constant Conv
+ConvTranspose Cos DepthToSpace Div Dropout Elu Erf Exp Expand Flatten Floor Gather Gelu Gemm
+GlobalAveragePool GlobalMaxPool GroupNormalization GRU HardSigmoid HardSwish Identity
+InstanceNormalization LayerNormalization LeakyRelu Log LogSoftmax LRN LSTM MatMul Max MaxPool Mean
+Min Mish Mul Neg Pad Pow PRelu Reciprocal ReduceMax ReduceMean ReduceMin ReduceProd ReduceSum Relu
+Reshape RNN Round Selu Sigmoid Sign Sin Slice Softmax Softplus Softsign SpaceToDepth Split Sqrt
+Squeeze Sub Sum Tanh ThresholdedRelu Transpose Unsqueeze
 """
 
 
@@ -33,8 +41,10 @@ def describe() -> CompilerDescription:
     operators = [("onnx", "float32", _ONNX), ("onnx", "int64", "Constant")]
     if tflite := importlib.util.find_spec("tosa_converter_for_tflite"):
         operators += [
-            ("tflite", "int8", _TFLITE),
-            ("tflite", "float32", f"{_TFLITE} {_TFLITE_FLOAT}"),
+            ("tflite", "bool", _TFLITE_BOOL),
+            ("tflite", "uint8", _TFLITE_ANY_TYPE),
+            ("tflite", "int8", f"{_TFLITE_ANY_TYPE} {_TFLITE_SIGNED}"),
+            ("tflite", "float32", f"{_TFLITE_ANY_TYPE} {_TFLITE_SIGNED} {_TFLITE_FLOAT}"),
         ]
     return CompilerDescription.model_validate(
         {

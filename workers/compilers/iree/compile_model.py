@@ -8,6 +8,7 @@ needs none of IREE's runtime.
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -45,6 +46,7 @@ _FLAGS = (
 # Sections to remove: the tables of kernels, which only IREE's runtime reads, and the tables for
 # unwinding the stack.
 _UNUSED_SECTIONS = (".text.*_library_query", ".data.rel.ro*", ".ARM.ex*", ".eh_frame")
+_CAUSE_OF_CRASH = re.compile(r"Assertion|LLVM ERROR|mlir::iree_compiler")
 _NOTICE = """\
 kernels.o was made by IREE {version} (https://iree.dev). It holds parts of IREE's built-in
 libraries (Apache-2.0 WITH LLVM-exception) and of musl's mathematics (MIT).
@@ -64,8 +66,10 @@ def compile_model(task: CompileTask, model: Path, out: Path, version: str) -> Co
     inputs = arena.place(task.summary.inputs)
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
-        read = importers.from_onnx if task.format is ModelFormat.ONNX else importers.from_tflite
-        read(model, work / "input")
+        if task.format is ModelFormat.ONNX:
+            importers.from_onnx(model, work / "input")
+        else:
+            importers.from_tflite(model, work / "input", for_riscv=target.is_riscv)
         try:
             weights = _compile_weights(work, flags)
         except UnsupportedModel:
@@ -114,7 +118,9 @@ def _compile_to_phase(work: Path, source: str, phase: str, flags: Sequence[str])
         errors = [line.partition("error: ")[2] for line in log.splitlines() if "error: " in line]
         if process.returncode > 0 and errors:
             raise UnsupportedModel(f"IREE cannot compile it: {errors[0]}")
-        sys.exit(f"iree-compile ended with status {process.returncode}")
+        # A crash's log has its assertion, if there is one, and then the stack.
+        words = next((line for line in log.splitlines() if _CAUSE_OF_CRASH.search(line)), "")
+        sys.exit(f"iree-compile ended with status {process.returncode} {words[:300]}".rstrip())
     return (work / phase).read_text()
 
 

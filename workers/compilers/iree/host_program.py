@@ -21,7 +21,7 @@ _WEIGHTS = "weights"
 # MLIR operations that need no C statement.
 _WITHOUT_EFFECT = (
     *("arith.constant", "hal_inline.buffer_view.assert", "hal_loader.executable.lookup.function"),
-    "util.optimization_barrier",
+    *("hal_inline.buffer.length", "util.optimization_barrier"),
 )
 # The layouts are those of runtime/src/iree/hal/local/executable_library.h, version 0.
 _HEAD = """\

@@ -16,7 +16,9 @@ def from_onnx(model: Path, mlir: Path) -> None:
     from iree.compiler.ir import Context
     from iree.compiler.passmanager import PassManager
 
-    proto = onnx.load_model_from_string(model.read_bytes())
+    from tinymlaas.workers.compilers.iree.onnx_rewrites import rewrite_for_iree
+
+    proto = rewrite_for_iree(model.read_bytes())
     proto.graph.name = "main"  # it becomes part of symbols
     try:
         if any(opset.version < _MIN_OPSET for opset in proto.opset_import if not opset.domain):
@@ -33,13 +35,17 @@ def from_onnx(model: Path, mlir: Path) -> None:
         raise UnsupportedModel(f"IREE cannot import it: {error}") from None
 
 
-def from_tflite(model: Path, mlir: Path) -> None:
+def from_tflite(model: Path, mlir: Path, *, for_riscv: bool) -> None:
     """Convert a TFLite model to TOSA MLIR for IREE, as bytecode since IREE rejects the text."""
     import tosa_converter_for_tflite as tosa
 
+    from tinymlaas.workers.compilers.iree.tflite_rewrites import rewrite_for_tosa
+
+    rewritten = mlir.with_suffix(".tflite")
+    rewritten.write_bytes(rewrite_for_tosa(model.read_bytes(), for_riscv=for_riscv))
     try:
         tosa.tflite_flatbuffer_to_tosa_mlir(
-            str(model), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
+            str(rewritten), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
         )
     except RuntimeError as error:
         raise UnsupportedModel(f"it cannot be converted to TOSA: {error}") from None

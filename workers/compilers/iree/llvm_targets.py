@@ -26,6 +26,11 @@ class LlvmTarget:
     flags: dict[str, str]
     objcopy: str
 
+    @property
+    def is_riscv(self) -> bool:
+        """Whether it is an RV32 core."""
+        return self.flags["triple"].startswith("riscv")
+
 
 def llvm_target(target: CapabilityClass) -> LlvmTarget:
     """Return IREE's LLVM target flags for a Cortex-M or RV32 `target` listed in `CORES`."""
