@@ -54,16 +54,12 @@ def show(board: subprocess.Popen[bytes], images: list[bytes], key_lists: list[st
         status = ask(b"A")
         return status if status.result else ask(b"I")
 
-    def crash() -> Status:
-        ask(b"I")  # a crash counts against a module only if the firmware has called it
-        return ask(b"X")
-
     print("blank:", ask(b""))
     print("first image:", install(first))
     print("three inferences:", [ask(b"I") for _ in range(3)][-1])
     print("forged image:", install(bytes([second[0] ^ 1]) + second[1:]))
     print("second image:", install(second))
-    print("three crashes:", [crash() for _ in range(3)][-1])
+    print("three crashes:", [ask(b"X") for _ in range(3)][-1])
     for image in later:
         print("image of a new key:", install(image))
         for key_list in key_lists:

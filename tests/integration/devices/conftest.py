@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from tests.integration.devices.fleets import Site
+from tests.integration.devices.lives.product import Product
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.devices.simulation import compile_simulator
@@ -47,6 +49,21 @@ def _compile_released(
         subprocess.run(["gcc", "-O1", "-I.", *sources, "-o", "simulator"], cwd=folder, check=True)
         made[release] = folder / "simulator"
     return made
+
+
+@pytest.fixture(scope="session")
+def products(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Product]:
+    """Gives the product whose images are "weights" or "code"."""
+
+    @cache
+    def make(kind: str) -> Product:
+        folder = tmp_path_factory.mktemp(kind)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TINYMLAAS_STORE", str(folder / "store"))
+            patch.setenv("TINYMLAAS_KEYS", str(folder / "keys"))
+            return Product(folder, updatable=kind == "weights")
+
+    return make
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,7 +22,7 @@ from tests.integration.devices.lives.device import (
 from tests.integration.devices.lives.key_events import THIEFS_VERSION
 from tests.integration.devices.lives.life import (
     LINKED,
-    MAX_HANGS_WITHOUT_CRASHED,
+    MAX_RESETS,
     BrokenProperty,
     Fault,
     Result,
@@ -70,21 +69,6 @@ def run_undisturbed(device: Device, weights: Image, readings: np.ndarray) -> lis
     return [infer(device, each)[1] for each in (*readings, *readings)][len(readings) :]
 
 
-@pytest.fixture(scope="module")
-def products(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Product]:
-    """Gives the product whose images are "weights" or "code"."""
-
-    @cache
-    def make(kind: str) -> Product:
-        folder = tmp_path_factory.mktemp(kind)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setenv("TINYMLAAS_STORE", str(folder / "store"))
-            patch.setenv("TINYMLAAS_KEYS", str(folder / "keys"))
-            return Product(folder, updatable=kind == "weights")
-
-    return make
-
-
 @pytest.mark.parametrize(
     ("kind", "lives"),
     [
@@ -118,24 +102,22 @@ def test_each_layout_meets_odd_and_even_seeds_and_so_both_kinds_of_image() -> No
         ("nucleo-f746zg", True),
     ],
 )
-def test_port_without_crashed_keeps_a_found_image_unless_it_hangs(
+def test_port_without_crashed_keeps_a_found_image_until_the_third_suspicious_reset(
     products: Callable[[str], Product], board: str, hangs: bool
 ) -> None:
     chip = list_chips()[board]
     product = products("weights")
     image = product.sign_image(2)
-    for idle_starts in range(1, 8):
+    for idle_starts in range(1, 6):
         device = Device(product.firmware, chip, hanging_version=2 * hangs)
         device.flash[chip.layout.slots :][: len(image)] = list(image)
         for _ in range(idle_starts):
             device.start()
         versions = [infer(device, np.float32([1013]))[0] for _ in range(20)]
-        assert (versions[0] == NO_MODULE) == (idle_starts % 3 == 0)
-        if hangs:
-            assert versions.count(HANG) <= MAX_HANGS_WITHOUT_CRASHED
-            assert versions[-10:] == [LINKED] * 10
-        else:
-            assert versions[1:] == [2] * 19
+        hangs_left = max(MAX_RESETS + 1 - idle_starts, 0)  # the first start is not suspicious
+        assert versions.count(HANG) == hangs * hangs_left
+        answers = {version for version in versions if version != HANG}
+        assert answers == {2 if hangs_left and not hangs else LINKED}
 
 
 def work(device: Device) -> int:
@@ -263,14 +245,16 @@ _MUTATIONS = {
     ),
     "no restart": Mutation("+= inference->version != 0", "= 0", "reports an event"),
     "one page": Mutation("second + port->page_bytes", "second", "not the agent's"),
-    "a request is no evidence": Mutation("agent->suspicion = REQUESTED;", "", "keeps hanging"),
+    "a reset in a pause counts": Mutation(
+        "(latest.state & SUSPENDED_BITS) != 0", "false", "no further try", "code"
+    ),
     "weights for other code are erased": Mutation(
         "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned|not reported"
     ),
-    "crashes of the firmware count": Mutation(
-        "has_inferred || agent->suspicion == REQUESTED",
+    "every reset counts": Mutation(
+        "agent->knows_crashes ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0",
         "true",
-        "is lost|too early|has returned|another module",
+        "is lost|too early|has returned|another module|wrongly",
     ),
     "the last module is erased": Mutation(
         "fault != TINYMLAAS_REVOKED",

@@ -112,11 +112,9 @@ class Device:
         return self.tell(b"i", b"\0" * 4)
 
     def crash_in_module(self, data: bytes = bytes(4)) -> None:
-        """Infer on an input that ends the process, after a tick if that is needed; start again."""
-        with pytest.raises(AssertionError, match="the agent ended with"):  # noqa: PT012
-            if self.tell(b"I", data) == 0:
-                self.after(1)
-                self.tell(b"I", data)
+        """Infer on an input that ends the process, and start again."""
+        with pytest.raises(AssertionError, match="the agent ended with"):
+            self.tell(b"I", data)
         self.start()
 
     def cut_power_after(self, operations: int) -> None:

@@ -123,7 +123,7 @@ def test_module_that_crashes_the_device_is_rolled_back(
     device.after(1)
     bad = images.make(tmp_path / "bad", statement="__builtin_trap();")
     device.install(images.signed(bad, SIGNER, 2))
-    for _ in range(5):
+    for _ in range(3):
         device.crash_in_module()
     device.after(1)
     assert (device.infer(), device.read("9/0/9")) == (1, "58")
@@ -221,7 +221,7 @@ def test_agent_survives_a_power_cut_at_any_moment(
         except PowerCut:
             cuts += 7 if as_delta and 3 < cuts < 90 else 1  # a delta is written 32 bytes at a time
         device.start()
-        found = device.infer() or device.settle()  # two resets on trial hold it back until a tick
+        found = device.infer()
         device.after(1)
         assert found in (3, 4), f"after operation {cuts}"
         if device.infer() == 3:

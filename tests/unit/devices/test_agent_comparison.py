@@ -195,7 +195,6 @@ def test_crash_of_the_former_module_does_not_cost_the_new_one_its_trial(
     assert decode_state(device.ask(Code.GET, "26241/0/28").payload).comparison.running
     for _ in range(crashes):
         device.start()
-    device.settle()  # the module is held back until a tick
     assert device.tell(b"I", bytes([1, 2, 3, 0])) == 2  # on which `net` crashes
 
 

@@ -75,3 +75,18 @@ def test_header_explains_its_functions_and_defines_none(name: str) -> None:
     text = (AGENT / name).read_text()
     assert not re.search(r"\)\s*\{", re.sub(r"/\*.*?\*/", "", text, flags=re.DOTALL))
     assert not re.search(r"(?<!\*/)\nINTERNAL ", text)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("transport", ["agent.c", "updater.c"])
+def test_agent_has_no_warnings_of_alignment_or_from_link_time_optimisation(
+    transport: str, tmp_path: Path
+) -> None:
+    options = ["-mcpu=cortex-m4", "-Wcast-align", "-O3", "-flto"]
+    options += ["-DTINYMLAAS_WITHOUT_LWM2M"] * (transport == "updater.c")
+    names = ("slots", "module", transport.removesuffix(".c"))
+    sources = [AGENT / f"{name}.c" for name in names]
+    subprocess.run([*GCC, *options, "-c", *sources], cwd=tmp_path, check=True)
+    objects = [f"{name}.o" for name in names]
+    link = [*GCC, *options, "-r", "-flinker-output=nolto-rel", *objects]
+    subprocess.run(link, cwd=tmp_path, check=True)

@@ -19,6 +19,8 @@ from tinymlaas.module.image import HEADER_BYTES, Image
 
 Maker = Callable[..., Device]
 CRASHES, FAILS = bytes([1, 2, 3, 0]), bytes([4, 5, 6, 0])
+MAX_RESETS = 3
+PAUSED = (0, 0, 2, 1)  # the standing of a device whose only module, version 1, has crashed
 COUNTERS = struct.Struct("<6I2BH16H8H")
 
 
@@ -30,10 +32,6 @@ def on_trial(device: Device, net: Image) -> Device:
     assert device.settle() == 2
     assert device.standing() == (2, 2, 0, 0)
     return device
-
-
-def max_hangs(device: Device) -> int:
-    return 4 if "crashed" in device.port else 5
 
 
 def crash(device: Device) -> None:
@@ -60,11 +58,11 @@ def test_ten_good_inferences_confirm_the_module_and_notify_the_server(
 
 
 @pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
-def test_four_or_five_crashes_in_the_module_restore_the_previous_one(
+def test_three_crashes_in_the_module_restore_the_previous_one(
     device_with: Maker, net: Image, port: dict[str, int], fault: int
 ) -> None:
     device = on_trial(device_with(**port), net)
-    for _ in range(max_hangs(device)):
+    for _ in range(MAX_RESETS):
         assert device.standing() == (2, 2, 0, 0)
         crash(device)
     for _ in range(2):
@@ -148,11 +146,11 @@ def test_manual_trial_ends_only_by_confirmation_or_rejection(
     assert device.standing() == ((1, 2, 4, 2) if who == "rejection" else (2, 0, 0, 0))
 
 
-@pytest.mark.parametrize("port", [{"crashed": 1}, {}])
+@pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
 @pytest.mark.parametrize("phase", [1, 2], ids=["self-test", "trial"])
-@pytest.mark.parametrize("resets", [6, 7, 8])
-def test_crashes_of_the_firmware_do_not_count_against_an_update(
-    device_with: Maker, net: Image, port: dict[str, int], phase: int, resets: int
+@pytest.mark.parametrize("resets", [2, 3])
+def test_third_suspicious_reset_costs_an_update_whatever_its_cause(
+    device_with: Maker, net: Image, *, port: dict[str, int], fault: int, phase: int, resets: int
 ) -> None:
     device = device_with(**port)
     device.adopt(images.signed(net, SIGNER, 1))
@@ -162,37 +160,70 @@ def test_crashes_of_the_firmware_do_not_count_against_an_update(
     for _ in range(resets):
         device.start()
         device.after(1)
-    assert (device.standing(), counters(device)[7]) == ((phase, phase, 0, 0), 0)
-    device.settle()
-    device.settle()
-    assert (device.run(), device.standing()) == (2, (2, 0, 0, 0))
+    assert device.settle() == (2 if resets < MAX_RESETS else 1)
+    device.run()
+    given_up = (1, 0, fault if phase == 2 else 1, 2)
+    assert device.standing() == ((2, 0, 0, 0) if resets < MAX_RESETS else given_up)
 
 
-def suspend_first_module(device: Device, net: Image) -> Device:
+def test_without_crashed_a_good_inference_clears_the_count(device: Device, net: Image) -> None:
+    on_trial(device, net)
+    for _ in range(4):
+        device.run(1)
+        for _ in range(MAX_RESETS):  # the first is not suspicious
+            device.start()
+    assert device.standing() == (2, 2, 0, 0)
+    device.start()
+    assert device.standing() == (1, 0, 9, 2)
+
+
+def crash_first_module(device: Device, net: Image) -> Device:
     device.install(images.signed(net, SIGNER, 1))
     device.settle()
-    for _ in range(max_hangs(device)):
+    for _ in range(MAX_RESETS):
         crash(device)
     return device
 
 
-@pytest.mark.parametrize(("port", "fault"), [({"crashed": 1}, 2), ({}, 9)])
-def test_only_module_is_suspended_and_tried_again_after_ever_longer_waits(
-    device_with: Maker, net: Image, port: dict[str, int], fault: int
+def test_only_module_is_paused_for_ever_longer_up_to_an_hour(
+    device_with: Maker, net: Image
 ) -> None:
-    device = suspend_first_module(device_with(**port), net)
-    for hours in (1, 2, 3):
-        for _ in range(hours):
-            assert (device.settle(), device.standing()) == (0, (0, 0, fault, 1))
-            device.after(3600)
+    device = crash_first_module(device_with(crashed=1), net)
+    for seconds in (30, 60, 120, 240, 480, 960, 1920, 3600, 3600):
+        device.after(seconds - 1)
+        assert (device.infer(), device.standing()) == (0, PAUSED)
+        device.after(2)  # a start at which the clock reads 0 counts as its first second
         assert device.standing() == (1, 2, 0, 0)
-        for _ in range(1 if port else 2):
-            crash(device)
-    device.port |= dict.fromkeys(port, 0)
-    for _ in range(4):  # a start counts as an hour does
-        assert device.standing() == (0, 0, fault, 1)
+        crash(device)
+
+
+@pytest.mark.parametrize("crashed", [0, 1])
+def test_any_start_ends_a_pause_and_does_not_count(
+    device_with: Maker, net: Image, crashed: int
+) -> None:
+    device = crash_first_module(device_with(crashed=1), net)
+    device.port["crashed"] = crashed
+    device.start()
+    assert (device.standing(), counters(device)[7]) == ((1, 2, 0, 0), MAX_RESETS)
+    assert (device.run(), device.standing()) == (1, (1, 0, 0, 0))
+
+
+def test_without_crashed_the_only_module_is_never_stopped(device: Device, net: Image) -> None:
+    crash_first_module(device, net)
+    for _ in range(5):
+        assert device.standing() == (1, 2, 0, 0)
+        crash(device)
+    assert (device.run(), device.standing(), counters(device)[7]) == (1, (1, 0, 0, 0), 0)
+
+
+def test_reset_in_a_pause_does_not_count_against_a_replacement(
+    device_with: Maker, net: Image
+) -> None:
+    device = crash_first_module(device_with(crashed=1), net)
+    device.install(images.signed(net, SIGNER, 2))
+    for _ in range(MAX_RESETS):
         device.start()
-    assert (device.settle(), device.run(), device.standing()) == (1, 1, (1, 0, 0, 0))
+    assert (device.settle(), device.standing()) == (2, (2, 2, 0, 0))
 
 
 def test_only_module_is_kept_after_errors(device: Device, net: Image) -> None:
@@ -218,7 +249,7 @@ def test_suspended_module_that_is_rejected_does_not_return(device: Device, net: 
 
 
 def test_suspended_module_outlasts_a_bad_replacement(device_with: Maker, net: Image) -> None:
-    device = suspend_first_module(device_with(crashed=1), net)
+    device = crash_first_module(device_with(crashed=1), net)
     device.install(images.signed(net, SIGNER, 2))
     device.settle()
     assert device.tell(b"I", bytes(4)) == 2
@@ -240,9 +271,6 @@ def test_a_module_that_crashes_before_every_tick_is_replaced(
     device.adopt(images.signed(net, SIGNER, 1))
     device.install(images.signed(images.make(tmp_path / "mended"), SIGNER, 2))
     crash(device)
-    if port:  # after a crash, no module runs until a tick
-        assert device.tell(b"I", CRASHES) == 0
-        device.after(1)
     assert device.tell(b"I", CRASHES) == 2
     assert (device.run(), device.standing()[2]) == (2, 0)
 
@@ -253,7 +281,7 @@ def test_replacement_failing_its_self_test_does_not_stop_crash_counting(
     device = on_trial(device_with(crashed=1), net)
     wrong = net.content[:-1] + bytes([net.content[-1] ^ 1])
     device.install(images.signed(net, SIGNER, 3, content=wrong))
-    for _ in range(2 * max_hangs(device)):
+    for _ in range(2 * MAX_RESETS):
         crash(device)
     assert (device.infer(), device.standing()) == (0, (0, 0, 2, 2))
 

@@ -180,9 +180,8 @@ def test_bad_weights_are_rolled_back(library: ctypes.CDLL, fault: int, updated: 
     file = weights(3, 9, off_by=fault == SELF_TEST, fails=fault == ERRORS)
     device.update(file, inferences=4, data=bytes(4))
     for _ in range(3 * (fault == CRASHED)):
-        for _ in range(2):  # a module that is held back runs after a tick
-            device.infer(bytes(4))
-            device.call("tick")
+        device.infer(bytes(4))
+        device.call("tick")
         device.wake(crashed=True)
     expected = (7, (2, fault, 3)) if updated else (LINKED, (LINKED_VERSION, fault, 3))
     assert (device.factor(), device.standing()) == expected

@@ -90,6 +90,7 @@ uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent)
         port->reboot(port->context);
         return 1;
     }
+    agent->now = now != 0 ? agent->now : 1; /* this clock is real, so ticks in its first second are no seconds */
     slots_tick(agent);
     if (agent->exchange.kind != IDLE) {
         retransmit(agent, now);

@@ -38,14 +38,14 @@ struct tinymlaas_retained_state; /* see agent_state.h */
 enum tinymlaas_fault {
     TINYMLAAS_NO_FAULT,
     TINYMLAAS_FAILED_SELFTEST,
-    TINYMLAAS_CRASHED,  /* three times on trial, after the firmware had called it */
+    TINYMLAAS_CRASHED,  /* three times on trial */
     TINYMLAAS_ERRORS,   /* three inferences on trial returned one */
     TINYMLAAS_REJECTED, /* by tinymlaas_reject */
     TINYMLAAS_OTHER_INTERFACE,
     TINYMLAAS_TOO_MUCH_STACK,
     TINYMLAAS_FLASH_ERROR,
     TINYMLAAS_DAMAGED, /* its slot no longer holds what was signed */
-    TINYMLAAS_RESETS,  /* two on trial between a request and its answer, and no port.crashed to ask */
+    TINYMLAAS_RESETS,  /* three on trial without a good inference, and no port.crashed to ask */
     TINYMLAAS_REVOKED, /* a key list has revoked the key that signed it */
     TINYMLAAS_OTHER_CODE, /* it is not weights for the port's `code` */
     TINYMLAAS_SUPERSEDED, /* a later firmware has the same code, and other linked weights */

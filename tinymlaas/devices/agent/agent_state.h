@@ -65,7 +65,7 @@ struct tinymlaas_agent {
     uint8_t source;              /* how it comes */
     uint8_t active;              /* a slot, or none */
     uint8_t trial;               /* the self-test of the receiving slot is due */
-    uint8_t tries;               /* one more than the strikes in that test */
+    uint8_t tries;               /* one more than the suspicious resets in that test */
     uint8_t flags;               /* see slots_types.h */
     uint8_t fault;               /* an enum tinymlaas_fault, about `fault_version` */
     volatile uint8_t verdict;    /* of the self-test */
@@ -79,9 +79,7 @@ struct tinymlaas_agent {
     bool changed;                /* there is news for the server */
     bool has_run;                /* tinymlaas_run has been called since the start */
     bool has_succeeded;          /* the active module has given a good inference since the start */
-    uint8_t suspicion;           /* of the module that is tested or on trial; see slots_trial.h */
     uint8_t suspension;          /* 0, or the fault for which the active module does not run for now */
-    bool is_held_back;           /* no module runs until the firmware's request is recorded; see slots_trial.h */
     bool is_untested;            /* nothing shows that the module on trial has passed its self-test */
     bool is_found;               /* that module was found without a journal */
     bool knows_crashes;          /* the port has `crashed` */
@@ -92,7 +90,7 @@ struct tinymlaas_agent {
 
     struct tinymlaas_exchange exchange;
 
-    uint16_t successes;          /* on trial; of a suspended module, the starts and hours that it has waited */
+    uint16_t successes;          /* on trial */
     uint16_t reply_bytes;        /* that `reply` holds */
     uint16_t id;                 /* of the message that was sent last */
     uint16_t block_bytes;        /* of a package that is fetched */
@@ -111,6 +109,7 @@ struct tinymlaas_agent {
     uint32_t registered_at;      /* when it was last renewed, or last failed */
     uint32_t recent_calls;       /* of tinymlaas_begin; see slots_selftest.h */
     uint32_t checked_at;         /* when the active module was last verified */
+    uint32_t suspended_at;       /* when `suspension` began */
     uint32_t scaled;             /* the tensors that the firmware converts: see scales.h */
     struct tinymlaas_counters counters;
     uint32_t timed;              /* inferences in the next two sums */
@@ -128,7 +127,6 @@ struct tinymlaas_agent {
     uint8_t location_bytes;      /* that `location` holds */
     uint8_t firmware_source;     /* how the firmware comes */
     bool firmware_touched;       /* since the start; until then the firmware says how its last update went */
-    bool was_requested;          /* tinymlaas_begin has been called since the start */
     bool is_writing;             /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot;       /* since the last start */
     bool is_read_only;           /* see TINYMLAAS_OVERLAP */

@@ -78,7 +78,7 @@ struct tinymlaas_tensor {
 /* Inputs first, then outputs. */
 static inline const struct tinymlaas_tensor *tinymlaas_tensors(const struct tinymlaas_image *image)
 {
-    return (const struct tinymlaas_tensor *)((const uint8_t *)image + image->tensors);
+    return (const struct tinymlaas_tensor *)(const void *)((const uint8_t *)image + image->tensors);
 }
 
 /* The next three are for images that hold code; with weights, the first two return -1. */

@@ -100,7 +100,7 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
 {
     const struct tinymlaas_port *port = agent->port;
     struct record latest = {.active = SLOT_NONE};
-    bool is_new_firmware = false, keeps_record = false;
+    bool is_new_firmware = false, keeps_record = false, was_paused;
 
     journal_read(agent, &latest);
     agent->is_read_only = overlaps_firmware(port);
@@ -111,9 +111,8 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
         keeps_record = !crashed;
     }
     agent->is_found = (latest.state & FOUND_BIT) != 0;
-    agent->suspicion = latest.state >> SUSPICION_SHIFT & 3;
-    agent->suspension = latest.state >> SUSPENSION_SHIFT & 3;
-    agent->is_held_back = agent->suspicion == HELD_BACK;
+    was_paused = (latest.state & SUSPENDED_BITS) != 0;
+    latest.successes = was_paused ? 0 : latest.successes; /* the agent of 0.6.0 counted its waits there */
     latest.state &= STATE_BITS;
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     const struct linked_id linked = slots_linked_id(port);
@@ -158,14 +157,12 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
         agent->state = INSTALLED;
         agent->result = latest.result;
         agent->trial = latest.trial;
-    }
-    if (agent->trial) { /* a test has ended with a reset, or never begun */
         agent->tries = latest.tries;
+    }
+    if (was_paused) {
+        end_pause_at_reset(agent, crashed);
+    } else if (agent->trial) { /* a test has ended with a reset, or never begun */
         count_reset_in_test(agent, crashed, latest.subject);
-    } else if (agent->suspension != 0) {
-        if (!crashed) {
-            count_wait(agent);
-        }
     } else if (agent->active != SLOT_NONE && !keeps_record) {
         count_reset(agent, crashed, is_new_firmware);
     }
@@ -178,6 +175,9 @@ static void start_after_sleep(struct tinymlaas_agent *agent)
 
     (void)read_clock(agent);
     agent->recent_calls = 0; /* the next sleep would lose a test that is spread */
+    if (agent->suspension == TINYMLAAS_CRASHED) {
+        resume_module(agent);
+    }
     if (!agent->has_written_slot) {
         return;
     }
@@ -216,9 +216,6 @@ void slots_tick(struct tinymlaas_agent *agent)
     uint32_t now = read_clock(agent);
     uint8_t verdict = agent->verdict;
 
-    if (agent->is_held_back && agent->was_requested) {
-        record_request(agent);
-    }
     if (agent->trial) {
         if (verdict == PASSED) {
             agent->test.has_verified_active &= !is_check_due(agent, now);
@@ -230,8 +227,8 @@ void slots_tick(struct tinymlaas_agent *agent)
         agent->checked_at = now;
         slots_check(agent);
     } else if (agent->suspension != 0 && agent->decision != TINYMLAAS_REJECTED) {
-        if (agent->test.seconds >= SECONDS_A_WAIT) {
-            count_wait(agent);
+        if (is_suspension_over(agent)) {
+            resume_module(agent);
         }
     } else if ((agent->flags & ON_TRIAL) != 0) {
         follow_trial(agent);
@@ -248,6 +245,7 @@ void slots_counters(const struct tinymlaas_agent *agent, struct tinymlaas_counte
     lock(agent);
     *counters = agent->counters;
     unlock(agent);
+    counters->crashes = agent->knows_crashes ? counters->crashes : 0; /* the device may only have slept */
     if (agent->suspension != 0) {
         memset(counters, 0, sizeof *counters);
     }

@@ -30,7 +30,7 @@ bool write_and_verify(const struct tinymlaas_port *port, const uint8_t *address,
 {
     uint32_t padded_bytes = round_to_units(port, bytes);
 
-    if (padded_bytes > TINYMLAAS_WRITE_BYTES) {
+    if (padded_bytes > TINYMLAAS_WRITE_BYTES || padded_bytes < bytes) {
         return false;
     }
     memset(buffer + bytes, 0xff, padded_bytes - bytes);

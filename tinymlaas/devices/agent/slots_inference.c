@@ -25,11 +25,10 @@ NOINLINE static void count_success(struct tinymlaas_agent *agent)
 static uint8_t choose_slot(const struct tinymlaas_agent *agent)
 {
     if (agent->trial && agent->verdict == PASSED &&
-        (agent->tries > 1 || agent->suspicion != UNSUSPECTED ||
-         (agent->test.has_reset_state && !agent->port->answers_with_former))) {
+        (agent->tries > 1 || (agent->test.has_reset_state && !agent->port->answers_with_former))) {
         return agent->receiving;
     }
-    return agent->is_held_back || agent->suspension != 0 ? SLOT_NONE : agent->active;
+    return agent->suspension != 0 ? SLOT_NONE : agent->active;
 }
 
 bool tinymlaas_begin(struct tinymlaas_inference *inference)
@@ -49,7 +48,6 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     inference->is_idle = true;
     lock(agent);
     agent->recent_calls++;
-    agent->was_requested = true;
     slot = choose_slot(agent);
     if (slot != SLOT_NONE) {
         agent->holders[slot]++;

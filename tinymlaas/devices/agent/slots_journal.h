@@ -32,11 +32,9 @@ struct record {
 
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
-/* The upper bits of a record's `state` hold the agent's `suspicion`, `suspension` and `is_found`. Agents that do not
- * know them take such a state for the initial one too. */
-enum { STATE_BITS = 7, SUSPICION_SHIFT = 3, SUSPENSION_SHIFT = 5, FOUND_BIT = 0x80 };
-_Static_assert(TINYMLAAS_REJECTED << SUSPENSION_SHIFT == FOUND_BIT,
-               "a module that is suspended as rejected is recorded as found, so the next start tries it again");
+/* The upper bits of a record's `state` say whether the active module is paused, and hold `is_found`. Agents that do not
+ * know them take such a state for the initial one too. That of 0.6.0 set the two bits above STATE_BITS as well. */
+enum { STATE_BITS = 7, PAUSED_BIT = 0x40, SUSPENDED_BITS = 0x60, FOUND_BIT = 0x80 };
 
 /* Puts the latest record into `latest`, which stays as it is if there is none. */
 INTERNAL void journal_read(struct tinymlaas_agent *agent, struct record *latest);

@@ -76,9 +76,9 @@ static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spr
         test->progress.inferences = 0;
         may_spread = false;
     }
-    /* Under suspicion the active module must not run in between, since it may be what crashes. */
+    /* After a suspicious reset the active module must not run in between, since it may be what crashes. */
     may_spread = may_spread && agent->recent_calls >= FREQUENT_CALLS && test->seconds <= MAX_TEST_SECONDS &&
-                 agent->suspicion == UNSUSPECTED;
+                 agent->tries <= 1;
     inference->has_former = false;
     do {
         result = step_test(inference, image, offset, &test->progress);
@@ -125,7 +125,7 @@ void test_if_due(struct tinymlaas_inference *inference, bool may_spread)
     bool due;
 
     lock(agent);
-    due = agent->trial && agent->verdict == UNTESTED && !agent->is_held_back &&
+    due = agent->trial && agent->verdict == UNTESTED &&
           (test->arena == 0 || test->arena == inference->arena || agent->recent_calls < FREQUENT_CALLS ||
            ++test->other_calls > MAX_RECENT_CALLS);
     if (due) {

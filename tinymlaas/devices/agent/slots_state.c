@@ -23,6 +23,11 @@ NOINLINE const struct tinymlaas_image *slots_running(const struct tinymlaas_agen
     return agent->active == SLOT_NONE || agent->suspension != 0 ? 0 : slots_image(agent, agent->active);
 }
 
+bool is_pause_recorded(const struct tinymlaas_agent *agent)
+{
+    return agent->suspension == TINYMLAAS_CRASHED && agent->counters.crashes < MAX_TRIAL_CRASHES;
+}
+
 bool save_state(struct tinymlaas_agent *agent)
 {
     struct record record = {
@@ -50,8 +55,7 @@ bool save_state(struct tinymlaas_agent *agent)
         record.state = UNFINISHED;
         record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
     }
-    record.state |= (uint8_t)(agent->suspicion << SUSPICION_SHIFT | agent->suspension << SUSPENSION_SHIFT |
-                              agent->is_found * FOUND_BIT);
+    record.state |= (uint8_t)(is_pause_recorded(agent) * PAUSED_BIT | agent->is_found * FOUND_BIT);
     return journal_write_own(agent, &record);
 }
 
@@ -83,8 +87,6 @@ NOINLINE bool report_fault(struct tinymlaas_agent *agent, uint8_t fault, uint32_
     agent->fault = fault;
     agent->fault_version = version;
     agent->trial = 0;
-    agent->suspicion = UNSUSPECTED;
-    agent->is_held_back = false;
     agent->changed = true;
     return false;
 }
@@ -129,8 +131,6 @@ void switch_module(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
     agent->comparing = false;
     agent->successes = 0;
     agent->has_succeeded = false;
-    agent->is_held_back = false;
-    agent->suspicion = UNSUSPECTED;
     agent->suspension = 0;
     agent->decision = agent->trial ? agent->test.decision : 0;
     agent->active = slot;

@@ -15,7 +15,8 @@
 #include "slots_types.h"
 #include "slots_verify.h"
 
-enum { MAX_ERRORS = 3, DEFAULT_TRIAL_INFERENCES = 10 };
+enum { MAX_ERRORS = 3, MAX_SUSPICIOUS_RESETS = 3, DEFAULT_TRIAL_INFERENCES = 10 };
+enum { FIRST_PAUSE_SECONDS = 30, MAX_PAUSE_SECONDS = 3600, MAX_DOUBLINGS = 6 };
 
 /* Whether a tensor that the firmware reads or writes as bytes would stand for other numbers than in `running`. */
 static bool has_other_scales(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
@@ -67,7 +68,6 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     agent->state = INSTALLED;
     agent->fault = 0;
     agent->tries = 1;
-    agent->suspicion = UNSUSPECTED;
     agent->verdict = TESTING; /* by nobody, until a crash in the test would be counted */
     memset(&agent->test, 0, sizeof agent->test);
     /* For the comparison. In a busy loop, the tick that activates the new module has no time for this. */
@@ -117,52 +117,48 @@ void activate(struct tinymlaas_agent *agent)
     compare_with_former(agent, !returning && agent->test.has_verified_active && agent->recent_calls >= FREQUENT_CALLS);
 }
 
-NOINLINE static uint8_t max_strikes(const struct tinymlaas_agent *agent)
+NOINLINE static bool has_fallback(const struct tinymlaas_agent *agent)
 {
-    return agent->knows_crashes ? MAX_STRIKES : MAX_STRIKES_WITHOUT_CRASHED;
+    return slots_code(agent->port) != 0 || slots_former(agent) != SLOT_NONE;
 }
 
-/* Begins to gather evidence, at the first step that the port needs. */
-NOINLINE static void raise_suspicion(struct tinymlaas_agent *agent)
+/* Keeps the only module from running for now; its trial begins anew afterwards. A download goes on. */
+NOINLINE static void suspend_module(struct tinymlaas_agent *agent, uint8_t fault)
 {
-    agent->is_held_back = agent->knows_crashes;
-    agent->suspicion = agent->is_held_back ? HELD_BACK : SUSPECTED;
-}
+    const uint8_t resets = agent->counters.resets, crashes = agent->counters.crashes;
 
-/* Takes the next step for a suspicious reset. Returns whether it is a strike. */
-NOINLINE static bool judge_reset(struct tinymlaas_agent *agent, bool has_inferred)
-{
-    if (has_inferred || agent->suspicion == REQUESTED) {
-        raise_suspicion(agent);
-        return true;
+    switch_module(agent, agent->active, true);
+    agent->suspension = fault;
+    agent->suspended_at = agent->now;
+    agent->counters.resets = resets;
+    agent->counters.crashes = crashes;
+    agent->former = agent->fault = 0;
+    if (!slots_unfinished(agent)) {
+        slots_fail(agent, INSTALLATION_FAILURE);
     }
-    if (agent->suspicion == UNSUSPECTED) {
-        raise_suspicion(agent);
+}
+
+bool is_suspension_over(const struct tinymlaas_agent *agent)
+{
+    const uint32_t doublings = (uint32_t)agent->counters.crashes - MAX_SUSPICIOUS_RESETS;
+    const bool is_short = agent->suspension == TINYMLAAS_CRASHED && doublings <= MAX_DOUBLINGS;
+    const uint32_t seconds = is_short ? (uint32_t)FIRST_PAUSE_SECONDS << doublings : MAX_PAUSE_SECONDS;
+
+    /* A rejection stands until the next start, since a firmware may judge only once. */
+    return agent->suspension != TINYMLAAS_REJECTED && agent->now - agent->suspended_at >= seconds;
+}
+
+NOINLINE void resume_module(struct tinymlaas_agent *agent)
+{
+    const bool is_recorded = is_pause_recorded(agent);
+
+    agent->decision = agent->suspension = 0;
+    agent->changed = true;
+    if (is_recorded) {
+        (void)save_state(agent);
     } else {
-        agent->is_held_back = agent->suspicion == SUSPECTED;
-        agent->suspicion = agent->is_held_back ? HELD_BACK : UNSUSPECTED;
+        agent->flags = ON_TRIAL; /* nor is the next good inference recorded */
     }
-    return false;
-}
-
-void record_request(struct tinymlaas_agent *agent)
-{
-    agent->suspicion = REQUESTED;
-    (void)save_state(agent);
-    agent->is_held_back = false;
-}
-
-NOINLINE void count_wait(struct tinymlaas_agent *agent)
-{
-    const uint8_t strikes = agent->counters.crashes;
-
-    agent->test.seconds = 0;
-    if (++agent->successes + max_strikes(agent) > strikes) {
-        switch_module(agent, agent->active, true);
-        agent->counters.crashes = strikes;
-        raise_suspicion(agent);
-    }
-    (void)save_state(agent);
 }
 
 /* Whether the active module stays in its slot after this fault, if there is none to go back to. */
@@ -182,17 +178,14 @@ void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
         agent->flags &= FORMER_ON_TRIAL;
         agent->is_untested = false;
         agent->is_found = false;
-        agent->is_held_back = false;
-        agent->suspicion = UNSUSPECTED;
         agent->changed = true;
-        if (!agent->knows_crashes) { /* they were only suspected, and the server would take the module back */
-            agent->counters.crashes = 0;
+    } else if (may_be_suspended(agent, decision) && !has_fallback(agent)) {
+        const bool has_answered = agent->successes != 0;
+
+        suspend_module(agent, decision); /* it is the only module, and the firmware or a sensor may be to blame */
+        if (!has_answered) {
+            return; /* the journal has nothing to forget */
         }
-    } else if (may_be_suspended(agent, decision) && slots_code(agent->port) == 0 && slots_former(agent) == SLOT_NONE) {
-        (void)report_fault(agent, decision, version);
-        agent->suspension = decision; /* it is the only module, and the firmware or a sensor may be to blame */
-        agent->former = agent->fault = 0;
-        agent->test.seconds = agent->successes = 0;
     } else {
         fall_back(agent);
         agent->wanted = agent->counters.version;
@@ -206,18 +199,17 @@ void follow_trial(struct tinymlaas_agent *agent)
     uint16_t enough = agent->port->trial_inferences != 0 ? agent->port->trial_inferences : DEFAULT_TRIAL_INFERENCES;
     uint8_t decision = agent->decision;
 
+    if (agent->has_succeeded && !agent->knows_crashes) {
+        agent->counters.crashes = 0;
+    }
     if (decision == 0 && agent->counters.errors >= MAX_ERRORS) {
         decision = TINYMLAAS_ERRORS;
     } else if (decision == 0 && enough != TINYMLAAS_UNTIL_CONFIRMED && agent->successes >= enough) {
         decision = CONFIRMED;
     }
-    if (decision != agent->suspension) { /* both are 0 on trial; a rejection stands until the next start */
+    if (decision != agent->suspension) { /* both are 0 on trial */
         end_trial(agent, decision);
     } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
-        if (!agent->knows_crashes) {
-            agent->counters.crashes = 0;
-        }
-        agent->suspicion = UNSUSPECTED;
         agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
         (void)save_state(agent);
     }
@@ -228,8 +220,7 @@ void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t v
     if (!crashed && agent->knows_crashes) {
         return;
     }
-    agent->tries = (uint8_t)(agent->tries + judge_reset(agent, false));
-    if (agent->tries <= max_strikes(agent)) {
+    if (agent->tries++ < MAX_SUSPICIOUS_RESETS) {
         (void)save_or_report_fault(agent, version);
         return;
     }
@@ -239,30 +230,45 @@ void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t v
     report_fault_and_save(agent, TINYMLAAS_FAILED_SELFTEST, version);
 }
 
+void end_pause_at_reset(struct tinymlaas_agent *agent, bool crashed)
+{
+    if (crashed && agent->counters.crashes + 1 >= MAX_TRIAL_CRASHES) {
+        agent->counters.crashes = CANNOT_PAUSE;
+    }
+    (void)save_state(agent);
+}
+
 void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     const bool on_trial = (agent->flags & ON_TRIAL) != 0;
-    const bool has_inferred = (agent->flags & IDLE_ON_TRIAL) == 0;
-    const bool is_suspicious = agent->knows_crashes ? crashed : !has_inferred;
+    const bool is_suspicious = agent->knows_crashes ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0;
+    const bool is_counted = is_suspicious && counters->crashes < (on_trial ? MAX_TRIAL_CRASHES : UINT8_MAX);
     /* After the trial a crash is only reported, and the server compares it with those of a control group. */
-    const bool is_strike = is_suspicious && (!on_trial || judge_reset(agent, has_inferred));
+    const bool has_failed = on_trial && is_suspicious && counters->crashes + 1 >= MAX_SUSPICIOUS_RESETS;
 
-    if (!on_trial && !must_save && counters->resets == UINT8_MAX && (!is_strike || counters->crashes == UINT8_MAX)) {
-        return; /* which bounds the wear of a device that resets whenever it wakes */
-    }
+    /* Both counts have a limit, which bounds the wear of a device that keeps resetting. */
+    must_save |= is_counted || counters->resets < UINT8_MAX || (on_trial && !is_suspicious && !agent->knows_crashes);
     counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
-    counters->crashes = (uint8_t)(counters->crashes + (is_strike && counters->crashes < UINT8_MAX));
-    agent->successes = is_strike && crashed ? 0 : agent->successes;
+    counters->crashes = (uint8_t)(counters->crashes + is_counted);
+    agent->successes = is_counted && crashed ? 0 : agent->successes;
     agent->flags |= on_trial ? IDLE_ON_TRIAL : 0;
     /* The former module may be what crashes. One suspicious reset is usual: a device sleeps after the activation. */
-    if (crashed || counters->crashes != 0 || agent->is_held_back) {
+    if (counters->crashes > !agent->knows_crashes) {
         stop_comparing(agent, TINYMLAAS_OBSTACLE_CRASH);
     }
-    /* Crashes that cannot be counted would never end. */
-    if ((on_trial && is_strike && counters->crashes >= max_strikes(agent)) ||
-        (!save_state(agent) && on_trial && is_suspicious)) {
+    if (has_failed && has_fallback(agent)) {
         end_trial(agent, TINYMLAAS_CRASHED);
+        return;
+    }
+    if (has_failed && crashed && counters->crashes != CANNOT_PAUSE) {
+        suspend_module(agent, TINYMLAAS_CRASHED);
+    }
+    if (must_save && !save_state(agent)) { /* neither crashes nor pauses would ever end without a record */
+        agent->suspension = 0;
+        if (on_trial && is_suspicious && has_fallback(agent)) {
+            end_trial(agent, TINYMLAAS_CRASHED);
+        }
     }
 }
 

@@ -5,26 +5,9 @@
 #include "agent_part.h"
 #include "agent_state.h"
 
-/* A reset counts against a module only if the journal shows that the firmware had called it. Threads that infer write
- * no flash, so a hang in the first call leaves the same records as a crash in the firmware's own start-up. The agent
- * therefore gathers that evidence in steps, while a module is tested or on trial:
- *
- *     UNSUSPECTED  a suspicious reset leads to SUSPECTED
- *     SUSPECTED    another leads to HELD_BACK
- *     HELD_BACK    tinymlaas_begin returns false, until a tick has recorded that it was called: REQUESTED.
- *                  A suspicious reset before that cannot be the module's, and leads to UNSUSPECTED
- *     REQUESTED    a suspicious reset is a strike, and leads to SUSPECTED
- *
- * With the port's `crashed`, a reset is suspicious if it is a crash, and SUSPECTED is skipped. A recorded inference is
- * evidence too. Three strikes end the trial: 1 + 3 hangs.
- *
- * Without it, a reset is suspicious if no inference was recorded before it. The device may just have gone to sleep
- * after its request, so the module must run in between, and an inference clears the count. Two strikes end the trial:
- * 2 + 1 + 1 + 1 hangs. */
-enum { MAX_STRIKES = 3, MAX_STRIKES_WITHOUT_CRASHED = 2 };
-
-/* A suspended module waits for one start or hour, and for one more with each further strike. */
-enum { SECONDS_A_WAIT = 3600 };
+/* A reset is suspicious if the port's `crashed` says so, or without it, if no good inference was recorded since the
+ * last start. The third one discards a module in its self-test, and on trial brings the former module back. If there
+ * is none, and the port has `crashed`, the module is paused. docs/reference/agent-port.md has the whole rule. */
 
 /* Whether the port's periodic check of the active module is due. It pauses while a new module is tested. */
 INTERNAL bool is_check_due(const struct tinymlaas_agent *agent, uint32_t now);
@@ -32,11 +15,11 @@ INTERNAL bool is_check_due(const struct tinymlaas_agent *agent, uint32_t now);
 /* Makes the module that has passed its test the active one: in the journal first, or a reset would undo it. */
 INTERNAL void activate(struct tinymlaas_agent *agent);
 
-/* Lets a module that is held back run, once the journal has the firmware's request. */
-INTERNAL void record_request(struct tinymlaas_agent *agent);
+/* Whether the suspended module has waited long enough. */
+INTERNAL bool is_suspension_over(const struct tinymlaas_agent *agent);
 
-/* Notes that a start or an hour has passed for a suspended module, and after the last puts it on trial again. */
-INTERNAL void count_wait(struct tinymlaas_agent *agent);
+/* Lets the suspended module run again. */
+INTERNAL void resume_module(struct tinymlaas_agent *agent);
 
 /* Confirms the active module, or gives it up for the fault `decision`. The only module may be suspended instead. */
 INTERNAL void end_trial(struct tinymlaas_agent *agent, uint8_t decision);
@@ -46,6 +29,9 @@ INTERNAL void follow_trial(struct tinymlaas_agent *agent);
 
 /* Counts the reset that a self-test has been through. */
 INTERNAL void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t version);
+
+/* Records that a reset has ended a pause. It does not count: a watchdog may have bitten for want of answers. */
+INTERNAL void end_pause_at_reset(struct tinymlaas_agent *agent, bool crashed);
 
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
 INTERNAL void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save);

@@ -31,7 +31,5 @@ enum { UNTESTED, TESTING, PASSED, FAILED };
 enum { ON_TRIAL = 0x20, FORMER_ON_TRIAL = 0x40, IDLE_ON_TRIAL = 0x80 };
 /* A decision on the module on trial is this, or the fault for which it is given up. */
 enum { CONFIRMED = 0xff };
-/* How far the resets so far point to a module that is tested or on trial; see slots_trial.h. */
-enum { UNSUSPECTED, SUSPECTED, HELD_BACK, REQUESTED };
 
 #endif

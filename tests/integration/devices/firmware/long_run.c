@@ -181,6 +181,7 @@ static void start(uint32_t cause)
     port.endpoint = "barometer";
     port.reads_scales = true;
     port.stack_bytes = shared->other_firmware == SMALL_STACK ? 1 : STACK_BYTES;
+    port.seconds = shared->has_no_clock ? 0 : seconds;
     port.check_seconds = shared->check_seconds;
     port.trial_inferences = shared->trial_inferences;
     port.crashed = shared->knows_crashes ? crashed : 0;
@@ -290,6 +291,7 @@ int act(int action, const void *data, uint32_t size)
     tinymlaas_updater_status(&agent, &status);
     shared->version = status.version;
     shared->is_settled = !status.testing && !status.on_trial;
+    shared->is_testing = status.testing;
     shared->fault = status.fault;
     shared->fault_version = status.fault_version;
     shared->received = status.received;

@@ -20,11 +20,11 @@ struct shared {
     uint8_t *flash, *cells;
     uint32_t slot_0, slot_1, slot_bytes, erase_bytes, journal, page_bytes, write_bytes, has_ecc;
     uint32_t has_small_arena, knows_crashes, knows_wakes, retains, follows_resets, bridges, trial_inferences;
-    uint32_t check_seconds, other_firmware, key_count, keys_version;
+    uint32_t check_seconds, has_no_clock, other_firmware, key_count, keys_version;
     uint32_t tears_padding, seconds, operations_left, operations_to_failure, hides_failure, noise, offset;
     uint32_t hanging_version, hangs_in_test, failing_version, fails_in_test, rejected_version, confirmed_version;
     uint32_t broken_rule, operations, events, runs, answering_version;
-    uint32_t version, is_settled, fault, fault_version, received, received_version, errors;
+    uint32_t version, is_settled, is_testing, fault, fault_version, received, received_version, errors;
     float scores[4];
     uint8_t keys[4][64], root[64], report[1024];
 };

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import mmap
 import subprocess
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -30,19 +31,20 @@ Rule = IntEnum(
 NO_MODULE = -2
 POWER_CUT = -3
 HANG = -4
+SELF_TEST = -1  # in the place of a version
 FIRMWARE = Path(__file__).parents[1] / "firmware"
 
 _LAYOUT = "slot_0 slot_1 slot_bytes erase_bytes journal page_bytes write_bytes has_ecc"
 _PORT = (
     "has_small_arena knows_crashes knows_wakes retains follows_resets bridges trial_inferences "
-    "check_seconds other_firmware key_count keys_version"
+    "check_seconds has_no_clock other_firmware key_count keys_version"
 )
 _WORLD = "tears_padding seconds operations_left operations_to_failure hides_failure noise offset"
 _MODULES = (
     "hanging_version hangs_in_test failing_version fails_in_test rejected_version confirmed_version"
 )
 _OBSERVED = "broken_rule operations events runs answering_version"
-_STATUS = "version is_settled fault fault_version received received_version errors"
+_STATUS = "version is_settled is_testing fault fault_version received received_version errors"
 
 
 class Shared(ctypes.Structure):
@@ -133,6 +135,62 @@ def build_firmware(agent: Path) -> ctypes.CDLL:
     return ctypes.CDLL(str(agent / "device.so"))
 
 
+class SuspiciousResets:
+    """Counts what docs/reference/agent-port.md calls suspicious, from what the firmware does.
+
+    The counts are upper bounds, since a start that the power cuts may or may not be recorded.
+    """
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._counts = Counter[int]()
+        self._peaks = Counter[int]()
+        self._cut_starts = 0
+        self._ticks_since_answer: int | None = None
+
+    def count(self, version: int) -> int:
+        """Return the highest count that the trial of `version`, or any SELF_TEST, has reached."""
+        return self._peaks[version] + self._cut_starts
+
+    def list_subjects(self) -> set[int]:
+        """Return what the device is testing or trying now."""
+        if self._shared.is_testing:
+            return {SELF_TEST}
+        return set() if self._shared.is_settled else {self._shared.version}
+
+    def note_start(self, cause: Cause, former_subjects: set[int], *, is_cut: bool) -> None:
+        shared = self._shared
+        if cause == Cause.WAKE and shared.knows_wakes and not is_cut:
+            return
+        is_suspicious = cause == Cause.CRASH if shared.knows_crashes else not self._is_recorded
+        self._ticks_since_answer = None
+        if is_cut:
+            self._cut_starts += is_suspicious or not shared.knows_crashes
+            return
+        subjects = former_subjects | self.list_subjects()
+        if is_suspicious or (SELF_TEST in subjects and not shared.knows_crashes):
+            self._counts.update(subjects)
+        self._peaks |= self._counts
+
+    def note_answer(self) -> None:
+        is_on_trial = self.list_subjects() == {self._shared.answering_version}
+        if is_on_trial and self._ticks_since_answer is None:
+            self._ticks_since_answer = 0
+
+    def note_tick(self, former_subjects: set[int]) -> None:
+        if former_subjects != self.list_subjects():
+            self._ticks_since_answer = None
+        elif self._ticks_since_answer is not None:
+            self._ticks_since_answer += 1
+        if self._is_recorded and not self._shared.knows_crashes:
+            self._counts[self._shared.version] = 0
+
+    @property
+    def _is_recorded(self) -> bool:
+        """Whether a tick has followed an answer. One may be spent on the periodic check."""
+        return (self._ticks_since_answer or 0) > bool(self._shared.check_seconds)
+
+
 class Device:
     """An erased chip. A firmware serves one device at a time.
 
@@ -166,6 +224,7 @@ class Device:
             has_ecc=chip.has_ecc,
             **settings,
         )
+        self.resets = SuspiciousResets(self.shared)
         self.load_firmware(firmware)
 
     def load_firmware(self, firmware: ctypes.CDLL) -> None:
@@ -199,7 +258,9 @@ class Device:
     def try_to_start(self, cause: Cause = Cause.POWER_ON) -> bool:
         """Start once; return False if the power is cut meanwhile."""
         self.starts += 1
+        subjects = self.resets.list_subjects()
         is_cut = self.firmware.act(Action.START, None, cause) == POWER_CUT
+        self.resets.note_start(cause, subjects, is_cut=is_cut)
         self.power_cuts += is_cut
         return not is_cut
 
@@ -209,6 +270,7 @@ class Device:
 
     def act(self, action: Action, data: bytes = b"") -> int:
         """Return the call's result. After a power cut or a hang, the device starts again."""
+        subjects = self.resets.list_subjects()
         result = self.firmware.act(action, data, len(data))
         if result == POWER_CUT:
             self.power_cuts += 1
@@ -216,6 +278,10 @@ class Device:
         elif result == HANG:
             self.hangs += 1
             self.start(Cause.CRASH)
+        elif action == Action.TICK:
+            self.resets.note_tick(subjects)
+        elif action == Action.TURN and result == 0:
+            self.resets.note_answer()
         return result
 
     def insist(self, action: Action, data: bytes = b"") -> int:

@@ -70,9 +70,7 @@ def start_on_production_line(life: Life) -> None:
     for _ in range(life.random.choice((0, 0, life.random.randrange(16)))):
         work = life.random.choice(("nothing", "nothing", "a report", "a dead sensor"))
         life.note(f"a start after {work}")
-        if work == "a dead sensor":  # the first turn may find the module held back
-            life.turn(math.nan)
-            life.device.act(Action.TICK)
+        if work == "a dead sensor":
             life.turn(math.nan)
         if work == "a report":
             life.device.act(Action.REPORT)
@@ -139,23 +137,12 @@ def crash_after_each_answer(life: Life) -> None:
     if life.running == life.fallback:
         return
     write_firmware(life)
-    life.allowed |= {life.former, life.fallback}
     life.device.start()
-    for _ in range(crashes := life.random.randrange(1, 20)):
-        if life.device.act(Action.HOLD) < 0:
-            life.device.act(Action.TICK)
-            life.device.act(Action.HOLD)
+    for _ in range(life.random.randrange(1, 20)):
+        life.device.act(Action.HOLD)
         life.device.start(Cause.CRASH)
-    for _ in range(crashes):
-        life.settle()
-        if life.shared.version:
-            break
-        life.wait_an_hour()
     life.settle()
     require(life.shared.version, "the firmware's crashes have cost the last module")
-    while life.shared.version < life.running:
-        require(crashes >= 2, "one crash has cost a module")
-        life.expect_rollback()
 
 
 def erase_slots(life: Life) -> None:
@@ -259,7 +246,7 @@ def count_resets(life: Life) -> None:
     before = decode_counters(life.device.report().state.counters, {})
     for _ in range(crashes := life.random.randint(1, 8)):
         life.device.start(Cause.CRASH)
-        require(life.turn() == 0, "a confirmed module is held back")
+        require(life.turn() == 0, "a confirmed module is paused")
     after = decode_counters(life.device.report().state.counters, {})
     require(after.resets == min(before.resets + crashes, 255), "resets are counted wrongly")
     expected_crashes = before.crashes + crashes if life.shared.knows_crashes else 0

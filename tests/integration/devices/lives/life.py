@@ -16,6 +16,7 @@ from tests.integration.devices.lives.device import (
     Cause,
     Device,
     Rule,
+    SuspiciousResets,
     list_chips,
 )
 from tests.integration.devices.lives.product import WINDOW, Keyring, Product
@@ -26,9 +27,7 @@ LINKED = 1
 PRESSURE = 1013.0
 HOUR = 3600
 MAX_SETTLING_TURNS = 1000
-# The bound of docs/reference/agent-port.md.
-MAX_HANGS = 4
-MAX_HANGS_WITHOUT_CRASHED = 5
+MAX_RESETS = 3  # suspicious ones; see docs/reference/agent-port.md
 HANGS_A_RESET = 2
 
 Fault = IntEnum(
@@ -132,8 +131,9 @@ class Life:
         self.device.hangs = 0
         self.device.starts = 0
         self.device.power_cuts = 0
+        self.device.resets = SuspiciousResets(self.shared)
         self.has_lost_journal = False
-        self._hang_limit = self.max_hangs
+        self._hang_limit = MAX_RESETS
 
     @property
     def is_undisturbed(self) -> bool:
@@ -141,8 +141,22 @@ class Life:
         return self.device.starts == self.device.hangs and not self.shared.operations_left
 
     @property
-    def max_hangs(self) -> int:
-        return MAX_HANGS if self.shared.knows_crashes else MAX_HANGS_WITHOUT_CRASHED
+    def is_paused(self) -> bool:
+        return self.shared.version == NONE and self.shared.fault == Fault.CRASHED
+
+    @property
+    def _has_only_a_hanging_module(self) -> bool:
+        """Whether it has shown that. With `crashed` it is then paused, and otherwise runs on."""
+        version = self.shared.hanging_version
+        if not version or self.running != NONE or self.shared.is_testing:
+            return False
+        if self.shared.knows_crashes:
+            return self.is_paused
+        return self.shared.version == version and self.device.hangs >= MAX_RESETS
+
+    def may_lose(self, version: int) -> bool:
+        """Whether the resets of this event allow the device to give up a good `version`."""
+        return self.device.resets.count(version) >= MAX_RESETS
 
     @property
     def crash_fault(self) -> Fault:
@@ -172,13 +186,26 @@ class Life:
         self.has_lost_journal = True
         self.floor = self.floor_in_slots
         self._last_report = (0, 0)
-        self._hang_limit += self.max_hangs
+        self._hang_limit += MAX_RESETS
+
+    def _follow_rollback(self) -> None:
+        """Expect an earlier module, if suspicious resets have cost the one that was on trial."""
+        version = self.shared.version
+        is_earlier = NONE < version < self.running and version in (self.former, self.fallback)
+        if is_earlier and self.may_lose(self.running):
+            self.note(f"resets have cost version {self.running}")
+            self.running = version
+            self.former = NONE
+            self.allowed.add(version)
 
     def turn(self, reading: float = PRESSURE) -> int:
         """Go once through the firmware's loop, and return its status."""
+        self._follow_rollback()
         status = self.device.act(Action.TURN, struct.pack("f", reading))
         version = self.shared.answering_version
         require(not version or version in self.allowed, "a rejected or older module has returned")
+        if self.running == NONE:  # an only module gets any number of tries
+            self._hang_limit = max(self._hang_limit, self.device.hangs)
         other_resets = self.device.starts - self.device.hangs
         hang_limit = self._hang_limit + HANGS_A_RESET * other_resets
         require(self.device.hangs <= hang_limit, "the device keeps hanging")
@@ -190,7 +217,6 @@ class Life:
         return status
 
     def wait_an_hour(self) -> None:
-        self._hang_limit += HANGS_A_RESET
         self.shared.seconds += HOUR
         for _ in range(2):  # the first may be spent on the periodic check
             self.device.act(Action.TICK)
@@ -203,6 +229,10 @@ class Life:
         """Rest until no trial is open, and then for longer than a tick and a window."""
         calm = 0
         for _ in range(MAX_SETTLING_TURNS):
+            if self._has_only_a_hanging_module:
+                return
+            if self.is_paused and not self.shared.is_testing:
+                self.wait_an_hour()
             starts = self.device.starts
             is_usual = self.turn() == (0 if self.shared.version else NO_MODULE)
             is_calm = is_usual and self.shared.is_settled and starts == self.device.starts

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import tempfile
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -110,6 +111,15 @@ class Product:
         releases = [release for release in RELEASES if release.takes_weights or not self.updatable]
         firmwares = {release: release.build(today, self._folder) for release in releases}
         return {release: firmware for release, firmware in firmwares.items() if firmware}
+
+    def build_with_agent_of(self, commit: str) -> ctypes.CDLL | None:
+        """Return today's firmware with the agent of 0.5.0 or later, or None without the history."""
+        self.export(folder := Path(tempfile.mkdtemp(dir=self._folder)))
+        options = (folder / "agent_options.h").read_bytes()
+        if not Release(commit).extract(folder):
+            return None
+        (folder / "agent_options.h").write_bytes(options)
+        return build_firmware(folder)
 
     def sign_image(
         self, version: int, key: int = 0, *, is_wrong: bool = False, **changes: object

@@ -41,15 +41,21 @@ class Release:
         )
         return self.has_updater or is_plain
 
-    def build(self, today: Path, parent: Path) -> ctypes.CDLL | None:
-        """Compile it with the module of `today`'s folder; return None without the history."""
+    def extract(self, folder: Path) -> bool:
+        """Write its sources into `folder`; return False without the history."""
         command = ["git", "archive", f"{self.commit}:{self.folder}"]
         files = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
         if files.returncode:
-            return None
-        folder = parent / self.commit
-        folder.mkdir()
+            return False
+        folder.mkdir(exist_ok=True)
         subprocess.run(["tar", "-x"], cwd=folder, input=files.stdout, check=True)
+        return True
+
+    def build(self, today: Path, parent: Path) -> ctypes.CDLL | None:
+        """Compile it with the module of `today`'s folder; return None without the history."""
+        folder = parent / self.commit
+        if not self.extract(folder):
+            return None
         sources = [f"{name}.c" for name in ("module", "slots", "p256", "sha256")]
         flags = ["-O1", "-shared", "-fPIC", "-I.", "-DTINYMLAAS_WITHOUT_LWM2M"]
         if self.has_updater:
@@ -75,4 +81,5 @@ RELEASES = (
     Release("a264b0d42"),
     Release("c4f589d8c"),
     Release("3a27a91fb", survives_bin_files=True),
+    Release("58d50336e", survives_bin_files=True),
 )

@@ -5,7 +5,12 @@ from __future__ import annotations
 import ctypes
 import struct
 
-from tests.integration.devices.lives import firmware_events, key_events, update_events
+from tests.integration.devices.lives import (
+    dependent_firmware,
+    firmware_events,
+    key_events,
+    update_events,
+)
 from tests.integration.devices.lives.device import Action
 from tests.integration.devices.lives.life import (
     NONE,
@@ -39,6 +44,7 @@ _WEIGHTS = {
     update_events.damage_running_module: 0.7,
     update_events.fail_sensor: 0.7,
     update_events.jolt: 0.7,
+    dependent_firmware.try_module: 4,
     firmware_events.replace_firmware: 5,
     firmware_events.revert_other_firmware: 1,
     firmware_events.crash_in_start_up: 0.5,
@@ -93,7 +99,7 @@ def find_image_that_hangs(life: Life) -> None:
     firmware_events.brown_out(life)
     life.settle()
     if life.fallback == NONE:
-        update_events.mend_suspended_module(life, life.newest)
+        update_events.mend_last_module(life, life.newest)
     life.shared.hanging_version = 0
 
 
@@ -159,11 +165,14 @@ def upgrade_released_agent(life: Life) -> None:
     elif unfinished != "nothing":
         life.device.install(life.sign_next_image())
         work_with_released_agent(life, 2 * (unfinished == "a trial"))
-        life.expect_update(life.newest)
+        life.former = NONE
         life.allowed.add(life.newest)
     life.device.load_firmware(life.firmware)
     firmware_events.write_firmware(life, may_cover_journal=may_cover_journal)
     firmware_events.crash_in_start_up(life)
+    if unfinished in ("a self-test", "a trial"):
+        life.settle()
+        update_events.expect_good_update(life)
 
 
 _BEGINNINGS = {
@@ -171,4 +180,5 @@ _BEGINNINGS = {
     upgrade_released_agent: 3,
     find_image_that_hangs: 1,
     find_wrong_images: 0.5,
+    dependent_firmware.try_factory_image: 2,
 }

@@ -6,8 +6,9 @@ import math
 import struct
 
 from tests.integration.devices.lives import firmware_events
-from tests.integration.devices.lives.device import NO_MODULE, POWER_CUT, Action
+from tests.integration.devices.lives.device import POWER_CUT, SELF_TEST, Action
 from tests.integration.devices.lives.life import (
+    MAX_RESETS,
     MAX_SETTLING_TURNS,
     NONE,
     PRESSURE,
@@ -87,20 +88,31 @@ def deliver(life: Life, image: bytes) -> None:
     life.settle()
 
 
+def expect_good_update(life: Life) -> None:
+    """The newest image runs, unless suspicious resets have cost it its self-test or trial."""
+    if life.shared.version == life.newest:
+        life.expect_update(life.newest)
+    else:
+        require(life.may_lose(SELF_TEST) or life.may_lose(life.newest), "a good update is lost")
+        life.former = NONE
+
+
 def send_good_image(life: Life) -> None:
     image = life.sign_next_image()
     life.allowed.add(life.newest)
     life.most_runs = 0
     deliver(life, image)
-    require(life.shared.version == life.newest, "a good update is lost")
+    former = life.running
+    expect_good_update(life)
+    if life.running != life.newest:
+        return
     require(life.shared.fault == Fault.NONE, "a good update is reported as a fault")
     require(not life.shared.errors, "a good update counts errors")
-    if life.is_undisturbed and not life.shared.has_small_arena and life.running != NONE:
+    if life.is_undisturbed and not life.shared.has_small_arena and former != NONE:
         require(life.hop_ms > 1000 or life.most_runs <= 2, "a turn takes more than two inferences")
         comparison = life.device.report().state.comparison
-        require(comparison and comparison.former == life.running, "an update is not compared")
+        require(comparison and comparison.former == former, "an update is not compared")
         require(comparison.compared + comparison.skipped, "the former module does not run")
-    life.expect_update(life.newest)
 
 
 def activate_next_image(life: Life) -> int:
@@ -118,12 +130,9 @@ def activate_next_image(life: Life) -> int:
 
 
 def infer_and_tick(life: Life) -> int:
-    """Return the status of one inference. A module that is held back gets a second call."""
-    for _ in range(2):
-        status = life.device.act(Action.TURN, struct.pack("f", PRESSURE))
-        life.device.act(Action.TICK)
-        if status != NO_MODULE:
-            break
+    """Return the status of one inference."""
+    status = life.device.act(Action.TURN, struct.pack("f", PRESSURE))
+    life.device.act(Action.TICK)
     return status
 
 
@@ -150,7 +159,7 @@ def send_flaky_image(life: Life) -> None:
     life.expect_update(version)
     if life.random.randrange(2):
         life.shared.hanging_version = version
-        for _ in range(life.max_hangs - 1):
+        for _ in range(MAX_RESETS - 1):
             infer_and_tick(life)
     else:
         life.shared.failing_version = version
@@ -222,7 +231,8 @@ def send_bad_image(life: Life) -> None:
         life.allowed.add(version)
     deliver(life, image)
     life.former = NONE
-    if life.is_undisturbed:
+    keeps_running = flaw == "hang" and life.running == NONE and not shared.knows_crashes
+    if life.is_undisturbed and not keeps_running:
         # With no module beside it, it may answer and hang before the tick that ends its self-test.
         is_alone = shared.has_small_arena or life.running == NONE
         faults = {
@@ -232,10 +242,10 @@ def send_bad_image(life: Life) -> None:
         }
         life.require_fault(version, *faults.get(flaw, (Fault.FAILED_SELFTEST,)))
         require(
-            life.device.hangs == life.max_hangs * ("hang" in flaw), "a module is given up too early"
+            life.device.hangs == MAX_RESETS * ("hang" in flaw), "a module is given up too early"
         )
     is_activated = flaw in ("errors", "rejected") or ("hang" in flaw and shared.knows_crashes)
-    if life.device.power_cuts:
+    if life.device.power_cuts or (life.may_lose(SELF_TEST) and not life.is_undisturbed):
         life.floor = life.running
     elif is_activated and (life.is_undisturbed or flaw != "hang in test"):
         life.floor = life.floor_in_slots = version
@@ -245,20 +255,22 @@ def send_bad_image(life: Life) -> None:
         life.require_fault(version, Fault.REJECTED if flaw == "rejected" else Fault.FAILED_SELFTEST)
         overwrite_suspended_module(life)
     elif is_kept:
-        mend_suspended_module(life, version)
+        mend_last_module(life, version)
     elif life.running == NONE and life.is_undisturbed:
         require(shared.fault not in (life.crash_fault, Fault.ERRORS), "the last module is erased")
     shared.hangs_in_test = shared.hanging_version = shared.failing_version = 0
 
 
-def mend_suspended_module(life: Life, version: int) -> None:
-    """The only module waits, gets tries, and runs once the cause is gone or is replaced."""
+def mend_last_module(life: Life, version: int) -> None:
+    """The only module is kept, gets tries, and runs once the cause is gone or is replaced."""
     shared = life.shared
-    life.note("it is suspended")
+    is_stopped = bool(shared.knows_crashes or not shared.hanging_version)
+    life.note("it is suspended" if is_stopped else "it keeps hanging")
     shared.operations_left = 0
     life.floor = max(life.floor, version)
     for _ in range(life.random.randrange(4)):
-        life.require_fault(version, life.crash_fault, Fault.ERRORS)
+        if is_stopped:
+            life.require_fault(version, Fault.CRASHED, Fault.ERRORS)
         life.random.choice((life.wait_an_hour, life.device.start))()
         life.settle()
         require(life.device.find_image(life.image_of(version)), "the last module is erased")
@@ -267,18 +279,15 @@ def mend_suspended_module(life: Life, version: int) -> None:
         life.device.install(life.sign_next_image())
         life.allowed.add(life.newest)
         life.settle()
-        require(life.device.hangs == hangs, "a suspended module runs")
+        require(life.device.hangs <= hangs + (not is_stopped), "a suspended module runs")
         life.running = version
         life.expect_update(life.newest)
         return
     shared.hangs_in_test = shared.hanging_version = shared.failing_version = 0
     life.allowed.add(version)
-    wait = life.random.choice((life.wait_an_hour, life.device.start))
-    for _ in range(life.device.hangs + 1):
-        if not shared.version:
-            wait()
-    life.settle()
+    life.random.choice((life.wait_an_hour, life.device.start))()
     require(shared.version == version, "the last module gets no further try")
+    life.settle()
     require(shared.fault == Fault.NONE, "a module that works is reported as faulty")
     life.expect_update(version)
 

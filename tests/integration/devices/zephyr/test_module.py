@@ -219,14 +219,9 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
     while firmware.number("26241/9") != 2:
         assert time.monotonic() < deadline
         time.sleep(0.02)
-    for _ in range(3):  # the model was not called, so these do not count
-        assert firmware.say("fault 0 0 0 0") == "rebooted"
-        firmware = start()
-    for _ in range(5):
+    for _ in range(3):
         assert firmware.number("26241/9") == 2
-        while firmware.say("infer 0 0 0 1 01020300"):  # it answers while the model is held back
-            assert time.monotonic() < deadline
-            time.sleep(0.02)
+        assert not firmware.say("infer 0 0 0 1 01020300")
         firmware = start()
     assert firmware.number("26241/9") == 1
     assert firmware.say("fault 0 0 0 0") == "halted"

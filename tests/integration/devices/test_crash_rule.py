@@ -1,0 +1,210 @@
+"""The rule for crashes over thousands of starts, without a clock, and on a journal of 0.6.0."""
+
+from __future__ import annotations
+
+import ctypes
+import random
+import struct
+from collections.abc import Callable
+from functools import cache
+
+import pytest
+
+from tests.integration.devices.lives.dependent_firmware import ROUTINES, Player
+from tests.integration.devices.lives.device import NO_MODULE, Action, Cause, Device, list_chips
+from tests.integration.devices.lives.life import HOUR, MAX_RESETS, PRESSURE, BrokenProperty, Fault
+from tests.integration.devices.lives.product import Product
+from tests.integration.devices.lives.story import live
+from tests.support.optional import optional
+
+Products = Callable[[str], Product]
+RELEASE_0_6 = "58d50336e"
+VERSION = 2
+RECORD = struct.Struct("<I6xB21x")  # sequence and state; see slots_journal.h
+
+
+def make_device(product: Product, firmware: ctypes.CDLL | None = None, **port: int) -> Device:
+    """Return a device that has started once, with only the factory's image."""
+    device = Device(firmware or product.firmware, list_chips()["nucleo-l4r5zi"], **port)
+    device.program(device.chip.slots[0], product.sign_image(VERSION))
+    device.start()
+    return device
+
+
+def infer(device: Device) -> int:
+    return device.act(Action.TURN, struct.pack("f", PRESSURE))
+
+
+@cache
+def build_with_release_0_6(product: Product) -> ctypes.CDLL:
+    return product.build_with_agent_of(RELEASE_0_6) or pytest.skip(
+        optional("this checkout has no history")
+    )
+
+
+@pytest.mark.parametrize("knows_crashes", [False, True])
+@pytest.mark.parametrize("hang_share", [0.3, 1])
+@pytest.mark.parametrize("routine", ["loop", "fed watchdog", "sleeper", "ticks only before"])
+def test_only_module_that_keeps_crashing_stops_wearing_the_journal_and_may_recover(
+    products: Products, routine: str, hang_share: float, knows_crashes: bool
+) -> None:
+    device = make_device(products("code"), knows_crashes=knows_crashes, trial_inferences=200)
+    player = Player(device, ROUTINES[routine], random.Random(0))
+    operations = []
+    for _ in range(2):
+        for _ in range(1500):
+            device.shared.seconds += HOUR * (routine == "loop")
+            player.play_round(VERSION, hang_share)
+        operations.append(device.shared.operations)
+    assert operations[0] == operations[1] < 1200
+    device.shared.seconds += HOUR
+    answers = player.answers
+    for _ in range(2):
+        player.play_round()
+    assert player.answers > answers
+
+
+@pytest.mark.parametrize("routine", ["loop", "sleeper"])
+def test_firmware_that_outlasts_pauses_still_gets_them_when_they_are_no_longer_recorded(
+    products: Products, routine: str
+) -> None:
+    device = make_device(products("code"), knows_crashes=1, hanging_version=VERSION)
+    for crashes in range(1, 400):
+        infer(device)
+        if crashes >= MAX_RESETS:
+            assert infer(device) == NO_MODULE
+            device.shared.seconds += HOUR
+            device.act(Action.TICK) if routine == "loop" else device.start(Cause.WAKE)
+    assert device.hangs == crashes
+
+
+@pytest.mark.parametrize("crashes", [3, 4, 195, 196, 197, 198, 199, 600])
+def test_watchdog_that_answers_feed_outlasts_any_number_of_crashes(
+    products: Products, crashes: int
+) -> None:
+    device = make_device(products("code"), knows_crashes=1)
+    for _ in range(crashes):
+        device.start(Cause.CRASH)
+    player = Player(device, ROUTINES["fed watchdog"], random.Random(0))
+    for _ in range(4):
+        player.play_round()
+    assert player.crashes <= 1
+    assert (device.shared.version, device.shared.is_settled) == (VERSION, True)
+
+
+@pytest.mark.parametrize("has_no_clock", [True, False], ids=["no clock", "a clock that reads 0"])
+@pytest.mark.parametrize(("errors", "ticks"), [(False, 30), (True, HOUR)], ids=["pause", "errors"])
+def test_without_a_clock_each_tick_counts_as_a_second(
+    products: Products, has_no_clock: bool, errors: bool, ticks: int
+) -> None:
+    device = make_device(products("code"), knows_crashes=1, has_no_clock=has_no_clock)
+    setattr(device.shared, "failing_version" if errors else "hanging_version", VERSION)
+    for _ in range(3):
+        infer(device)
+    for _ in range(errors + ticks):
+        assert errors or not device.shared.version
+        device.act(Action.TICK)
+    assert device.shared.version == VERSION
+
+
+def test_wake_with_retained_state_ends_a_pause(products: Products) -> None:
+    device = make_device(products("code"), knows_crashes=1, knows_wakes=1, hanging_version=VERSION)
+    for _ in range(MAX_RESETS):
+        infer(device)
+    for _ in range(2):  # the second pause shows that the journal knew of the first one's end
+        assert infer(device) == NO_MODULE
+        device.start(Cause.WAKE)
+        assert device.shared.version == VERSION
+        infer(device)
+
+
+def test_download_goes_on_through_pauses(products: Products) -> None:
+    product = products("code")
+    device = make_device(product, knows_crashes=1)
+    image = product.sign_image(3)
+    assert device.act(Action.WRITE, image[:-1]) == 0
+    for _ in range(MAX_RESETS):
+        device.start(Cause.CRASH)
+    assert (infer(device), device.shared.received_version) == (NO_MODULE, 3)
+    device.shared.offset = device.shared.received
+    assert device.install(image[device.shared.offset :]) == 0
+
+
+def read_state_bits(device: Device) -> tuple[int, int]:
+    """Return the suspicion and the suspension that the agent of 0.6.0 has recorded last."""
+    layout = device.chip.layout
+    journal = device.flash[layout.journal :][: 2 * layout.page_bytes].tobytes()
+    _, state = max(record for record in RECORD.iter_unpack(journal) if record[0] < 1 << 16)
+    return state >> 3 & 3, state >> 5 & 3
+
+
+def list_steps_of_release_0_6(flaw: str) -> list[Action | Cause]:
+    """Return steps that lead that agent through all its states. Its waits are power-ons."""
+    if flaw == "hanging_version":
+        return [Action.TURN, Action.TICK] * 12 + [Cause.POWER_ON, Action.TURN, Action.TICK] * 8
+    return [Action.TURN] * 3 + [Action.TICK]
+
+
+@pytest.mark.parametrize("subject", ["only module", "update on trial", "update in its self-test"])
+def test_journal_of_release_0_6_opens_in_each_state(products: Products, subject: str) -> None:
+    product = products("code")
+    flaws = [("hanging_version", {"knows_crashes": knows}) for knows in (0, 1)]
+    if subject == "only module":
+        flaws += [("failing_version", {"fails_in_test": fails}) for fails in (0, 1)]
+        flaws += [("rejected_version", {})]
+    states = set()
+    for flaw, settings in flaws:
+        steps = list_steps_of_release_0_6(flaw)
+        for length in range(len(steps) + 1):
+            device = make_device(product, build_with_release_0_6(product), **settings)
+            version = VERSION if subject == "only module" else _update(device, product, subject)
+            setattr(device.shared, flaw, version)
+            for step in steps[:length]:
+                device.start(step) if isinstance(step, Cause) else device.act(step, bytes(4))
+            if device.shared.fault_version == version != VERSION:
+                break  # that agent has rolled it back
+            states.add(read_state_bits(device))
+            setattr(device.shared, flaw, 0)
+            device.load_firmware(product.firmware)
+            device.start()
+            for _ in range(9):
+                assert (infer(device), device.shared.is_settled) == (0, False)
+                device.act(Action.TICK)
+            for _ in range(2):
+                infer(device)
+                device.act(Action.TICK)
+            shared = device.shared
+            assert (shared.version, shared.is_settled, shared.fault) == (version, True, Fault.NONE)
+    assert {suspicion for suspicion, _ in states} == {0, 1, 2, 3}
+    assert subject != "only module" or {suspension for _, suspension in states} == {0, 1, 2, 3}
+
+
+def _update(device: Device, product: Product, subject: str) -> int:
+    """Confirm the factory's image, and send the next; return its version."""
+    for _ in range(11):
+        infer(device)
+        device.act(Action.TICK)
+    assert device.install(product.sign_image(VERSION + 1)) == 0
+    device.shared.hangs_in_test = subject == "update in its self-test"
+    while subject == "update on trial" and device.shared.is_testing:
+        infer(device)
+        device.act(Action.TICK)
+    return VERSION + 1
+
+
+@pytest.mark.slow
+def test_lives_find_the_faults_of_release_0_6(products: Products) -> None:
+    product = products("code")
+    faults = {
+        "an update resets the device for ever",
+        "a module that keeps crashing is confirmed",
+        "a healthy module is kept from answering",
+    }
+    for seed in range(3000):
+        try:
+            live(product, build_with_release_0_6(product), seed)
+        except BrokenProperty as broken:
+            faults.discard(str(broken))
+        if not faults:
+            return
+    pytest.fail(f"not found: {faults}")
