@@ -49,7 +49,6 @@ zephyr_library_include_directories(${agent} ${CMAKE_CURRENT_BINARY_DIR}/keys)
 zephyr_library_compile_definitions(TINYMLAAS_CORE="${core}")
 zephyr_library_sources(${agent}/module.c ${agent}/slots.c ${agent}/updater.c src/partitions.c src/port.c)
 zephyr_library_sources_ifdef(CONFIG_TINYMLAAS_LWM2M ${agent}/delta.c src/engine.c src/resources.c)
-zephyr_library_link_libraries_ifdef(CONFIG_MBEDTLS mbedTLS)
 
 if(NOT "${CONFIG_TINYMLAAS_UPDATABLE_MODULE}" STREQUAL "")
   cmake_path(ABSOLUTE_PATH CONFIG_TINYMLAAS_UPDATABLE_MODULE BASE_DIRECTORY ${APPLICATION_SOURCE_DIR}
@@ -66,12 +65,11 @@ endif()
 
 if(CONFIG_TINYMLAAS_PSA)
   zephyr_library_compile_definitions(TINYMLAAS_PSA)
+  zephyr_library_link_libraries_ifdef(CONFIG_MBEDTLS mbedTLS)
 else()
-  # Zephyr compiles this part of Mbed TLS only together with the PSA API.
-  set(p256m ${ZEPHYR_MBEDTLS_MODULE_DIR}/3rdparty/p256-m/p256-m)
-  zephyr_library_include_directories(${p256m})
-  zephyr_library_sources(${p256m}/p256-m.c)
-  set_source_files_properties(${p256m}/p256-m.c PROPERTIES COMPILE_DEFINITIONS MBEDTLS_PSA_P256M_DRIVER_ENABLED)
+  # Not mbedtls_ecdsa_verify: it allocates from the heap that is sized for the firmware's TLS sessions, and a good
+  # model would pass for damaged whenever that is full.
+  zephyr_library_sources(${agent}/p256.c ${agent}/sha256.c)
 endif()
 
 if(CONFIG_NATIVE_LIBRARY)

@@ -11,28 +11,55 @@ LOG_MODULE_DECLARE(tinymlaas, CONFIG_TINYMLAAS_LOG_LEVEL);
 
 #define SLOTS DT_NODELABEL(tinymlaas_slots)
 #define JOURNAL DT_NODELABEL(tinymlaas_journal)
+#define FLASH DT_CHOSEN(zephyr_flash)
+
+/* A partition is a child of "fixed-partitions", or since Zephyr 4.4 a "zephyr,mapped-partition". The address of the
+ * first kind is an offset in its flash, and that of the second is the processor's. */
+#define IS_FIXED(node) DT_NODE_HAS_COMPAT(DT_PARENT(node), fixed_partitions)
+#ifdef DT_MAPPED_PARTITION_ID /* these releases may also translate the address of the first kind */
+#define FIXED_OFFSET(node) DT_PROP_BY_IDX(node, reg, 0)
+#else
+#define FIXED_OFFSET(node) DT_REG_ADDR(node)
+#endif
+#ifndef PARTITION_ID /* before Zephyr 4.4 */
+#define PARTITION_ID(label) DT_FIXED_PARTITION_ID(DT_NODELABEL(label))
+#endif
+#define OFFSET_OF(node)                                                                                                \
+    ((int64_t)COND_CODE_1(IS_FIXED(node), (FIXED_OFFSET(node)), (DT_REG_ADDR(node) - (int64_t)DT_REG_ADDR(FLASH))))
+#define END_OF(node) (OFFSET_OF(node) + (int64_t)DT_REG_SIZE(node))
+#define IS_IN_OTHER_FLASH(node) COND_CODE_1(IS_FIXED(node), (!DT_SAME_NODE(DT_GPARENT(node), FLASH)), (0))
 
 /* Zephyr itself lets partitions overlap, and an update would then erase MCUboot's image or the settings. */
-#define END_OF(node) (DT_REG_ADDR(node) + DT_REG_SIZE(node))
 #define ASSERT_APART(other, label)                                                                                     \
-    BUILD_ASSERT(DT_SAME_NODE(other, DT_NODELABEL(label)) ||                                                           \
-                     !DT_SAME_NODE(DT_GPARENT(other), DT_GPARENT(DT_NODELABEL(label))) ||                              \
-                     END_OF(other) <= DT_REG_ADDR(DT_NODELABEL(label)) ||                                              \
-                     END_OF(DT_NODELABEL(label)) <= DT_REG_ADDR(other),                                                \
+    BUILD_ASSERT(DT_SAME_NODE(other, DT_NODELABEL(label)) || IS_IN_OTHER_FLASH(other) ||                               \
+                     END_OF(other) <= OFFSET_OF(DT_NODELABEL(label)) ||                                                \
+                     END_OF(DT_NODELABEL(label)) <= OFFSET_OF(other),                                                  \
                  "the partition " #label " overlaps " DT_NODE_FULL_NAME(other) ": move or shrink one of them");
 #define ASSERT_BOTH_APART(other) ASSERT_APART(other, tinymlaas_slots) ASSERT_APART(other, tinymlaas_journal)
 #define ASSERT_TABLE_APART(table) DT_FOREACH_CHILD(table, ASSERT_BOTH_APART)
 DT_FOREACH_STATUS_OKAY(fixed_partitions, ASSERT_TABLE_APART)
+DT_FOREACH_STATUS_OKAY(zephyr_mapped_partition, ASSERT_BOTH_APART)
 
-#define IS_IN_CODE_FLASH(node)                                                                                         \
-    (DT_SAME_NODE(DT_GPARENT(node), DT_CHOSEN(zephyr_flash)) && END_OF(node) <= DT_REG_SIZE(DT_CHOSEN(zephyr_flash)))
+/* That check must have met every partition of our table. A disabled one may still be the boot loader's. */
+#define IS_CHECKED(node)                                                                                               \
+    (IS_FIXED(node) ? DT_NODE_HAS_STATUS(DT_PARENT(node), okay) : DT_NODE_HAS_COMPAT(node, zephyr_mapped_partition))
+#define ASSERT_CHECKED(node)                                                                                           \
+    BUILD_ASSERT(IS_CHECKED(node), "the check for overlaps cannot see " DT_NODE_FULL_NAME(node) ": put it into a "     \
+                                   "table of fixed-partitions, or give it the compatible zephyr,mapped-partition");    \
+    COND_CODE_1(DT_NODE_HAS_STATUS(node, okay), (), (ASSERT_BOTH_APART(node)))
+DT_FOREACH_CHILD(DT_PARENT(SLOTS), ASSERT_CHECKED)
+#if !DT_SAME_NODE(DT_PARENT(SLOTS), DT_PARENT(JOURNAL))
+DT_FOREACH_CHILD(DT_PARENT(JOURNAL), ASSERT_CHECKED)
+#endif
+
+#define IS_IN_CODE_FLASH(node) (!IS_IN_OTHER_FLASH(node) && OFFSET_OF(node) >= 0 && END_OF(node) <= DT_REG_SIZE(FLASH))
 BUILD_ASSERT(IS_IN_CODE_FLASH(SLOTS) && IS_IN_CODE_FLASH(JOURNAL),
              "models run in place, so tinymlaas_slots and tinymlaas_journal must lie within zephyr,flash");
 BUILD_ASSERT(DT_REG_SIZE(JOURNAL) >= 2048, "tinymlaas_journal needs at least 2 KiB");
 
 /* Flash with pages of several sizes does not have this property, and is checked at the start. */
-#define PAGE_BYTES DT_PROP_OR(DT_CHOSEN(zephyr_flash), erase_block_size, 16)
-#define HAS_WHOLE_HALVES(node) (DT_REG_ADDR(node) % PAGE_BYTES == 0 && DT_REG_SIZE(node) % (2 * PAGE_BYTES) == 0)
+#define PAGE_BYTES DT_PROP_OR(FLASH, erase_block_size, 16)
+#define HAS_WHOLE_HALVES(node) (OFFSET_OF(node) % PAGE_BYTES == 0 && DT_REG_SIZE(node) % (2 * PAGE_BYTES) == 0)
 BUILD_ASSERT(HAS_WHOLE_HALVES(SLOTS) && HAS_WHOLE_HALVES(JOURNAL),
              "tinymlaas_slots and tinymlaas_journal must each start at an erase page and have an even number of them");
 
@@ -58,7 +85,7 @@ static bool map(void)
 #else
 static bool map(void)
 {
-    mapped = (const uint8_t *)CONFIG_FLASH_BASE_ADDRESS;
+    mapped = (const uint8_t *)COND_CODE_1(IS_FIXED(SLOTS), (CONFIG_FLASH_BASE_ADDRESS), (DT_REG_ADDR(FLASH)));
     return true;
 }
 #endif
@@ -128,8 +155,8 @@ bool tinymlaas_partitions_open(struct tinymlaas_port *port)
 {
     uint32_t journal_page_bytes = 0;
 
-    if (flash_area_open(DT_FIXED_PARTITION_ID(SLOTS), &slots) != 0 ||
-        flash_area_open(DT_FIXED_PARTITION_ID(JOURNAL), &journal) != 0 || !map()) {
+    if (flash_area_open(PARTITION_ID(tinymlaas_slots), &slots) != 0 ||
+        flash_area_open(PARTITION_ID(tinymlaas_journal), &journal) != 0 || !map()) {
         LOG_ERR("cannot open the partitions tinymlaas_slots and tinymlaas_journal");
         return false;
     }

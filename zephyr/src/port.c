@@ -1,4 +1,5 @@
 /* The agent's port to Zephyr, and the thread that starts the agent and supervises self-tests and trials. */
+#include <zephyr/cache.h>
 #include <zephyr/fatal.h>
 #include <zephyr/init.h>
 #include <zephyr/logging/log.h>
@@ -10,7 +11,7 @@
 #include <zephyr/net/lwm2m.h>
 #endif
 
-#include "crypto.h"
+#include "firmware_crypto.h"
 #include "parts.h"
 #include "slots.h"
 #include "trusted_keys.h"
@@ -105,6 +106,16 @@ static uint32_t random_number(void *context)
 static __noinit struct tinymlaas_retained retained;
 static __noinit struct tinymlaas_retained_comparison retained_comparison;
 static __noinit struct tinymlaas_retained_reports retained_reports;
+
+/* After a fault the device restarts by software, so no register tells of it. This mark does. */
+enum { FAULT_MARK = 0x4641554c };
+static __noinit uint32_t fault_mark;
+static bool has_faulted, (*application_crashed)(void *context);
+
+static bool crashed(void *context)
+{
+    return application_crashed(context) || has_faulted;
+}
 
 static struct tinymlaas_port port = {
     .random = random_number,
@@ -211,6 +222,12 @@ static bool start_agent(void)
         return false;
     }
     tinymlaas_zephyr_configure(&port);
+    has_faulted = fault_mark == FAULT_MARK;
+    fault_mark = 0;
+    if (port.crashed != NULL) { /* alone, the mark would make a watchdog's reset look harmless */
+        application_crashed = port.crashed;
+        port.crashed = crashed;
+    }
     tinymlaas_updater_start(&tinymlaas_zephyr_agent, &port);
     /* The server reads everything at the registration, but a device that has only slept may send nothing unless told. */
     if (tinymlaas_updater_tick(&tinymlaas_zephyr_agent) && port.retained_state != NULL) {
@@ -259,6 +276,8 @@ SYS_INIT(start, APPLICATION, CONFIG_APPLICATION_INIT_PRIORITY); /* after the eng
 __weak void k_sys_fatal_error_handler(unsigned int reason, const struct arch_esf *registers)
 {
     ARG_UNUSED(registers);
+    fault_mark = FAULT_MARK;
+    (void)sys_cache_data_flush_range(&fault_mark, sizeof fault_mark);
     LOG_PANIC();
     if (slots_phase(&tinymlaas_zephyr_agent) != 0) {
         LOG_ERR("restarting, because a new model may have caused the fault");

@@ -27,6 +27,7 @@ HERE = Path(__file__).parent
 MODULE = HERE.parents[3] / "zephyr"
 FLASH_BYTES = 1 << 20
 READ, WRITE, EXECUTE = 1, 6, 16
+FIXED, MAPPED = "fixed_partitions", "zephyr_mapped_partition"  # the kinds of partitions
 Partitions = dict[str, tuple[int, int]]
 
 _CODES = {
@@ -47,7 +48,7 @@ def _cmake_text(*, lwm2m: bool) -> str:
 
 
 def compiler(
-    folder: Path, partitions: Partitions, key: PublicKey, *, lwm2m: bool = True
+    folder: Path, partitions: Partitions, key: PublicKey, *, lwm2m: bool = True, kind: str = FIXED
 ) -> list[str]:
     """Return the start of a gcc command for the module's sources, with headers in `folder`."""
     export_agent_sources(folder / "exported", None, [key])
@@ -56,9 +57,10 @@ def compiler(
         for name in re.findall(r"#include <((?:zephyr/|lwm2m_).*)>", source.read_text()):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text('#include "stand_in.h"\n')
-    definitions = ["_GNU_SOURCE", "TINYMLAAS_PSA", 'TINYMLAAS_CORE="host"']
+    definitions = ["_GNU_SOURCE", 'TINYMLAAS_CORE="host"']
+    definitions += [f"IS_{name}={name == kind:d}" for name in (FIXED, MAPPED)]
     definitions += re.findall(r"\bTINYMLAAS_WITH\w+", _cmake_text(lwm2m=lwm2m))
-    definitions += ["CONFIG_TINYMLAAS_LWM2M"] * lwm2m
+    definitions += ["CONFIG_TINYMLAAS_LWM2M", "TINYMLAAS_PSA"] * lwm2m  # PSA comes with DTLS
     for label, (start, size) in partitions.items():
         definitions += [f"{label}_AT={start}", f"{label}_BYTES={size}"]
     includes = [f"-I{path}" for path in (folder, HERE, AGENT, MODULE / "include")]

@@ -1,6 +1,6 @@
 /* Runs the Zephyr module on a stand-in for the kernel, the flash and the LwM2M engine's registry.
  *
- * Usage: device FLASH_FILE [own-object-9] [no-download-buffer] [downloading-firmware]
+ * Usage: device FLASH_FILE [own-object-9] [no-download-buffer] [downloading-firmware] [crashed]
  * Each line of input is "COMMAND OBJECT RESOURCE OFFSET LAST HEX", and is answered with "ERRNO NEWS HEX". */
 #include <errno.h>
 #include <fcntl.h>
@@ -31,6 +31,35 @@ static bool has_option(const char *name)
         }
     }
     return false;
+}
+
+/* RAM that is not initialised survives sys_reboot, in a file beside the flash. */
+extern char __start_noinit[], __stop_noinit[];
+static char noinit_file[4096];
+
+void sys_reboot(int kind)
+{
+    fwrite(__start_noinit, 1, __stop_noinit - __start_noinit, fopen(noinit_file, "wb"));
+    puts("rebooted");
+    exit(0);
+}
+
+static void restore_noinit(const char *flash_file)
+{
+    FILE *file;
+
+    snprintf(noinit_file, sizeof noinit_file, "%s.noinit", flash_file);
+    if ((file = fopen(noinit_file, "rb")) != NULL && fread(__start_noinit, 1, __stop_noinit - __start_noinit, file)) {
+        remove(noinit_file);
+    }
+}
+
+static bool has_watchdog_bitten(void *context) { return false; }
+
+void tinymlaas_zephyr_configure(struct tinymlaas_port *port)
+{
+    port->endpoint = "pump";
+    port->crashed = has_option("crashed") ? has_watchdog_bitten : NULL;
 }
 
 static void (*thread_entry)(void *, void *, void *);
@@ -225,7 +254,6 @@ static int infer(struct request *request)
 
 #ifndef CONFIG_TINYMLAAS_LWM2M
 
-void tinymlaas_zephyr_configure(struct tinymlaas_port *port) { port->endpoint = "pump"; }
 void tinymlaas_zephyr_on_news(void) { news = 1; }
 
 /* What an application with its own transport does: "write" takes a piece, and "report" a key. */
@@ -281,6 +309,7 @@ int main(int count, char **arguments)
     options = arguments;
     /* Not executable, as in drivers/flash/flash_simulator_native.c. */
     memory = mmap(NULL, flash_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, open(arguments[1], O_RDWR), 0);
+    restore_noinit(arguments[1]);
     stand_in_init();
     while (fgets(line, sizeof line, stdin) != NULL) {
         int at, error;

@@ -28,7 +28,7 @@
 #define ARG_UNUSED(name) (void)(name)
 #define __aligned(bytes) __attribute__((aligned(bytes)))
 #define __weak __attribute__((weak))
-#define __noinit
+#define __noinit __attribute__((section("noinit")))
 
 #define LOG_MODULE_REGISTER(...)
 #define LOG_MODULE_DECLARE(...)
@@ -63,8 +63,9 @@ typedef int k_spinlock_key_t;
 #define sys_rand32_get() ((uint32_t)random())
 #define sys_cache_data_invd_range(at, bytes) 0
 #define sys_cache_instr_invd_all() 0
-#define sys_reboot(kind) (puts("rebooted"), exit(0))
+#define sys_cache_data_flush_range(at, bytes) 0
 #define k_fatal_halt(reason) (puts("halted"), exit(0))
+void sys_reboot(int kind);
 void k_thread_create(struct k_thread *thread, char *stack, size_t bytes, void (*entry)(void *, void *, void *),
                      void *first, void *second, void *third, int priority, int options, int delay);
 int k_sem_take(struct k_sem *semaphore, int seconds);
@@ -73,21 +74,45 @@ k_spinlock_key_t k_spin_lock(struct k_spinlock *lock);
 void k_spin_unlock(struct k_spinlock *lock, k_spinlock_key_t key);
 void k_sys_fatal_error_handler(unsigned int reason, const struct arch_esf *registers);
 
-/* The devicetree: a node N is the macros N_AT and N_BYTES. The tests define those of the partitions. */
+/* The devicetree: a node N is the macros N_AT, N_BYTES and N_id. The tests define the first two for the partitions,
+ * and their kind. With IS_zephyr_mapped_partition, addresses are absolute, as in Zephyr 4.4's
+ * include/zephyr/devicetree/mapped-partition.h. */
+#define flash_AT 0x8000000
 #define flash_BYTES 0x100000
+#define tinymlaas_slots_id 0
+#define tinymlaas_journal_id 1
+#define slot1_partition_id 2
+#define table_id 3
+#define flash_id 4
 #define JOIN(first, second) first##second
+#define EXPAND(...) __VA_ARGS__
+#define CHOOSE_0(if_1, otherwise) EXPAND otherwise
+#define CHOOSE_1(if_1, otherwise) EXPAND if_1
+#define COND_CODE_1(flag, if_1, otherwise) JOIN(CHOOSE_, flag)(if_1, otherwise)
 #define DT_NODELABEL(label) label
 #define DT_CHOSEN(name) flash
+#define DT_PARENT(node) table
 #define DT_GPARENT(node) flash
-#define DT_REG_ADDR(node) JOIN(node, _AT)
+#define DT_REG_ADDR(node) (JOIN(node, _AT) + IS_zephyr_mapped_partition * (JOIN(node, _id) < table_id) * flash_AT)
 #define DT_REG_SIZE(node) JOIN(node, _BYTES)
 #define DT_FIXED_PARTITION_ID(node) JOIN(node, _id)
-#define DT_SAME_NODE(first, second) ((int)JOIN(first, _id) == (int)JOIN(second, _id))
+#define DT_SAME_NODE(first, second) (JOIN(first, _id) == JOIN(second, _id))
 #define DT_NODE_FULL_NAME(node) #node
+#define DT_NODE_HAS_COMPAT(node, compatible) IS_##compatible
+#define DT_NODE_HAS_STATUS(node, status) 1
 #define DT_PROP_OR(node, name, otherwise) 4096
-#define DT_FOREACH_STATUS_OKAY(compatible, action) action(table)
 #define DT_FOREACH_CHILD(table, action) action(tinymlaas_slots) action(tinymlaas_journal) action(slot1_partition)
-enum { tinymlaas_slots_id, tinymlaas_journal_id, slot1_partition_id, flash_id };
+#define DT_FOREACH_STATUS_OKAY(compatible, action) FOREACH_##compatible(action)
+#if IS_fixed_partitions
+#define FOREACH_fixed_partitions(action) action(table)
+#else
+#define FOREACH_fixed_partitions(action)
+#endif
+#if IS_zephyr_mapped_partition
+#define FOREACH_zephyr_mapped_partition(action) DT_FOREACH_CHILD(table, action)
+#else
+#define FOREACH_zephyr_mapped_partition(action)
+#endif
 
 struct flash_area { off_t fa_off; size_t fa_size; };
 struct flash_pages_info { off_t start_offset; size_t size; };

@@ -203,16 +203,19 @@ def test_fetch_is_refused_if_it_would_hang_or_abort_a_firmware_download(
     assert (firmware.number("9/7"), firmware.number("9/9")) == (0, result)
 
 
+@pytest.mark.parametrize("options", [(), ("crashed",)])
 def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
-    start: Start, net: Image, tmp_path: Path
+    start: Start, net: Image, tmp_path: Path, options: tuple[str, ...]
 ) -> None:
-    """Zephyr's own k_sys_fatal_error_handler (kernel/fatal.c) halts for ever."""
+    """Zephyr's own k_sys_fatal_error_handler (kernel/fatal.c) halts for ever.
+
+    The application's `crashed` knows only the watchdog, so it is false after each restart.
+    """
     first = images.signed(net, SIGNER, 1)
     (tmp_path / "flash").write_bytes((b"\xff" * SLOTS + first).ljust(device.FLASH_BYTES, b"\xff"))
-    firmware = start()
+    firmware = start(*options)
     assert firmware.ask("execute", "26241/21")[0] == 0  # confirms the factory's image
-    trap = "if (arena[0] == 1 && arena[1] == 2 && arena[2] == 3) __builtin_trap();"
-    push(firmware, images.signed(images.make(tmp_path / "bad", statement=trap), SIGNER, 2))
+    push(firmware, images.signed(net, SIGNER, 2))
     activate(firmware)
     firmware.ask("infer", data=bytes(4))  # which runs the self-test
     deadline = time.monotonic() + 60
@@ -221,8 +224,12 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
         time.sleep(0.02)
     for _ in range(3):
         assert firmware.number("26241/9") == 2
-        assert not firmware.say("infer 0 0 0 1 01020300")
-        firmware = start()
+        assert firmware.say("fault 0 0 0 0") == "rebooted"
+        firmware = start(*options)
+        if options:  # a later start is no crash
+            firmware.number("26241/9")  # which waits for this start
+            firmware.close()
+            firmware = start(*options)
     assert firmware.number("26241/9") == 1
     assert firmware.say("fault 0 0 0 0") == "halted"
 
@@ -236,16 +243,30 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
         ({"tinymlaas_slots": (SLOTS, 0x3000)}, "an even number"),
     ],
 )
+@pytest.mark.parametrize("kind", [device.FIXED, device.MAPPED])
 def test_partitions_that_cannot_work_stop_the_build(
-    tmp_path: Path, changed: device.Partitions, said: str
+    tmp_path: Path, changed: device.Partitions, said: str, kind: str
 ) -> None:
     """The first is MCUboot's second slot in Zephyr's dts/vendor/nordic/nrf52840_partition.dtsi."""
-    command = device.compiler(tmp_path, PARTITIONS | changed, SIGNER.public_key)
+    (error,) = list_failed_assertions(tmp_path, PARTITIONS | changed, kind)
+    assert said in error
+
+
+def test_mapped_partitions_build_in_a_flash_that_does_not_begin_at_0(tmp_path: Path) -> None:
+    assert not list_failed_assertions(tmp_path, PARTITIONS, device.MAPPED)
+
+
+def test_partitions_that_the_check_cannot_see_stop_the_build(tmp_path: Path) -> None:
+    errors = list_failed_assertions(tmp_path, PARTITIONS, "another kind")
+    assert "the check for overlaps cannot see tinymlaas_slots" in errors[0]
+
+
+def list_failed_assertions(folder: Path, partitions: device.Partitions, kind: str) -> list[str]:
+    command = device.compiler(folder, partitions, SIGNER.public_key, kind=kind)
     source = device.MODULE / "src" / "partitions.c"
     done = subprocess.run(
         [*command, "-fsyntax-only", source], capture_output=True, text=True, check=False
     )
-    assert done.returncode != 0
     errors = [line for line in done.stderr.splitlines() if "static assertion failed" in line]
-    assert len(errors) == 1
-    assert said in errors[0]
+    assert bool(done.returncode) == bool(errors), done.stderr
+    return errors
