@@ -23,7 +23,7 @@ _IDF_HEADER = re.compile(r'#include "((?:esp_|freertos/|nvs|sdkconfig|mqtt_)[\w/
 def write_idf_headers(component: Path, folder: Path) -> None:
     """Write a stand-in into `folder` for each header of ESP-IDF that `component` includes."""
     sources = sorted((component / "src").rglob("*.[ch]"))
-    included = {name for path in sources for name in _IDF_HEADER.findall(path.read_text())}
+    included = {name for path in sources for name in _IDF_HEADER.findall(path.read_text("latin-1"))}
     (folder / "freertos").mkdir(parents=True)
     for name in included - {path.name for path in sources}:
         (folder / name).write_text(f'#include "{HERE / "idf.h"}"\n')

@@ -6,8 +6,8 @@
  * - esp_partition/partition_linux.c: a write can only clear bits, and a loss of power leaves a part of it done.
  * - esp-mqtt's mqtt_client.c, deliver_publish: a message comes in parts of the buffer's size; the first has the topic.
  *
- * The environment sets the scene: PARTITION_BYTES, ENCRYPTION, FLAG, RESET_REASON, SECONDS, CUT_AT, NO_PSRAM,
- * NVS_name, NVS_key. */
+ * The environment sets the scene: PARTITION_BYTES, ENCRYPTION, FLAG, RESET_REASON, ROM_REASON, SECONDS, CUT_AT,
+ * NO_PSRAM, NVS_name, NVS_key. */
 #include <assert.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -249,6 +249,7 @@ int xSemaphoreGive(SemaphoreHandle_t semaphore) { return *semaphore = 1; }
 void nvs_close(nvs_handle_t handle) {}
 const char *esp_err_to_name(esp_err_t error) { return "ESP_ERR"; }
 esp_reset_reason_t esp_reset_reason(void) { return (esp_reset_reason_t)setting("RESET_REASON"); }
+soc_reset_reason_t esp_rom_get_reset_reason(int cpu) { return (soc_reset_reason_t)setting("ROM_REASON"); }
 int64_t esp_timer_get_time(void) { return (int64_t)(milliseconds - 1000 * (uint64_t)setting("SECONDS")) * 1000; }
 uint64_t esp_rtc_get_time_us(void) { return milliseconds * 1000; }
 uint32_t esp_random(void) { return (uint32_t)getpid(); }

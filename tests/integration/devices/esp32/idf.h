@@ -28,6 +28,8 @@ typedef enum {
     ESP_RST_WDT, ESP_RST_DEEPSLEEP, ESP_RST_BROWNOUT, ESP_RST_CPU_LOCKUP = 15
 } esp_reset_reason_t;
 esp_reset_reason_t esp_reset_reason(void);
+typedef enum { RESET_REASON_SYS_RTC_WDT = 0x10 } soc_reset_reason_t; /* soc/esp32/include/soc/reset_reasons.h */
+soc_reset_reason_t esp_rom_get_reset_reason(int cpu);
 int64_t esp_timer_get_time(void);
 uint32_t esp_random(void);
 typedef struct { char version[32], idf_ver[32]; } esp_app_desc_t;

@@ -25,6 +25,7 @@ from tinymlaas.contract.fleets.devices import LINKED_VERSION
 
 DIGITS = ROOT / "examples" / "digits"
 SOFTWARE, PANIC, TASK_WATCHDOG, DEEP_SLEEP, BROWNOUT = 3, 4, 6, 8, 9  # esp_reset_reason_t
+WATCHDOG = 7  # ESP_RST_WDT
 CRASHED = 2  # enum tinymlaas_fault
 VERSION = 7
 ACTIVATE = ("infer", "wait 1")
@@ -132,7 +133,7 @@ def test_power_cut_at_any_change_of_flash_leaves_a_model_and_the_update_ends(
 
 @pytest.mark.parametrize(
     ("reason", "stays"),
-    [(PANIC, False), (TASK_WATCHDOG, False), (BROWNOUT, True), (SOFTWARE, True)],
+    [(PANIC, False), (TASK_WATCHDOG, False), (WATCHDOG, False), (BROWNOUT, True), (SOFTWARE, True)],
 )
 def test_only_crashes_count_against_weights_on_trial(
     firmware: Path, image: bytes, answers: dict, tmp_path: Path, reason: int, stays: bool
@@ -145,6 +146,19 @@ def test_only_crashes_count_against_weights_on_trial(
     run = chip.start("infer", reason=SOFTWARE)
     assert run.outputs == answers[VERSION if stays else LINKED_VERSION]
     assert run.status["fault"] == (0 if stays else CRASHED)
+
+
+def test_first_esp32_tells_its_power_on_from_a_bite_of_the_watchdog(
+    project: Path, image: bytes, tmp_path: Path
+) -> None:
+    """The causes of ESP_RST_WDT are those of ESP-IDF's esp_system/port/soc/esp32/reset_reason.c."""
+    firmware = build_firmware(project / "component", tmp_path, ["-DCONFIG_IDF_TARGET_ESP32"])
+    for rom_reason, is_crash in ((0x10, False), (0x09, True), (0x0B, True), (0x0D, True)):
+        chip = Chip(firmware, tmp_path)
+        assert chip.start(*orders_for(image, VERSION), *ACTIVATE).status["on_trial"]
+        for _ in range(3):
+            run = chip.start("infer", reason=WATCHDOG, ROM_REASON=rom_reason)
+        assert run.status["version"] == (LINKED_VERSION if is_crash else VERSION)
 
 
 @EITHER_FLASH

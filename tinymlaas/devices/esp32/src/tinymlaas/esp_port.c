@@ -7,6 +7,7 @@
 #include "esp_app_desc.h"
 #include "esp_heap_caps.h"
 #include "esp_random.h"
+#include "esp_rom_sys.h"
 #include "esp_system.h"
 #include "esp_timer.h"
 #include "freertos/FreeRTOS.h"
@@ -73,10 +74,15 @@ static bool crashed(void *context)
 {
     (void)context;
     switch (esp_reset_reason()) {
+    case ESP_RST_WDT:
+#ifdef CONFIG_IDF_TARGET_ESP32
+        /* This chip's RTC watchdog resets even the RTC after a power-on of revision 0, and whenever the flash
+         * starts slowly (espressif/esp-idf#494). The other three causes of ESP_RST_WDT are real bites. */
+        return esp_rom_get_reset_reason(0) != RESET_REASON_SYS_RTC_WDT;
+#endif
     case ESP_RST_PANIC:
     case ESP_RST_INT_WDT:
     case ESP_RST_TASK_WDT:
-    case ESP_RST_WDT:
 #if ESP_IDF_VERSION >= ESP_IDF_VERSION_VAL(5, 3, 0)
     case ESP_RST_CPU_LOCKUP:
 #endif
