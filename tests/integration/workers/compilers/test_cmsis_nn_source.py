@@ -6,6 +6,7 @@ import json
 import zipfile
 from pathlib import Path
 
+import kconfiglib
 import pytest
 
 from scripts import reference_combinations as table
@@ -75,6 +76,23 @@ def test_the_export_passes_its_self_test_with_the_users_library(
     output = builds.cmake_m4(project, f"-DCMSIS_NN_DIR={library}", program="net_golden")
     assert "5 of 5 golden samples are right" in output
     assert "FAILED" not in output
+
+
+def test_zephyrs_sample_switches_the_library_and_its_functions_on(
+    user: Cli, result: dict, tmp_path: Path
+) -> None:
+    """The options are those of Zephyr 4.1's modules/cmsis-nn/Kconfig."""
+    assert user("export", result["module"], "--as", "zephyr", "-o", tmp_path).status == 0
+    project = tmp_path / "net-zephyr"
+    groups = ("BASICMATH", "CONVOLUTION", "FULLYCONNECTED", "NNSUPPORT", "POOLING", "SOFTMAX")
+    options = "".join(f'config CMSIS_NN_{group}\n  bool "{group}"\n' for group in groups)
+    (tmp_path / "Kconfig").write_text(
+        f'config CMSIS_NN\n  bool "CMSIS-NN"\nif CMSIS_NN\n{options}endif\n'
+        f'source "{project}/zephyr/Kconfig"\n'
+    )
+    kconfig = kconfiglib.Kconfig(str(tmp_path / "Kconfig"))
+    kconfig.load_config(str(project / "samples/golden/prj.conf"))
+    assert {kconfig.syms[f"CMSIS_NN_{group}"].str_value for group in groups} == {"y"}
 
 
 @pytest.mark.parametrize(
