@@ -11,11 +11,18 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 
 if TYPE_CHECKING:
-    from tinymlaas.devices.esp32_component import Component
+    from tinymlaas.devices.agent_folder import AgentFolder
+    from tinymlaas.devices.esp32_component import Hardware
+    from tinymlaas.module.archive import Archive
 
 
 def agent(
-    folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new folder for the sources.")],
+    folder: Annotated[
+        Path,
+        typer.Argument(
+            metavar="DIR", help="A new folder for the sources, or an agent's to upgrade."
+        ),
+    ],
     board: Annotated[
         str | None,
         typer.Option(
@@ -74,13 +81,81 @@ def agent(
         ),
     ] = False,
 ) -> None:
-    """Write the C sources that let firmware install modules over the air."""
-    if esp32:
-        component = _make_esp32_component(folder, module, board, partitions, flash_size)
-        _write_esp32_component(component, folder, key or [], root)
-        return
-    if partitions or flash_size:
+    """Write the C sources that let firmware install modules over the air, or upgrade them."""
+    from tinymlaas.devices.agent_folder import ESP32, find_agent_folder
+    from tinymlaas.devices.agent_upgrade import plan_component_upgrade, plan_plain_upgrade
+
+    existing = find_agent_folder(folder)
+    is_component = existing.kind == ESP32 if existing else esp32
+    if esp32 and not is_component:
+        raise UsageError(f"{folder} has the agent with port.c: for --esp32, name a new folder")
+    if not is_component and (partitions or flash_size):
         raise UsageError("--partitions and --flash-size are for an ESP32: add --esp32")
+    archive = _read_module(module, board)
+    keys = key or []
+    hardware = _describe_hardware(folder, board, partitions, flash_size)
+    if existing:
+        files, warnings = (
+            plan_component_upgrade(existing, archive, hardware)
+            if is_component
+            else plan_plain_upgrade(existing, board, archive, bin_safe=bin_safe)
+        )
+        _upgrade(existing, files, keys, root, has_new_module=archive is not None)
+        Output().reasons("warning", warnings)
+    elif is_component:
+        _write_esp32_component(folder, archive, hardware, keys, root)
+    else:
+        _write_sources(folder, board, archive, keys, root, bin_safe=bin_safe)
+
+
+def _read_module(module: Path | None, board: str | None) -> Archive | None:
+    """Return the updatable `module`, if any. The agent must be able to run on the `board`."""
+    from tinymlaas.devices.export import check_agent_board
+    from tinymlaas.devices.linked_code import read_updatable_module
+
+    archive = read_updatable_module(module) if module else None
+    if board and archive:
+        check_agent_board(board, archive)
+    return archive
+
+
+def _upgrade(
+    folder: AgentFolder,
+    files: dict[str, bytes],
+    keys: list[str],
+    root: Path | None,
+    *,
+    has_new_module: bool,
+) -> None:
+    """Write `files` and any new keys into an existing folder, and list what has changed."""
+    from tinymlaas.devices.agent_upgrade import plan_keys
+
+    output = Output()
+    remarks: list[str] = []
+    keys_file, warnings = plan_keys(folder, keys, root, remarks)
+    changes = folder.upgrade(files | keys_file, has_new_module=has_new_module)
+    for name, action in changes.actions.items():
+        output.line(f"{action} {folder.path / name}")
+    if not has_new_module and (folder.path / folder.kind.module).is_dir():
+        output.line("kept the updatable module; --for replaces it")
+    output.notices(remarks)
+    output.reasons("warning", warnings)
+    if changes.backup:
+        output.line(f"saved a copy of each file that was replaced or removed in {changes.backup}")
+    is_changed = set(changes.actions.values()) - {"kept"}
+    output.line(f"upgraded {folder.path}" if is_changed else f"{folder.path} is up to date")
+
+
+def _write_sources(
+    folder: Path,
+    board: str | None,
+    archive: Archive | None,
+    keys: list[str],
+    root: Path | None,
+    *,
+    bin_safe: bool,
+) -> None:
+    """Write the agent with a template of ``port.c`` into a new folder."""
     from tinymlaas.devices.export import (
         check_agent_board,
         export_agent_sources,
@@ -88,15 +163,13 @@ def agent(
         warn_of_code_images,
         warn_of_small_slots,
     )
-    from tinymlaas.devices.linked_code import read_updatable_module
     from tinymlaas.devices.management.fleet_keys import keys_for_firmware
 
-    archive = read_updatable_module(module) if module else None
     if board:
         check_agent_board(board, archive)  # before keys are made
     output = Output()
     remarks: list[str] = []
-    trusted, root_key, version = keys_for_firmware(key or (), root, remarks)
+    trusted, root_key, version = keys_for_firmware(keys, root, remarks)
     output.notices(remarks)
     written = export_agent_sources(
         folder,
@@ -117,40 +190,35 @@ def agent(
     output.line(f"fill in {folder / 'port.c'} for your board")
 
 
-def _make_esp32_component(
-    folder: Path, module: Path | None, board: str | None, partitions: Path | None, flash: str | None
-) -> Component:
-    """Return the agent as an ESP32 component for the updatable `module`; nothing is written."""
-    from tinymlaas.devices.esp32_component import Hardware, find_project_partitions, make_component
-    from tinymlaas.devices.export import check_agent_board
-    from tinymlaas.devices.linked_code import read_updatable_module
+def _describe_hardware(
+    folder: Path, board: str | None, partitions: Path | None, flash: str | None
+) -> Hardware:
+    from tinymlaas.devices.esp32_component import Hardware, find_project_partitions
     from tinymlaas.targets import catalog
     from tinymlaas.targets.esp32_chips import parse_flash_size
 
-    if module is None:
-        raise UsageError(
-            "an ESP32 takes only weights: compile the model with --updatable, and give that module "
-            "as --for MODULE.zip"
-        )
-    archive = read_updatable_module(module)
-    if board:
-        check_agent_board(board, archive)
-    hardware = Hardware(
+    return Hardware(
         board=catalog.get(board) if board else None,
         flash_bytes=parse_flash_size(flash) if flash else None,
         partitions=partitions,
         project_partitions=find_project_partitions(folder),
     )
-    return make_component(archive, hardware)
 
 
 def _write_esp32_component(
-    component: Component, folder: Path, keys: list[str], root: Path | None
+    folder: Path, archive: Archive | None, hardware: Hardware, keys: list[str], root: Path | None
 ) -> None:
-    """Write `component` with the keys that it trusts, and print its line of the partition table."""
+    """Write a new component with the keys that it trusts, and print its line of the table."""
+    from tinymlaas.devices.esp32_component import make_component
     from tinymlaas.devices.export import trusted_keys_header
     from tinymlaas.devices.management.fleet_keys import keys_for_firmware
 
+    if archive is None:
+        raise UsageError(
+            "an ESP32 takes only weights: compile the model with --updatable, and give that module "
+            "as --for MODULE.zip"
+        )
+    component = make_component(archive, hardware)
     output = Output()
     remarks: list[str] = []
     keys_header = trusted_keys_header(*keys_for_firmware(keys, root, remarks))

@@ -11,6 +11,7 @@ the module's working RAM.
 from __future__ import annotations
 
 import fnmatch
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -27,6 +28,7 @@ from tinymlaas.devices.esp32_partitions import (
 from tinymlaas.devices.export import agent_sources
 from tinymlaas.devices.linked_code import code_sources, list_agent_macros
 from tinymlaas.devices.management.fleet_room import measure_room
+from tinymlaas.devices.simulation import WEIGHTS_ONLY
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.esp32_memory import (
@@ -149,18 +151,19 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
     files = make_files(archive, _COMPONENT, PackageMetadata(), facts)
     files |= dict.fromkeys(_TABLES, table.text.encode())
     has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
-    macros = (*_AGENT_MACROS, *list_agent_macros(archive))
-    agent = agent_sources((*macros, _ALLOCATED_ARENA) if has_psram else macros)
-    needed = {
-        name: agent[name] for pattern in _AGENT_FILES for name in fnmatch.filter(agent, pattern)
-    }
+    macros = [*list_agent_macros(archive), *[_ALLOCATED_ARENA] * has_psram]
+    files |= {f"src/tinymlaas/{name}": text for name, text in code_sources(archive).items()}
+    return Component(files | component_sources(macros), table, table_source, tuple(warnings))
+
+
+def component_sources(macros: Sequence[str] = (WEIGHTS_ONLY,)) -> dict[str, bytes]:
+    """Return the files of a component that depend on no module, with `macros` defined for all."""
+    agent = agent_sources((*_AGENT_MACROS, *macros))
+    names = (name for pattern in _AGENT_FILES for name in fnmatch.filter(agent, pattern))
     # In a folder of their own, so that names such as module.h stay off the include path.
-    files |= {
-        f"src/tinymlaas/{name}": text for name, text in (needed | code_sources(archive)).items()
-    }
+    files = {f"src/tinymlaas/{name}": agent[name] for name in names}
     port = (path for path in PORT.rglob("*") if path.is_file())
-    files |= {path.relative_to(PORT).as_posix(): path.read_bytes() for path in port}
-    return Component(files, table, table_source, tuple(warnings))
+    return files | {path.relative_to(PORT).as_posix(): path.read_bytes() for path in port}
 
 
 def _find_board(archive: Archive, profile: DeviceProfile | None) -> Esp32Board | None:

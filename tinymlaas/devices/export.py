@@ -7,6 +7,7 @@ An *updatable* module keeps its code in the firmware, so its images hold only we
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -20,15 +21,16 @@ from tinymlaas.contract.device import (
     MemoryKind,
     Mve,
 )
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.devices import flash_layout
+from tinymlaas.devices.agent_folder import REGIONS_FILE
 from tinymlaas.devices.linked_code import list_agent_macros, updatable_sources
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import count_min_image_bytes
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.keys import PublicKey, public_key_from_point
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
 
@@ -47,7 +49,6 @@ _ROOT = """
 static const uint8_t tinymlaas_root[64] =
     {point};
 """
-_REGIONS_FILE = "tinymlaas_flash.ld"
 _REGIONS = """\
 /* The flash that the journal and the slots of port.c leave to the firmware.
  * In your linker script, delete the region FLASH, copy or INCLUDE this file before SECTIONS,
@@ -98,24 +99,38 @@ def export_agent_sources(
         UsageError: the agent cannot run on the board, the module is not updatable or is for
             another core, or `folder` holds something.
     """
+    files = make_agent_files(board, module, bin_safe=bin_safe)
+    files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
+    write_to_new_folder(files, folder)
+    return sorted(files)
+
+
+def make_agent_files(
+    board: str | None, module: Archive | None, *, bin_safe: bool
+) -> dict[str, bytes]:
+    """Return the files of `export_agent_sources` by path, except ``keys.h``."""
     if board:
         check_agent_board(board, module)
     device = _find_board(board, module, bin_safe)
     facts = _board_template_values(device, module)
-    files = agent_sources(list_agent_macros(module) if module else [])
+    files = release_files(list_agent_macros(module) if module else [])
     if module:
         module_files = updatable_sources(module)
         files |= {f"updatable/{name}": content for name, content in module_files.items()}
-    files["object.xml"] = (AGENT / "object.xml").read_bytes()
-    for name in ("CMakeLists.txt", "check_flash.cmake"):
-        files[name] = (AGENT / "port" / name).read_bytes()
-    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(device, bin_safe)).encode()
-    files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
+    files[REGIONS_FILE] = _write_regions(_find_firmware_room(device, bin_safe)).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
     facts |= _WITH_CODE if module else _WITHOUT_CODE
     files["port.c"] = port.substitute(facts, **_flash_template_values(device, bin_safe)).encode()
-    write_to_new_folder(files, folder)
-    return sorted(files)
+    return files
+
+
+def release_files(macros: Sequence[str] = ()) -> dict[str, bytes]:
+    """Return `agent_sources`, and the other files that depend on no board, module or key."""
+    files = agent_sources(macros)
+    files["object.xml"] = (AGENT / "object.xml").read_bytes()
+    for name in ("CMakeLists.txt", "check_flash.cmake"):
+        files[name] = (AGENT / "port" / name).read_bytes()
+    return files
 
 
 def agent_sources(macros: Sequence[str] = ()) -> dict[str, bytes]:
@@ -134,7 +149,7 @@ def flash_layout_notes(
     if device is None:
         ignored = ", and --bin-safe has no effect" if bin_safe else ""
         return [
-            f"the flash addresses in port.c and {_REGIONS_FILE} are only examples{ignored}: "
+            f"the flash addresses in port.c and {REGIONS_FILE} are only examples{ignored}: "
             "name your board with --board, or set them yourself"
         ]
     lines = []
@@ -159,7 +174,7 @@ def flash_layout_notes(
         )
     # If the journal splits the firmware's flash, the range before it is for the vector table.
     *vectors, code = _find_firmware_room(device, bin_safe)
-    room_note = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
+    room_note = f"{REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
     if vectors:
         room_note += f", and {len(vectors[0]):,} before the journal for its vector table"
     lines.append(f"{room_note}: include it in your linker script")
@@ -181,13 +196,18 @@ def flash_layout_notes(
 def warn_of_small_slots(board: str | None, module: Archive, *, bin_safe: bool = False) -> list[str]:
     """Return a warning if no image of the updatable `module`'s weights fits a slot of the port."""
     layout = _find_layout(_find_board(board, module, bin_safe), bin_safe)
+    return check_slot_size(layout.slot_bytes, module)
+
+
+def check_slot_size(slot_bytes: int, module: Archive) -> list[str]:
+    """Return a warning if no image of the updatable `module`'s weights fits `slot_bytes`."""
     image_bytes = count_min_image_bytes(module)
-    if image_bytes <= layout.slot_bytes:
+    if image_bytes <= slot_bytes:
         return []
     return [
         f"no update can be installed: an image of these weights has at least {image_bytes:,} "
-        f"bytes, but a slot holds {layout.slot_bytes:,}. Make the model smaller, or give both "
-        f"slots more flash in port.c and {_REGIONS_FILE}"
+        f"bytes, but a slot holds {slot_bytes:,}. Make the model smaller, or give both "
+        f"slots more flash in port.c and {REGIONS_FILE}"
     ]
 
 
@@ -305,6 +325,23 @@ def trusted_keys_header(keys: Sequence[PublicKey], root: PublicKey | None, versi
         count=len(keys),
         version=version,
     )
+
+
+def read_keys_header(text: str) -> tuple[list[PublicKey], PublicKey | None, int]:
+    """Return the arguments of `trusted_keys_header`, as far as `text` has them in its form."""
+    version = re.search(r"#define TINYMLAAS_KEYS .*, (\d{1,10})u", text)
+    root = next(iter(_read_keys(text, "tinymlaas_root")), None)
+    return _read_keys(text, "tinymlaas_trusted"), root, int(version[1]) if version else 0
+
+
+def _read_keys(text: str, array: str) -> list[PublicKey]:
+    initialiser = re.search(rf"\b{array}\[[^=;]*=([^;]*);", text)
+    digits = re.findall(r"\b0x([0-9a-fA-F]{2})\b", initialiser[1] if initialiser else "")
+    points = bytes.fromhex("".join(digits))
+    try:
+        return [public_key_from_point(points[i : i + 64]) for i in range(0, len(points), 64)]
+    except VerificationError:
+        return []
 
 
 def _key_c_initialiser(key: PublicKey) -> str:

@@ -1,0 +1,188 @@
+"""``tinymlaas agent`` upgrades a folder in place, and loses nothing of the user's."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.devices.esp32.chip import build_firmware
+from tests.integration.devices.lives.product import write_jolt_model
+from tests.integration.devices.lives.releases import RELEASES, Release
+from tests.support.optional import optional
+from tinymlaas.signing.keys import LocalSigner, PublicKey
+
+BOARD = ("--board", "nucleo-f446re")
+KEPT_FILES = ("port.c", "agent_options.h", "tinymlaas_flash.ld", "keys.h")
+
+
+@pytest.fixture(scope="module")
+def user(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Cli:
+    """A user with the updatable modules first-host.zip and second-host.zip."""
+    user = Cli(tmp_path_factory.mktemp("upgrade"), caches)
+    write_jolt_model(user.home / "net.onnx", 2.0)
+    for name in ("first", "second"):
+        words = ("--board", "host", "--compiler", "native", "--first", "--updatable", "-o", ".")
+        assert user("compile", "net.onnx", "--name", name, *words).status == 0
+    return user
+
+
+def read_folder(folder: Path) -> dict[str, bytes]:
+    paths = (path for path in folder.rglob("*") if path.is_file())
+    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths}
+
+
+def write_agent(user: Cli, folder: Path, *options: str | Path) -> dict[str, bytes]:
+    ran = user("agent", folder, *options)
+    assert ran.status == 0, ran.err
+    return read_folder(folder)
+
+
+def edit(folder: Path, *names: str) -> None:
+    for name in names:
+        with (folder / name).open("ab") as file:
+            file.write(b"# mine\n" if name.endswith(".csv") else b"/* mine: \xe4 */\r\n")
+
+
+def has_key(header: bytes, key: PublicKey) -> bool:
+    return key.point.hex().encode() in b"".join(re.findall(rb"0x(\w\w)", header))
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.commit)
+def test_folder_of_a_release_gets_todays_files_and_keeps_the_users(
+    user: Cli, release: Release, tmp_path: Path
+) -> None:
+    folder = tmp_path / "agent"
+    today = write_agent(user, folder, *BOARD)
+    if not release.extract(tmp_path / "release"):
+        pytest.skip(optional("this checkout has no history"))
+    for path in folder.glob("*.[ch]"):
+        if path.name not in KEPT_FILES:
+            path.unlink()
+    for path in (tmp_path / "release").glob("*.[ch]"):
+        shutil.copy(path, folder)
+    edit(folder, *KEPT_FILES, "coap.c", "my_driver.c")
+    before = read_folder(folder)
+
+    ran = user("agent", folder)
+
+    assert (ran.status, ran.err) == (0, "")
+    ours = {name: content for name, content in today.items() if name not in KEPT_FILES}
+    users = {name: before[name] for name in (*KEPT_FILES, "my_driver.c")}
+    different = {name for name in before.keys() - users if before[name] != ours.get(name)}
+    copies = {f"backup-1/{name}.bak": before[name] for name in different}
+    assert read_folder(folder) == ours | users | copies
+    actions = dict.fromkeys(KEPT_FILES, "kept") | dict.fromkeys(ours.keys() - before, "added")
+    actions |= {name: "replaced" if name in ours else "removed" for name in different}
+    assert {f"{action} {folder / name}" for name, action in actions.items()} < {
+        *ran.out.split("\n")
+    }
+
+
+def test_command_that_wrote_a_folder_upgrades_it_and_keeps_earlier_copies(
+    user: Cli, tmp_path: Path
+) -> None:
+    options = (*BOARD, "--bin-safe")
+    before = write_agent(user, tmp_path, *options)
+    assert "is up to date" in user("agent", tmp_path, *options).out
+    assert read_folder(tmp_path) == before
+    for _ in range(2):
+        edit(tmp_path, "slots.c")
+        after = write_agent(user, tmp_path, *options)
+    assert after.keys() - before == {"backup-1/slots.c.bak", "backup-2/slots.c.bak"}
+
+
+@pytest.mark.parametrize(
+    ("first_options", "options", "named"),
+    [
+        (BOARD, ("--board", "nucleo-l4r5zi"), "--board would have to change port.c"),
+        ((), BOARD, "--board would have to change port.c"),
+        (BOARD, ("--bin-safe",), "--bin-safe would have to change"),
+        (BOARD, (*BOARD, "--bin-safe"), "--bin-safe would have to change"),
+        ((), ("--for", "first-host.zip"), "--for would have to change agent_options.h"),
+        ((), ("--esp32", "--for", "first-host.zip"), "name a new folder"),
+        ((), ("--key", "missing.pub"), "missing.pub"),
+    ],
+)
+def test_option_that_contradicts_a_kept_file_is_refused_and_changes_nothing(
+    user: Cli, tmp_path: Path, first_options: tuple[str, ...], options: tuple[str, ...], named: str
+) -> None:
+    write_agent(user, tmp_path, *first_options)
+    edit(tmp_path, "slots.c")
+    before = read_folder(tmp_path)
+    ran = user("agent", tmp_path, *options)
+    assert (ran.status != 0, read_folder(tmp_path)) == (True, before)
+    assert named in ran.err
+
+
+def test_folder_that_is_not_an_agents_is_refused(user: Cli, tmp_path: Path) -> None:
+    edit(tmp_path, "slots.c", "agent.h", "port.c")
+    before = read_folder(tmp_path)
+    assert "it is not empty" in user("agent", tmp_path).err
+    assert read_folder(tmp_path) == before
+
+
+def test_keys_stay_unless_their_option_gives_others(user: Cli, tmp_path: Path) -> None:
+    folder = tmp_path / "agent"
+    keys = {name: LocalSigner.generate().public_key for name in ("key", "root", "next")}
+    for name, key in keys.items():
+        (tmp_path / f"{name}.pub").write_bytes(key.pem)
+    own_header = write_agent(user, folder)["keys.h"]
+    for option, name, expected in (
+        ("--key", "key", {"key"}),
+        ("--root", "root", {"key", "root"}),
+        ("--key", "next", {"next", "root"}),
+    ):
+        header = write_agent(user, folder, option, tmp_path / f"{name}.pub")["keys.h"]
+        assert {name for name, key in keys.items() if has_key(header, key)} == expected
+    assert (folder / "backup-1/keys.h.bak").read_bytes() == own_header
+    assert "does not have your present keys" in user("agent", folder).err
+    assert (folder / "keys.h").read_bytes() == header
+    (folder / "keys.h").unlink()
+    assert write_agent(user, folder)["keys.h"] == own_header
+
+
+def test_upgrade_on_a_machine_without_keys_makes_none(user: Cli, cli: Cli, tmp_path: Path) -> None:
+    before = write_agent(user, tmp_path / "agent")
+    assert "does not have your present keys" in cli("agent", tmp_path / "agent").err
+    assert read_folder(tmp_path / "agent") == before
+    assert not list(cli.home.rglob("*.key"))
+
+
+def test_module_stays_unless_another_is_given(user: Cli, tmp_path: Path) -> None:
+    folder = tmp_path / "agent"
+    first = write_agent(user, folder, "--for", "first-host.zip")
+    assert write_agent(user, folder) == first
+    after = write_agent(user, folder, "--for", "second-host.zip")
+    second = write_agent(user, tmp_path / "new", "--for", "second-host.zip")
+    assert {name: after[name] for name in after if not name.startswith("backup")} == second
+    assert after["backup-1/updatable/first_code.c.bak"] == first["updatable/first_code.c"]
+    subprocess.run(["gcc", "-fsyntax-only", "-I.", "port.c"], cwd=folder, check=True)
+
+
+def test_esp32_component_keeps_its_options_and_partitions(user: Cli, tmp_path: Path) -> None:
+    folder = tmp_path / "component"
+    write_agent(user, folder, "--esp32", "--for", "first-host.zip")
+    kept_files = ("src/tinymlaas/agent_options.h", "examples/idf_mqtt/partitions.csv")
+    edit(folder, *kept_files)
+    before = read_folder(folder)
+    edit(folder, "src/tinymlaas/esp_port.c")
+    after = write_agent(user, folder)
+    assert b"mine" in after.pop("backup-1/src/tinymlaas/esp_port.c.bak")
+    assert after == before
+
+    table = tmp_path / "other.csv"
+    table.write_text("ota_0, app, ota_0, 0x10000, 1M\ntinymlaas, data, 0x40, 0x200000, 64K\n")
+    ran = user("agent", folder, "--for", "second-host.zip", "--partitions", table)
+    assert "--partitions would have to change" in ran.err
+    after = write_agent(user, folder, "--for", "second-host.zip")
+    assert all(after[name] == before[name] for name in kept_files)
+    assert not [name for name in after if name.startswith("src/") and "first" in name]
+    build_firmware(folder, tmp_path / "build")
+
+    (folder / kept_files[1]).write_text(table.read_text().replace("64K", "4K"))
+    assert "--for would have to change" in user("agent", folder, "--for", "first-host.zip").err
