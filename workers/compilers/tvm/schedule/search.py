@@ -27,6 +27,8 @@ from tinymlaas.workers.compilers.tvm.schedule.tiling import (
 _TILE_SIZES = (1, 2, 3, 4, 5, 6, 8, 12, 16)  # results along one axis of a tile
 _UNROLL_FACTORS = (1, 2, 4)  # of the innermost loop; a tiling's `step`
 _MAX_UPDATES = 128  # of accumulators, in one iteration of the innermost loop
+# A C compiler may reorder sums of integers, and runs out of registers if it has many to reorder.
+_MAX_INTEGER_UPDATES = 32
 _MAX_UNROLLED = 16  # points of all unrolled reduction axes together
 _MAX_BORDER_TILES = 2  # with code of their own
 _FINALISTS = 6  # the cheapest tilings, which also try the unroll factors
@@ -41,7 +43,7 @@ def best_tiling(nest: ReductionNest, machine: CpuModel) -> Tiling:
     registers = machine.float_registers if profile.on_fpu else machine.int_registers
     ranked = _sort_by_cost(profile, _candidate_tilings(profile, registers), machine)[:_FINALISTS]
     stepped = (replace(t, step=n) for t in ranked for n in _candidate_unroll_factors(nest, t))
-    return _sort_by_cost(profile, (t for t in stepped if _tile_work(t) <= _MAX_UPDATES), machine)[0]
+    return _sort_by_cost(profile, (t for t in stepped if _is_small_enough(nest, t)), machine)[0]
 
 
 def _sort_by_cost(
@@ -60,17 +62,19 @@ def _candidate_tilings(profile: NestProfile, registers: int) -> Iterator[Tiling]
         for tile in _candidate_tile_shapes(guards, registers):
             for fixed in _border_code_options(nest, Tiling(tile, unrolled), guards):
                 tiling = Tiling(tile, unrolled, fixed_borders=fixed)
-                if _tile_work(tiling) <= _MAX_UPDATES:
+                if _is_small_enough(nest, tiling):
                     yield tiling
 
 
-def _tile_work(tiling: Tiling) -> int:
-    """Return the accumulator updates in one iteration of the innermost loop."""
-    return (
+def _is_small_enough(nest: ReductionNest, tiling: Tiling) -> bool:
+    """Return whether one iteration of the innermost loop updates few enough accumulators."""
+    is_float = str(nest.acc.ty.dtype).startswith("float")
+    updates = (
         prod(size for _, size in tiling.tile)
         * prod(axis.extent for axis in tiling.unrolled)
         * tiling.step
     )
+    return updates <= (_MAX_UPDATES if is_float else _MAX_INTEGER_UPDATES)
 
 
 def _candidate_tile_shapes(
