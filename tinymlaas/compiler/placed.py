@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.layers import ExternalCallLayer, Layer, ReshapeLayer
+from tinymlaas.compiler.layers import ExternalCallLayer, Layer, MoveLayer, Region, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.compiler.memory.layout_check import check_layout
@@ -47,37 +47,90 @@ def accelerator_call(function: str, inputs: int, outputs: int) -> Layer:
 
 
 def first_free_offset(
-    program: Program, offsets: Offsets, number: int, occupants: Iterable[int]
+    program: Program, offsets: Offsets, number: int, occupants: Iterable[int], start: int = 0
 ) -> int:
-    """Return the lowest offset at which value `number` overlaps none of the `occupants`."""
-    start = 0
+    """Return the lowest offset from `start` at which value `number` overlaps no `occupants`."""
     for low, high in _byte_ranges(program, offsets, occupants):
         if start + program.values[number].nbytes > low:
             start = max(start, round_up_to_cache_lines(high))
     return start
 
 
-def move_outputs_off_inputs(program: Program, offsets: Offsets) -> tuple[Program, dict[int, int]]:
-    """Append copy steps that move any output which overlaps an input to a free place in
-    the arena.
+def move_outputs_off_inputs(
+    program: Program, offsets: Offsets, accelerator_bytes: int, max_bytes: int
+) -> tuple[Program, dict[int, int]]:
+    """Give each output that overlaps an input a free place in the arena.
+
+    An output of the core is written there at once, if that place ends within `max_bytes`. Any other
+    gets a copy step at the end. Until its last call, the accelerator may keep tensors that no step
+    lists anywhere in the first `accelerator_bytes`.
     """
-    moved = dict(offsets)
-    outputs = list(program.outputs)
-    inputs = _byte_ranges(program, offsets, program.inputs)
-    overlapping = [
-        position
-        for position, number in enumerate(outputs)
-        if any(
-            start < input_end and input_start < end
-            for start, end in _byte_ranges(program, offsets, [number])
-            for input_start, input_end in inputs
-        )
-    ]
-    program = program.with_output_copies(overlapping)
-    for position in overlapping:
-        outputs[position] = copy = program.outputs[position]
-        moved[copy] = first_free_offset(program, moved, copy, (*program.inputs, *outputs))
-    return program, moved
+    new_offsets = dict(offsets)
+    copied_positions = []
+    for position, number in enumerate(program.outputs):
+        if not _overlaps_input(program, new_offsets, number):
+            continue
+        direct_offsets = _place_core_output(program, new_offsets, number, accelerator_bytes)
+        if direct_offsets and direct_offsets[number] + program.values[number].nbytes <= max_bytes:
+            new_offsets |= direct_offsets
+        else:
+            copied_positions.append(position)
+    for position in copied_positions:
+        program, offset = _copy_output(program, new_offsets, position, max_bytes)
+        new_offsets[program.outputs[position]] = offset
+    return program, new_offsets
+
+
+def _overlaps_input(program: Program, offsets: Offsets, number: int) -> bool:
+    return any(
+        start < input_end and input_start < end
+        for start, end in _byte_ranges(program, offsets, [number])
+        for input_start, input_end in _byte_ranges(program, offsets, program.inputs)
+    )
+
+
+def _place_core_output(
+    program: Program, offsets: Offsets, number: int, accelerator_bytes: int
+) -> dict[int, int]:
+    """Return a free offset for an output, and for the tensors of which it is a reshape.
+
+    The result is empty if they cannot move: an input, or a tensor that the accelerator addresses.
+    """
+    views = [number]
+    while (writer := program.find_producer(views[-1])) and isinstance(writer.layer, ReshapeLayer):
+        if writer.inputs[0] not in offsets or program.values[writer.inputs[0]].persistent:
+            break
+        views += writer.inputs
+    calls = [program.steps[index] for index in _external_calls(program)]
+    addressed = {operand for call in calls for operand in (*call.inputs, *call.outputs)}
+    if writer is None or not addressed.isdisjoint(views):
+        return {}
+    later_steps = program.steps[program.steps.index(writer) :]
+    operands = (operand for step in later_steps for operand in (*step.inputs, *step.outputs))
+    occupants = {*program.inputs, *program.outputs, *operands}.difference(views)
+    precedes_call = any(call in later_steps for call in calls)
+    start = round_up_to_cache_lines(accelerator_bytes) if precedes_call else 0
+    return dict.fromkeys(views, first_free_offset(program, offsets, number, occupants, start))
+
+
+def _copy_output(
+    program: Program, offsets: Offsets, position: int, max_bytes: int
+) -> tuple[Program, int]:
+    """Append a step that copies the output at `position`; return the program and the copy's offset.
+
+    Small C libraries' memmove copies byte by byte, so it serves only where the copy must overlap
+    the original to end within `max_bytes`.
+    """
+    original = program.outputs[position]
+    nbytes = program.values[original].nbytes
+    program = program.with_output_copies([position])
+    occupants = (*program.inputs, *program.outputs)
+    offset = first_free_offset(program, offsets, original, (*occupants, original))
+    if offset + nbytes > max_bytes:
+        return program, first_free_offset(program, offsets, original, occupants)
+    layer = MoveLayer(nbytes, 1, (Region(0, (nbytes,), (1,), (1,), 0, 0),))
+    steps = (*program.steps[:-1], replace(program.steps[-1], layer=layer))
+    return replace(program, steps=steps), offset
 
 
 def placed_end_offset(program: Program, offsets: Offsets) -> int:

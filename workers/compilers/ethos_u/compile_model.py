@@ -20,6 +20,7 @@ from tinymlaas.compiler.build import generic_kernels
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.compiler.layers import DelegatedLayer
+from tinymlaas.compiler.layers.step_check import internal_error
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.pipeline import add_stream_and_features, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
@@ -28,12 +29,12 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, Tensor
 from tinymlaas.workers.compilers.ethos_u import vela
+from tinymlaas.workers.compilers.ethos_u.dependencies import link_npu_operators
 from tinymlaas.workers.compilers.ethos_u.masking import mask_operators, unmask_operators
 from tinymlaas.workers.compilers.ethos_u.placement import cpu_operators
 
 NPU_FILE = "npu.c"
 _BESIDE_ARENA = 4096  # bytes of RAM that are left for stack, data and our kernels' scratch
-_DRIVER_INPUTS = 4  # of an NPU operator: payload, weights, arena, fast memory
 
 
 @dataclass(frozen=True, eq=False)
@@ -100,6 +101,7 @@ def build(
 
     Raises:
         UnsupportedModel: neither takes an operator, or the NPU takes none.
+        Failure: we cannot build what Vela has made of it.
     """
     graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
     # Run Vela, with the operators that must stay on the CPU disguised ("masked") as custom ones.
@@ -112,26 +114,28 @@ def build(
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
     optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
     # Lower Vela's graph, keep its offsets, and add the steps around the network.
-    network = _lower_vela_graph(optimised, name, switches)
-    offsets = {n: offset for n, offset in optimised.offsets.items() if n in network.values}
+    linked = link_npu_operators(optimised)
+    network = _lower_vela_graph(linked.graph, name, switches)
+    offsets = {n: offset for n, offset in linked.offsets.items() if n in network.values}
     program = add_stream_and_features(network, summary, placed=True)
+    # An NPU operator's third input is its part of the arena, with the tensors that Vela hides.
+    npu_bytes = max(operator.inputs[2].shape[0] for operator in optimised.npu_operators)
     if not overlap:
-        program, offsets = placed.move_outputs_off_inputs(program, offsets)
+        max_bytes = npu_bytes if least_ram else available_ram
+        program, offsets = placed.move_outputs_off_inputs(program, offsets, npu_bytes, max_bytes)
     # Samples and hops are read before the network starts, so they can borrow its memory. A value
     # that is marked `last` cannot: it must lie at the arena's end.
     for number in program.inputs:
         if number not in network.values and not program.values[number].last:
             live_values = (*network.inputs, *program.inputs, *program.outputs)
             offsets[number] = placed.first_free_offset(program, offsets, number, live_values)
-    # An NPU operator's third input is its part of the arena; see `_DRIVER_INPUTS`.
     # Our own tensors and scratch memory go behind all that the NPU can reach.
-    npu_arena_sizes = [operator.inputs[2].shape[0] for operator in optimised.npu_operators]
     shared_bytes = placed.round_up_to_cache_lines(
-        max(*npu_arena_sizes, placed.placed_end_offset(program, offsets))
+        max(npu_bytes, placed.placed_end_offset(program, offsets))
     )
-    reserved_bytes = (
-        shared_bytes + placed.CACHE_LINE
-    )  # the driver's failure flag has a line of its own
+    # Each call reads and writes the driver's failure flag, which has a cache line of its own.
+    offsets |= dict.fromkeys(linked.links, shared_bytes)
+    reserved_bytes = shared_bytes + placed.CACHE_LINE
     built = placed.build_around_placed_tensors(
         program, f"{name}_cpu_run", target, offsets, reserved_bytes, overlap=overlap
     )
@@ -180,32 +184,32 @@ def _function_name(name: str, index: int) -> str:
     return f"{name}_npu{index}"
 
 
-def _lower_vela_graph(optimised: vela.VelaOutput, name: str, switches: Switches) -> Program:
-    """Lower the graph that Vela optimised, with a driver call for each NPU operator.
+def _lower_vela_graph(graph: Graph, name: str, switches: Switches) -> Program:
+    """Lower a `LinkedGraph`'s graph, with a driver call for each NPU operator.
 
     No optimisation pass runs, because Vela has already planned the tensors' lifetimes.
+
+    Raises:
+        Failure: an operator cannot be lowered, although all of the user's model can.
     """
-    main = optimised.graph
     npu_labels_by_index = {
-        operator.origin.place: "on the NPU" for operator in optimised.npu_operators
+        operator.origin.place: "on the NPU"
+        for operator in graph.operators
+        if operator.name == vela.NPU_OPERATOR
     }
-    operators = tuple(
-        replace(operator, inputs=operator.inputs[_DRIVER_INPUTS:])
-        if operator.origin.place in npu_labels_by_index
-        else operator
-        for operator in main.operators
-    )
-    graph = Graph.of(main.inputs, operators, main.outputs)
-    program = to_program(graph, switches, foreign=npu_labels_by_index, placed=True)
+    try:
+        program = to_program(graph, switches, foreign=npu_labels_by_index, placed=True)
+    except UnsupportedModel as error:
+        raise internal_error(f"in the graph that Vela has made, {error}") from None
 
     def called(step: Step) -> Step | None:
         """Return the driver call that replaces an NPU operator's step; None for other steps."""
         if not isinstance(step.layer, DelegatedLayer):
             return None
         if step.layer.index not in npu_labels_by_index:
-            raise UnsupportedModel(f"{step.origin}, as compiled by Vela: {step.layer.reason}")
+            raise internal_error(f"{step.origin}, as compiled by Vela: {step.layer.reason}")
         function = _function_name(name, step.layer.index)
         layer = placed.accelerator_call(function, len(step.inputs), len(step.outputs))
         return replace(step, layer=layer, origin=f"DRIVER {step.layer.index}")
 
-    return program.rewrite_steps(called)
+    return replace(program.rewrite_steps(called), outputs=program.outputs[:-1])
