@@ -11,14 +11,14 @@ _MAX_REASON_CHARS = 200
 
 
 @contextmanager
-def suppress_output() -> Iterator[None]:
-    """Redirect file descriptors 1 and 2 to the null device within the context.
+def suppress_output(descriptors: tuple[int, ...] = (1, 2)) -> Iterator[None]:
+    """Redirect file `descriptors`, by default stdout and stderr, to the null device.
 
     They belong to the whole process, so other threads are silenced too: keep it short.
     """
     sys.stdout.flush()
     sys.stderr.flush()
-    saved = {number: os.dup(number) for number in (1, 2)}
+    saved = {number: os.dup(number) for number in descriptors}
     null = os.open(os.devnull, os.O_WRONLY)
     try:
         for number in saved:

@@ -112,7 +112,7 @@ def build(
     optimised = vela.optimise(masked, target.accelerator, available_ram, least_ram=least_ram)
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
-    optimised = replace(optimised, graph=unmask_operators(optimised.graph, graph))
+    optimised = unmask_operators(optimised, graph)
     # Lower Vela's graph, keep its offsets, and add the steps around the network.
     linked = link_npu_operators(optimised)
     network = _lower_vela_graph(linked.graph, name, switches)

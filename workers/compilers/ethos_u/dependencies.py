@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, replace
-from itertools import count
 
 import numpy as np
 
@@ -47,7 +46,7 @@ def link_npu_operators(optimised: VelaOutput) -> LinkedGraph:
     """
     graph = optimised.graph
     offsets = dict(optimised.offsets)
-    numbers = count(max(*offsets, *(x.number or 0 for x in graph.tensors())) + 1)
+    numbers = optimised.count_unused_numbers()
     writers_left = Counter(x for operator in optimised.npu_operators for x in operator.outputs)
     unfinished: dict[Tensor, Tensor] = {}
     links: list[Tensor] = []

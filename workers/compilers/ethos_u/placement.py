@@ -89,6 +89,7 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
         or not _is_tested(operator)
         or _has_tiny_slope(operator)
         or _is_inexact_mul_on_npu(operator)
+        or _is_inexact_relu_on_npu(operator)
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
@@ -202,6 +203,34 @@ def _is_inexact_mul_on_npu(operator: Operator) -> bool:
     return not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127))
 
 
+def _is_inexact_relu_on_npu(operator: Operator) -> bool:
+    """Return whether `operator` is an int8 RELU or LEAKY_RELU that would be a step off on the NPU.
+
+    Vela computes their multipliers in float32 too. That matters for results halfway between two
+    steps, which calibration makes common: it maps the largest input to exactly 255 steps.
+    """
+    if operator.name not in ("RELU", "LEAKY_RELU"):
+        return False
+    source = operator.inputs[0].affine
+    result = operator.outputs[0].affine
+    if not (source and result) or operator.outputs[0].element_type is not DType.INT8:
+        return False
+    steps = np.arange(-128, 128, dtype=np.int64) - source.zero_point
+    alpha = np.float32(operator.option("alpha"))
+    for slope, inputs in ((np.float32(1), steps[steps >= 0]), (alpha, steps[steps < 0])):
+        factors = (
+            float(source.scale * abs(slope) / result.scale),
+            ratio(source, result, abs(slope)),
+        )
+        on_npu, on_core = (
+            np.sign(slope) * requantize(inputs, *quantize_multiplier(factor)) + result.zero_point
+            for factor in factors
+        )
+        if not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127)):
+            return True
+    return False
+
+
 def _is_tested(operator: Operator) -> bool:
     """Return whether Vela's handling of such an operator has been compared with the reference.
 
@@ -210,6 +239,8 @@ def _is_tested(operator: Operator) -> bool:
     name = operator.name
     types = (x.element_type for x in operator.inputs if x.data is None)
     dtype = next(filter(None, types), DType.INT8)
+    if any(x.element_type is DType.BOOL for x in (*operator.inputs, *operator.outputs)):
+        return False  # see `masking`
     if dtype is DType.UINT8 and name in ("CONCATENATION", "RESHAPE"):
         # TensorFlow 1 lets these change the scale, which Vela refuses or rounds differently.
         return all(x.affine.equals(operator.outputs[0].affine) for x in operator.inputs if x.affine)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
@@ -40,6 +41,10 @@ class VelaOutput:
         """The operators that run on the NPU."""
         return [operator for operator in self.graph.operators if operator.name == NPU_OPERATOR]
 
+    def count_unused_numbers(self) -> Iterator[int]:
+        """Return numbers for further tensors."""
+        return count(max(*self.offsets, *(x.number or 0 for x in self.graph.tensors())) + 1)
+
 
 def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = False) -> VelaOutput:
     """Run Arm's Vela compiler on a TFLite file, for an arena of up to `room` bytes.
@@ -66,7 +71,8 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
         "[graph]\nignore_ops=VAR_HANDLE,READ_VARIABLE,ASSIGN_VARIABLE\n"
     )
     try:
-        with suppress_output():  # a line for each tensor
+        # It may print a line for each tensor. Its last words before a crash go to stderr.
+        with suppress_output(descriptors=(1,)):
             compilation = regor.compile(
                 f"Ethos{product.upper()}", data, "TFLITE", system, options=options
             )

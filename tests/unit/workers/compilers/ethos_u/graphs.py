@@ -189,3 +189,42 @@ def long_rows(m):
         layer(m),
         m.op("FULLY_CONNECTED", inputs, T((1, 3), *KIND), options.FullyConnectedOptions()),
     ]
+
+
+def dequantise(m: Model, x: int) -> int:
+    return m.op("DEQUANTIZE", [x], T(m.tensors[x].shape, "float32"))
+
+
+@graph
+def hidden_tensor(m):
+    """The NPU runs between two operators of the core, and only a later NPU operator needs that."""
+    first = layer(m)
+    hidden = layer(m, m.op("TANH", [first], BENT))
+    return [add(m, m.op("LOGISTIC", [first], T(SHAPE, "int8", 1 / 256, -128)), hidden)]
+
+
+@graph
+def shared_concatenation(m):
+    """One part is ready before an operator of the core, and the other after it."""
+    x = m.input(MAP)
+    parts = [layer(m, x), layer(m, m.op("TANH", [layer(m, x)], BENT))]
+    joined = T((*SHAPE[:3], 14), *KIND)
+    return [m.op("CONCATENATION", parts, joined, options.ConcatenationOptions(3, 0))]
+
+
+@graph
+def core_reads_before_a_reshape(m):
+    """Vela removes the reshape, and gives the core's operators its result."""
+    x = layer(m)
+    rows = reshape(m, x, 15, 7)
+    halves = [T((15, 3), *KIND), T((15, 4), *KIND)]
+    parts = [m.add(half) for half in halves]
+    operands = [rows, int32(m, [3, 4]), int32(m, 1)]
+    m.operators.append(Op("SPLIT_V", operands, parts))
+    return [dequantise(m, x), m.op("TANH", [x], BENT), *parts]
+
+
+@graph
+def boolean_output(m):
+    floats = [dequantise(m, layer(m)) for _ in range(2)]
+    return [m.op("LESS", floats, T(SHAPE, "bool"))]

@@ -13,7 +13,7 @@ from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_single_input_operators as single
 from tests.unit.compiler.operators import test_state as state
 from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.networks import KIND, weights_of
+from tests.unit.compiler.operators.networks import KIND, conv, weights_of
 from tests.unit.compiler.operators.options import (
     Conv2DOptions,
     DepthwiseConv2DOptions,
@@ -26,14 +26,16 @@ from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_dilation_uint8_and_detection import litert
 from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
-from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS, dequantise
 from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import Failure, UnsupportedModel
+from tinymlaas.graph import from_tflite
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.compile_model import build
 
 needs("ethosu", "ethos-u")
@@ -127,6 +129,71 @@ def test_random_operators_on_the_npu_match_tflm(case: Case, tmp_path: Path) -> N
 @pytest.mark.parametrize("name", ["constant_output", "computed_weights", "long_rows"])
 def test_operators_that_vela_drops_or_refuses_stay_on_the_cpu(name: str, tmp_path: Path) -> None:
     equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)
+
+
+@pytest.mark.parametrize("accelerator", ["ethos-u55-128", "ethos-u85-256"])
+@pytest.mark.parametrize("name", ["core_reads_before_a_reshape", "boolean_output"])
+def test_core_gets_the_shapes_and_types_of_the_model(
+    name: str, accelerator: str, tmp_path: Path
+) -> None:
+    equals_tflm(GRAPHS[name], accelerator, tmp_path)
+
+
+def test_npu_operator_whose_results_are_all_hidden_still_runs(tmp_path: Path) -> None:
+    module = equals_tflm(GRAPHS["hidden_tensor"], "ethos-u55-128", tmp_path)
+    assert not all(operator.outputs for operator in module.made.optimised.npu_operators)
+
+
+def test_two_npu_operators_write_one_concatenation(tmp_path: Path) -> None:
+    module = equals_tflm(GRAPHS["shared_concatenation"], "ethos-u55-128", tmp_path)
+    optimised = module.made.optimised
+    assert [optimised.graph.outputs[0] in op.outputs for op in optimised.npu_operators] == [1, 1]
+
+
+def test_core_may_not_overwrite_an_unfinished_concatenation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read_offsets = vela._offsets
+
+    def misplace_tanh(file: bytes) -> dict[int, int]:
+        graph, offsets = from_tflite.read(file), read_offsets(file)
+        (tanh,) = (op for op in graph.operators if op.name != vela.NPU_OPERATOR)
+        return offsets | {tanh.outputs[0].number: offsets[graph.outputs[0].number]}
+
+    monkeypatch.setattr(vela, "_offsets", misplace_tanh)
+    with pytest.raises(Failure, match=r"TANH \d+ overwrites .*, which DRIVER \d+ needs"):
+        Module(GRAPHS["shared_concatenation"].to_bytes(), "ethos-u55-128", tmp_path)
+
+
+@pytest.mark.parametrize(("least_ram", "copies"), [(False, 0), (True, 1)])
+def test_core_writes_an_output_to_its_final_place_unless_ram_is_scarce(
+    least_ram: bool, copies: int, tmp_path: Path
+) -> None:
+    model = Model()
+    image = model.input(T((1, 16, 16, 3), *KIND))
+    x = conv(model, image, weights_of((16, 3, 3, 3)), (1, 8, 8, 16), stride=2)
+    model.outputs.append(dequantise(model, x))
+    data, sample = model.to_bytes(), values(np.random.default_rng(1), model.tensors[image])
+    module = Module(data, "ethos-u55-128", tmp_path, least_ram=least_ram)
+    expected = Oracle(data).run([sample], 1)
+    assert_equal(module.run([sample]), expected)
+    program = module.made.built.program
+    assert [step.origin for step in program.steps].count("copy") == copies
+    module.tensor(program.inputs[0])[...] = ~sample
+    assert_equal([module.tensor(program.outputs[0])], expected)
+
+
+@pytest.mark.parametrize(("zero", "steps"), [(11, 2), (12, 1)])
+def test_relu_leaves_the_npu_only_if_velas_multiplier_changes_a_result(
+    zero: int, steps: int, tmp_path: Path
+) -> None:
+    """With the scales of a calibration, half of an even range gives 127.5 steps."""
+    model = Model()
+    x = model.input(T((1, 4000), "int8", 0.0172, zero))
+    scale = np.float32(0.0172) * (127 - zero) / 255
+    model.outputs.append(model.op("RELU", [x], T((1, 4000), "int8", scale, -128)))
+    module = equals_tflm(merged([model, alone("HARD_SWISH", *KIND)]), "ethos-u55-64", tmp_path)
+    assert len(origins(module)) == steps
 
 
 @pytest.mark.parametrize(("alpha", "steps"), [(0, 1), (1e-9, 1), (1e-12, 2), (-1.5e-10, 2)])
