@@ -109,7 +109,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_DEFECT_LOG",
         "command line, scheduler",
-        "file that gets a line for each candidate of `native` that does not build or is wrong",
+        "file that gets a line for each candidate of a built-in compiler that does not build "
+        "or is wrong",
     ),
     Variable(
         "TINYMLAAS_DEVICES_ADDRESS",

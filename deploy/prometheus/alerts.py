@@ -252,7 +252,7 @@ WORK = (
         "sum(increase(tinymlaas_own_compiler_defects_total[1h])) > 0",
         "0m",
         WARNING,
-        "A candidate of our own compiler did not build, or gave wrong numbers",
+        "A candidate of our own compiler or adapters did not build, or gave wrong numbers",
         "That is a bug in tinymlaas. Its job may have ended with a slower module.",
         "farm.errors",
     ),

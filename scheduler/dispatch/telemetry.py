@@ -76,7 +76,7 @@ class Meter(Protocol):
         return None
 
     def count_own_defect(self) -> None:
-        """Count a candidate of our own compiler that did not build or gave wrong numbers."""
+        """Count a candidate of a built-in compiler that did not build or gave wrong numbers."""
         return None
 
     def record_finished_job(self, tenant: str, state: JobState, seconds: float) -> None:

@@ -1,4 +1,4 @@
-"""Appends the defects of our own compiler to a file, so that a test run can fail on them."""
+"""Appends the defects of our compiler and adapters to a file, on which a test run can fail."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A pytest plugin that fails a test in whose jobs our own compiler has a defect.
+"""A pytest plugin that fails a test in whose jobs our compiler or an adapter has a defect.
 
-If a candidate of `native` does not build or gives wrong numbers, a slower one wins, and the test
-would pass. Every scheduler, in this process or in another, writes such candidates to one file.
+If a candidate of a built-in compiler does not build or gives wrong numbers, a slower one wins, and
+the test would pass. Every scheduler, in any process, writes such candidates to one file.
 A test that plants a defect on purpose asks for the fixture `expected_defects`.
 """
 
@@ -46,4 +46,6 @@ def expected_defects() -> Iterator[Callable[[], list[str]]]:
 def our_compiler_has_no_defect() -> Iterator[None]:
     yield
     if defects := _take_defects():
-        pytest.fail("\n".join(["our own compiler has failed:", *defects]), pytrace=False)
+        pytest.fail(
+            "\n".join(["our own compiler or an adapter has failed:", *defects]), pytrace=False
+        )

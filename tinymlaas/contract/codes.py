@@ -50,6 +50,11 @@ class Code(Enum):
         "our own compiler has a bug: {candidates} did not build or gave wrong numbers, so you may "
         "miss a faster or smaller module; please report it, with the model if you can"
     )
+    ADAPTER_DEFECT = (
+        "our adapter for another compiler has a bug, or has let through one of that compiler: "
+        "{candidates} did not build or gave wrong numbers, so you may miss a faster or smaller "
+        "module; please report it, with the model if you can"
+    )
     CANDIDATES_FAILED = "the module was chosen without {candidates}, which failed: {why}"
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"

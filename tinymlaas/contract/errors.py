@@ -131,6 +131,8 @@ class Failure(TinymlaasError):
 class CompilerCrashed(Failure):
     """A compiler ended without an answer (crash, timeout, or output that breaks the interface)."""
 
+    by_signal = False  # whether its process ended by a fault of machine code, such as SIGSEGV
+
 
 class ToolchainError(Failure):
     """A cross toolchain or simulator is missing or failed."""

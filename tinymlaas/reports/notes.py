@@ -17,6 +17,7 @@ _WARNINGS = frozenset(
         Code.DIVISION_FAULT,
         Code.UNRUN_WRAPPER,
         Code.OWN_COMPILER_DEFECT,
+        Code.ADAPTER_DEFECT,
         Code.BOX_LAYOUT_OPEN,
         Code.NO_BOXES,
         Code.MIXES_ROWS,

@@ -349,6 +349,7 @@ class _JobReader:
             callback(self.step, reason)
         error = CompilerCrashed(f"{self.what}{detail}")
         error.is_defect = reason in _CRASHES and self.step in _STEPS_OF_A_MODULE
+        error.by_signal = reason == "signal"
         return error
 
     def _log_denied_syscall(self, data: bytes) -> None:

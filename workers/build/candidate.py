@@ -99,7 +99,8 @@ def _try_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
     except (CompilerVersionChanged, ObjectUnusable, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
-        return Outcome(report=_error_report(error, job))
+        built_in = tools.compilers.is_built_in(job.compiler)
+        return Outcome(report=_error_report(error, job, built_in=built_in))
     except OSError as error:  # for example a full disk
         return Outcome(report=_error_report(MachineFault.from_os_error(error), job))
 
@@ -164,9 +165,11 @@ def _basic_report(
     )
 
 
-def _error_report(error: Rejection | Failure, job: CandidateJob) -> CandidateReport:
+def _error_report(
+    error: Rejection | Failure, job: CandidateJob, *, built_in: bool = False
+) -> CandidateReport:
     status = CandidateStatus.REJECTED if isinstance(error, Rejection) else CandidateStatus.FAILED
-    return _basic_report(job, status, mark_defect(error)).model_copy(
+    return _basic_report(job, status, mark_defect(error, built_in=built_in)).model_copy(
         update={"reason_code": error.reason_code}
     )
 

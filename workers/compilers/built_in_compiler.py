@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Protocol, Self, cast
 
 from tinymlaas import sandbox
 from tinymlaas.compiler.board_memory import has_room
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
@@ -233,17 +234,23 @@ class BuiltInCompiler:
                 return False
             return has_room(task.target.memory, flash=code.needs.flash, ram=code.needs.ram)
 
-        return call_shared(
-            compile_built_in,
-            job,
-            tools=(description.version, description.build, *chip_tools),
-            key=PartialKey([replace(job, task=for_any_board)], applies),
-            step=WorkKind.COMPILE,
-            what=f"{description.name} compile",
-            readable=self._folders_to_mount(),
-            preload=heavy_modules if uses_fork_server else (),
-            imports=self._modules_to_preload(task),
-        )
+        try:
+            return call_shared(
+                compile_built_in,
+                job,
+                tools=(description.version, description.build, *chip_tools),
+                key=PartialKey([replace(job, task=for_any_board)], applies),
+                step=WorkKind.COMPILE,
+                what=f"{description.name} compile",
+                readable=self._folders_to_mount(),
+                preload=heavy_modules if uses_fork_server else (),
+                imports=self._modules_to_preload(task),
+            )
+        except CompilerCrashed as error:
+            # Our adapters are Python, so the machine code that has crashed is the vendor's.
+            if error.by_signal and description.name != NATIVE:
+                error.is_defect = False
+            raise
 
     def warm_up(self) -> None:
         """Start the process that jobs are forked from; it takes as long as importing the compiler.

@@ -237,7 +237,9 @@ class CommandCompiler:
             prefixed_reasons = (
                 line if line.startswith(subject) else f"{subject}: {line}" for line in error.reasons
             )
-            raise CompilerCrashed(*prefixed_reasons) from None
+            prefixed_error = CompilerCrashed(*prefixed_reasons)
+            prefixed_error.is_defect = error.is_defect  # a limit on time or memory is none
+            raise prefixed_error from None
         return ended
 
 

@@ -6,12 +6,13 @@ They know nothing of tinymlaas but its contract, as a vendor's program would.
 from __future__ import annotations
 
 import sys
+import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel, one_line
 from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.contract.module.compiler import (
     ArenaTensor,
@@ -24,6 +25,10 @@ from tinymlaas.contract.module.compiler import (
 from tinymlaas.contract.tensors import TensorSpec
 
 _EXIT_UNSUPPORTED = 3  # the exit status with which a plugin refuses a model
+EXIT_OWN_BUG = 70  # EX_SOFTWARE of sysexits.h: our adapter has raised an unexpected exception
+# These show what a machine lacks, whoever's code raises them.
+_MACHINE_ERRORS = (MemoryError, OSError, ImportError)
+_MAX_CRASH_CHARS = 300
 
 
 def serve(
@@ -34,7 +39,37 @@ def serve(
     """Run a compiler plugin's command line: describe, supports, compile or run.
 
     `compile_model` gets the model's file and ``OUT/``, `run` the task's folder and ``OUT/``.
+    An exception of theirs counts as our bug. They report a vendor's crash with `sys.exit` and the
+    vendor's words, as `report_vendor_crash` does.
     """
+    try:
+        _answer_call(describe, compile_model, run)
+    except _MACHINE_ERRORS:
+        raise
+    except Exception as error:
+        if isinstance(error, TinymlaasError) and not error.is_defect:
+            raise
+        traceback.print_exc()
+        sys.exit(EXIT_OWN_BUG)
+
+
+@contextmanager
+def report_vendor_crash(vendor: str) -> Iterator[None]:
+    """End the program with the words of an exception that a call of `vendor`'s Python raises."""
+    try:
+        yield
+    except (UnsupportedModel, *_MACHINE_ERRORS):
+        raise
+    except Exception as error:
+        traceback.print_exc()
+        sys.exit(one_line(f"{vendor} crashed: {type(error).__name__}: {error}")[:_MAX_CRASH_CHARS])
+
+
+def _answer_call(
+    describe: Callable[[], CompilerDescription],
+    compile_model: Callable[[CompileTask, Path, Path], Compiled],
+    run: Callable[[RunTask, Path, Path], Ran] | None,
+) -> None:
     # All verbs but describe get the task's JSON file. Compile and run also get the folder OUT.
     verb, *paths = sys.argv[1:]
     if verb == "run" and run is not None:

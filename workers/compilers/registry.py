@@ -45,6 +45,12 @@ class CompilerRegistry:
         available_names = ", ".join(sorted(self.compilers)) or "none"
         raise UsageError(f"no compiler is called '{name}'; there are: {available_names}")
 
+    def is_built_in(self, name: str) -> bool:
+        """Return whether the compiler `name` comes with tinymlaas, and is no user's plugin."""
+        if name in self.compilers:
+            return isinstance(self.compilers[name], BuiltInCompiler | ShippedProgram)
+        return name in FOR_ACCELERATORS
+
     def select_compilers(self, choice: str) -> dict[str, Compiler]:
         """Return the compilers that `choice` names, or all of them if they are to be compared.
 

@@ -8,9 +8,12 @@ import sys
 from importlib.metadata import version
 from pathlib import Path
 
+from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.system import tool_paths
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler, CommandConfig
+from tinymlaas.workers.compilers.external_job import ProgramEnd
+from tinymlaas.workers.compilers.plugin_program import EXIT_OWN_BUG
 
 
 class ShippedProgram(CommandCompiler):
@@ -42,6 +45,14 @@ class ShippedProgram(CommandCompiler):
             f"{self._module}.__main__"
         ).describe()
         return description
+
+    def _check_exit_status(self, ended: ProgramEnd, verb: str) -> None:
+        try:
+            super()._check_exit_status(ended, verb)
+        except CompilerCrashed as error:
+            # Any other status reports a crash of the vendor's code, or a fault of the machine.
+            error.is_defect = ended.status == EXIT_OWN_BUG
+            raise
 
     @property
     def origin(self) -> str:

@@ -59,9 +59,10 @@ def execute_task(
             "reasons": (Code.UNUSABLE_OBJECT(why=str(error)),),
         }
     except TinymlaasError as error:
-        runs_module = isinstance(task.work, JudgeTask)
+        reasons = error.reasons
         # A `JudgeTask` runs a built module on the user's samples, so the module may be at fault.
-        reasons = mark_defect(error) if runs_module else error.reasons
+        if isinstance(task.work, JudgeTask):
+            reasons = mark_defect(error, built_in=tools.compilers.is_built_in(task.pool))
         failed = {"status": TaskStatus.FAILED, "reasons": reasons}
         end_fields = retry_fields(error, task.pool) if error.retryable else {**failed}
     except OSError as error:  # for example a full disk

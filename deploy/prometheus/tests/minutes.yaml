@@ -787,7 +787,7 @@ tests:
     - exp_labels:
         severity: warning
       exp_annotations:
-        summary: A candidate of our own compiler did not build, or gave wrong numbers
+        summary: A candidate of our own compiler or adapters did not build, or gave wrong numbers
         description: That is a bug in tinymlaas. Its job may have ended with a slower module.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasowncompilerdefect
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=8

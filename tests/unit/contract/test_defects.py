@@ -1,4 +1,4 @@
-"""Which failures of a candidate are defects of our own compiler."""
+"""Which failures of a candidate are defects of our own compiler or adapters."""
 
 from __future__ import annotations
 
@@ -24,11 +24,14 @@ OF_A_LIMIT = (TimedOut, RunTimedOut, error_transfer.JobOutOfMemory, job_files.Jo
 OF_THE_MACHINE = (errors.MachineFault, errors.ToolNotInstalled, errors.ToolchainError, CannotLink)
 
 
-def report_after(error: errors.TinymlaasError, compiler: str = "native") -> CandidateReport:
+def report_after(
+    error: errors.TinymlaasError, compiler: str = "native", *, built_in: bool = False
+) -> CandidateReport:
     """Return the report that a scheduler gets for an `error` in a worker's sandbox."""
     decoded = error_transfer.decode(json.loads(error_transfer.encode(error)))
+    reasons = mark_defect(decoded, built_in=built_in)
     report = CandidateReport(
-        compiler=compiler, kernels="", status=CandidateStatus.FAILED, reasons=mark_defect(decoded)
+        compiler=compiler, kernels="", status=CandidateStatus.FAILED, reasons=reasons
     )
     return CandidateReport.model_validate_json(report.model_dump_json())
 
@@ -36,10 +39,13 @@ def report_after(error: errors.TinymlaasError, compiler: str = "native") -> Cand
 @pytest.mark.parametrize("kind", [*DEFECTS, *OF_THE_MODEL, *OF_A_LIMIT, *OF_THE_MACHINE])
 def test_only_wrong_code_is_a_defect(kind: type[errors.TinymlaasError]) -> None:
     assert has_own_defect(report_after(kind("it failed"))) == (kind in DEFECTS)
+    assert has_own_defect(report_after(kind("it failed"), "tvm", built_in=True)) == (
+        kind in DEFECTS
+    )
 
 
-def test_another_compilers_crash_is_not_our_defect() -> None:
-    assert not has_own_defect(report_after(errors.CompilerCrashed("it failed"), "tvm"))
+def test_crash_of_a_users_plugin_is_not_our_defect_even_under_one_of_our_names() -> None:
+    assert not has_own_defect(report_after(errors.CompilerCrashed("it failed"), "iree"))
 
 
 @pytest.mark.parametrize(

@@ -255,7 +255,7 @@ class SchedulerMetrics(FarmMetrics):
         self._failed.labels(compiler).inc()
 
     def count_own_defect(self) -> None:
-        """Count a candidate of our own compiler that did not build or gave wrong numbers."""
+        """Count a candidate of a built-in compiler that did not build or gave wrong numbers."""
         self._own_defects.inc()
 
     def count_webhook_request(self, outcome: str) -> None:

@@ -322,7 +322,8 @@ CANDIDATES_FAILED = _counter(
 )
 OWN_COMPILER_DEFECTS = _counter(
     "tinymlaas_own_compiler_defects",
-    "Candidates of `native` that did not build or gave wrong numbers.",
+    "Candidates of `native`, or of our adapters for other compilers, that did not build or gave "
+    "wrong numbers.",
     SCHEDULER,
 )
 BOARD_POOL = _gauge(

@@ -13,7 +13,7 @@ import onnx
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask
 from tinymlaas.models.onnx.large_biases import avoid_bias_overflow
-from tinymlaas.workers.compilers.plugin_program import Arena
+from tinymlaas.workers.compilers.plugin_program import Arena, report_vendor_crash
 
 _ALIGNMENT = 16
 _MAX_STACK_TENSOR_BYTES = 1024  # emx's default; it calls malloc for larger tensors
@@ -104,17 +104,20 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     proto = _strip_names_and_docs(
         _rewrite_tree_ensembles(avoid_bias_overflow(model.read_bytes()), task), task
     )
+    _copy_aliased_outputs(proto.graph)
     options = CompilerOptions(
         model_name=name,
         large_weight_threshold=0,  # else they go into a file
         large_temp_threshold_bytes=_MAX_STACK_TENSOR_BYTES,
         restrict_arrays=False,  # `take` reaches the whole arena through an input
     )
-    try:
-        tensors = Compiler(options).shape_inference_report(proto)["tensors"]
-        (out / f"{name}.h").write_text(Compiler(options).compile(proto), newline="\n")
-    except CompilerError as error:
-        raise UnsupportedModel(f"emx cannot compile it: {error}") from None
+    with report_vendor_crash("emx"):
+        try:
+            tensors = Compiler(options).shape_inference_report(proto)["tensors"]
+            header = Compiler(options).compile(proto)
+        except CompilerError as error:
+            raise UnsupportedModel(f"emx cannot compile it: {error}") from None
+    (out / f"{name}.h").write_text(header, newline="\n")
     # The arena holds the inputs, the outputs, the allocator's struct, and then its heap. The heap
     # has room for every intermediate tensor that is too large for the stack.
     arena = Arena(_ALIGNMENT)
@@ -156,6 +159,20 @@ def _tensor_bytes(inferred: dict[str, Any] | None) -> int:
         raise UnsupportedModel("emx cannot find the shape of one of its tensors")
     dtype = {"float": "float32"}.get(inferred["dtype"], inferred["dtype"])
     return int(prod(inferred["dims"]) * np.dtype(dtype).itemsize)
+
+
+def _copy_aliased_outputs(graph: onnx.GraphProto) -> None:
+    """Give each output that is an input, a constant or another output a node of its own.
+
+    emx names a parameter after each input and output, and writes only the results of nodes.
+    """
+    used_names = {value.name for value in (*graph.input, *graph.initializer)}
+    for position, output in enumerate(graph.output):
+        if output.name in used_names:
+            copy_name = f"copy{position}"
+            graph.node.append(onnx.helper.make_node("Identity", [output.name], [copy_name]))
+            output.name = copy_name
+        used_names.add(output.name)
 
 
 def _strip_names_and_docs(model: onnx.ModelProto, task: CompileTask) -> onnx.ModelProto:

@@ -6,12 +6,14 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tinymlaas.contract.module.chips import Ran, RunTask
-from tinymlaas.workers.compilers.plugin_program import read_samples
+from tinymlaas.workers.compilers.plugin_program import read_samples, report_vendor_crash
 from tinymlaas.workers.compilers.xmos.compile_model import (
     PACKAGE,
     optimised_model_name,
     read_tensor_arena_bytes,
 )
+
+_INTERPRETER = "XMOS's interpreter"
 
 
 def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
@@ -20,14 +22,16 @@ def simulate(task: RunTask, task_folder: Path, out: Path) -> Ran:
 
     sources = task_folder / task.module / "src"
     model = sources / optimised_model_name(task.name)
-    interpreter = TFLMHostInterpreter()
-    interpreter.set_model(model_path=str(model))
+    with report_vendor_crash(_INTERPRETER):
+        interpreter = TFLMHostInterpreter()
+        interpreter.set_model(model_path=str(model))
     outputs = [details["index"] for details in interpreter.get_output_details()]
     with (out / "outputs.bin").open("wb") as file:
         for sample in read_samples(task_folder / task.samples_file, [t.spec for t in task.inputs]):
             for number, tensor in enumerate(sample):
                 interpreter.set_tensor(number, tensor)
-            interpreter.invoke()
+            with report_vendor_crash(_INTERPRETER):
+                interpreter.invoke()
             file.writelines(interpreter.get_tensor(index).tobytes() for index in outputs)
     weights = model.stat().st_size  # the chip copies its program from flash to RAM
     return Ran(

@@ -28,6 +28,9 @@ class Behaviours:
         print(f"{name} says hello", flush=True)
         return getattr(self, f"_{name}")()
 
+    def is_built_in(self, name: str) -> bool:
+        return False
+
     def _refuses(self) -> None:
         raise UnsupportedModel("not this one")
 
