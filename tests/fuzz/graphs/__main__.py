@@ -26,9 +26,10 @@ from tests.fuzz.graphs import adapters, cases
 from tests.fuzz.graphs.cases import CRASHED, FAULTS, NO_REFERENCE, REFUSED, Case, Verdict
 from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.shrinking import shrunk
-from tinymlaas.contract.compiler_names import ALL, NATIVE
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.system import startup
 
+_OTHERS = "others"
 _APART = 1_000_000
 _SECONDS = 60  # of the processor, for one case
 _WARM = ("supplied_steps", "onnx_to_relax", "tflite_to_relax")
@@ -85,9 +86,9 @@ def main() -> int:
     parser.add_argument(
         "--compiler",
         nargs="+",
-        choices=(NATIVE, *adapters.ADAPTERS, ALL),
+        choices=(NATIVE, *adapters.ADAPTERS, _OTHERS),
         default=[NATIVE],
-        help=f"each gets so many cases; {ALL} are the installed ones",
+        help=f"each gets so many cases; {_OTHERS} are all that are installed, but {NATIVE}",
     )
     parser.add_argument("--cases", type=int, default=3000)
     parser.add_argument("--converted", type=int, default=0, help="further cases from Keras")
@@ -99,9 +100,9 @@ def main() -> int:
     for name in _WARM:
         import_module(f"tinymlaas.workers.compilers.tvm.{name}")
     startup.reduce_garbage_collection()
-    compilers = options.compiler
-    if ALL in compilers:
-        compilers = [NATIVE, *adapters.list_installed()]
+    compilers = [name for name in options.compiler if name != _OTHERS]
+    if _OTHERS in options.compiler:
+        compilers += adapters.list_installed()
     faults = [_search(compiler, options) for compiler in compilers]
     return int(any(faults))
 

@@ -39,6 +39,8 @@ from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.npu_moves import grown_with_branches
 from tinymlaas import sandbox
+from tinymlaas.compiler.pipeline import to_graph, to_program
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UnsupportedModel
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
@@ -58,7 +60,7 @@ from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.build_stages import Stages
 from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.build.verification.stand_in_build import HOST, link_stand_ins
-from tinymlaas.workers.compilers import external_compiler, external_job, registry
+from tinymlaas.workers.compilers import external_compiler, external_job, plugin_program, registry
 from tinymlaas.workers.compilers.interface import TASK_FILE, Compiler, CompilerOutput
 
 VERIFIED = "verification passed"
@@ -68,6 +70,7 @@ _M4 = "nucleo-l4r5zi"
 _M55 = "corstone-300-u55-128"
 _RV32 = "esp32-c3-devkitm-1"
 _MAX_DRAWS = 10
+_WITH_OUR_KERNELS = ("ethos-u", "cmsis-nn")
 
 
 @dataclass(frozen=True)
@@ -189,8 +192,10 @@ def judge(case: Case) -> Verdict:
             output = stages._compile(files.static)
             outputs = _run(job, files, output, graph.samples())
         except Rejection as error:
-            return _judge_refusal(name, error)
+            return _judge_refusal(case, error)
         except Exception as error:
+            if isinstance(error, Failure) and not error.is_defect:  # a vendor's crash
+                return _judge_refusal(case, error)
             return Verdict(CRASHED, cases.describe_crash(error))
         fault = difference(graph, outputs)
         is_exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
@@ -202,7 +207,7 @@ def judge(case: Case) -> Verdict:
             with mock.patch.object(stages, "_compile", return_value=output):
                 stages.run(files)
         except Rejection as error:
-            return _judge_refusal(name, error)
+            return _judge_refusal(case, error)
         except Failure as error:
             return Verdict(MISJUDGED, str(error))
         except Exception as error:
@@ -250,10 +255,23 @@ def _run(job: CandidateJob, files: ModelFiles, output: CompilerOutput, samples):
     return run_module(library, "net", target, compiled, samples, cache=cache_folder).outputs
 
 
-def _judge_refusal(compiler: str, error: Rejection) -> Verdict:
+def _judge_refusal(case: Case, error: Rejection | Failure) -> Verdict:
+    compiler = ADAPTERS[case.adapter].compiler
     patterns = list_refusals(compiler)
+    if compiler in _WITH_OUR_KERNELS:
+        patterns += (re.compile(re.escape(text)) for text in _list_own_refusals(case))
     unlisted = [text for text in error.reasons if not any(p.search(text) for p in patterns)]
     return Verdict(UNEXPLAINED if unlisted else REFUSED, "; ".join(unlisted or error.reasons))
+
+
+def _list_own_refusals(case: Case) -> tuple[str, ...]:
+    """Return why `native/portable` refuses the case's graph, if it does."""
+    try:
+        files = _inspect(case)
+        to_program(to_graph(files.static, files.summary.format, Switches()), Switches())
+    except UnsupportedModel as error:
+        return error.reasons
+    return ()
 
 
 def list_refusals(compiler: str) -> list[re.Pattern[str]]:
@@ -275,7 +293,7 @@ def _run_jobs_here() -> Iterator[None]:
     def call(function: Callable[..., Any], *arguments: Any, **_options: Any) -> Any:
         folder = Path(root, str(next(numbers)))
         folder.mkdir()
-        with contextlib.chdir(folder):
+        with contextlib.chdir(folder), contextlib.redirect_stdout(io.StringIO()):  # their logs
             return function(*arguments)
 
     with (
@@ -297,6 +315,8 @@ def _run_program_here(command: list[str], _folder: str, verb: str, task) -> exte
         try:
             runpy.run_path(sys.modules[f"{command[-1]}.__main__"].__file__, run_name="__main__")
         except SystemExit as end:
+            if end.code == plugin_program.EXIT_OWN_BUG:
+                raise end.__context__ from None  # its place helps more than a status
             status, complaint = (end.code, "") if isinstance(end.code, int) else (1, str(end.code))
     return external_job.ProgramEnd(
         status, answer.getvalue().encode(), complaint, external_job.read_output_files()
