@@ -61,6 +61,7 @@ from tinymlaas.workers.build.build_stages import Stages
 from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.build.verification.stand_in_build import HOST, link_stand_ins
 from tinymlaas.workers.compilers import external_compiler, external_job, plugin_program, registry
+from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.interface import TASK_FILE, Compiler, CompilerOutput
 
 VERIFIED = "verification passed"
@@ -199,7 +200,8 @@ def judge(case: Case) -> Verdict:
             return Verdict(CRASHED, cases.describe_crash(error))
         fault = difference(graph, outputs)
         is_exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
-        if not fault and is_exact and "WHILE" not in graph.list_operators():
+        is_exact &= not output.compiled.emulated and "WHILE" not in graph.list_operators()
+        if not fault and is_exact:
             fault = cases.unlike_tflm(graph, outputs)
         if fault or not case.verified:
             return Verdict(WRONG if fault else RIGHT, fault, (case.adapter,))
@@ -260,8 +262,20 @@ def _judge_refusal(case: Case, error: Rejection | Failure) -> Verdict:
     patterns = list_refusals(compiler)
     if compiler in _WITH_OUR_KERNELS:
         patterns += (re.compile(re.escape(text)) for text in _list_own_refusals(case))
+    if "Vela cannot compile it" in str(error) and _is_taken_by_plain_vela(case):
+        return Verdict(UNEXPLAINED, f"Vela takes the user's own file, but: {error}")
     unlisted = [text for text in error.reasons if not any(p.search(text) for p in patterns)]
     return Verdict(UNEXPLAINED if unlisted else REFUSED, "; ".join(unlisted or error.reasons))
+
+
+def _is_taken_by_plain_vela(case: Case) -> bool:
+    if hasattr(case.graph, "opset"):  # Vela reads no ONNX
+        return False
+    try:
+        vela.optimise(case.graph.file(), case.accelerator, room=1 << 20)
+    except UnsupportedModel:
+        return False
+    return True
 
 
 def _list_own_refusals(case: Case) -> tuple[str, ...]:

@@ -24,6 +24,7 @@ def mask_operators(data: bytes, graph: Graph, cpu_indices: Iterable[int]) -> byt
 
     A placeholder has only the operator's computed inputs and its outputs. Booleans are disguised
     as int8: Vela would convert them to its own form on the NPU, which a U55 or U65 cannot do.
+    Empty constants lose their buffers, since Vela refuses a file that has one, even unused.
     """
     from ai_edge_litert import schema_py_generated as schema
 
@@ -44,6 +45,8 @@ def mask_operators(data: bytes, graph: Graph, cpu_indices: Iterable[int]) -> byt
     for tensor in main.tensors:
         if tensor.type == schema.TensorType.BOOL:
             tensor.type = schema.TensorType.INT8
+        if tensor.shape is not None and 0 in tensor.shape:
+            tensor.buffer = 0  # by the schema, the buffer of a tensor without data
     main.operators = [
         main.operators[operator.origin.place]
         for operator in graph.operators

@@ -239,8 +239,11 @@ def _is_tested(operator: Operator) -> bool:
     name = operator.name
     types = (x.element_type for x in operator.inputs if x.data is None)
     dtype = next(filter(None, types), DType.INT8)
-    if any(x.element_type is DType.BOOL for x in (*operator.inputs, *operator.outputs)):
-        return False  # see `masking`
+    # `masking` disguises booleans, and the empty shape of a reshape to a scalar.
+    if any(
+        x.element_type is DType.BOOL or 0 in x.shape for x in (*operator.inputs, *operator.outputs)
+    ):
+        return False
     if dtype is DType.UINT8 and name in ("CONCATENATION", "RESHAPE"):
         # TensorFlow 1 lets these change the scale, which Vela refuses or rounds differently.
         return all(x.affine.equals(operator.outputs[0].affine) for x in operator.inputs if x.affine)

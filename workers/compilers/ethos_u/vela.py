@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Operator, from_tflite
-from tinymlaas.models.library_output import first_line, suppress_output
+from tinymlaas.models.library_output import suppress_output
 
 NPU_OPERATOR = "CUSTOM.ethos-u"
 """The operator that Vela puts in place of those that the NPU runs.
@@ -77,7 +77,7 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
                 f"Ethos{product.upper()}", data, "TFLITE", system, options=options
             )
     except (RuntimeError, ValueError) as error:
-        raise UnsupportedModel(f"Vela cannot compile it: {first_line(error)}") from None
+        raise UnsupportedModel(f"Vela cannot compile it: {error}") from None
     file = bytes(compilation.model)
     report = compilation.perf_report
     return VelaOutput(from_tflite.read(file), _offsets(file), report.totalCycles, report.macCount)

@@ -228,3 +228,8 @@ def core_reads_before_a_reshape(m):
 def boolean_output(m):
     floats = [dequantise(m, layer(m)) for _ in range(2)]
     return [m.op("LESS", floats, T(SHAPE, "bool"))]
+
+
+@graph
+def reshape_to_a_scalar(m):
+    return [layer(m), reshape(m, dequantise(m, m.input(T((1, 1), *KIND))))]
