@@ -19,7 +19,7 @@ import signal
 import struct
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -62,7 +62,7 @@ def keep_durable(folder: Path, ready_file: Path) -> NoReturn:
     try:
         if not _is_mounted_synchronously(folder):
             events = _watch_new_entries(folder)
-            with tempfile.TemporaryDirectory(dir=folder) as trial_folder:
+            with _skip_if_disk_is_full(), tempfile.TemporaryDirectory(dir=folder) as trial_folder:
                 _mark_tree(Path(trial_folder))
                 _check_inheritance(Path(trial_folder))
             _mark_entries(folder, os.listdir(folder))
@@ -130,15 +130,19 @@ def _read_flags(descriptor: int) -> int:
 
 def _check_inheritance(folder: Path) -> None:
     """Raise OSError unless a new file in `folder` is synchronous. On Btrfs it is not."""
+    with _skip_if_disk_is_full(), tempfile.TemporaryFile(dir=folder) as file:
+        if not _read_flags(file.fileno()) & _SYNCHRONOUS_FILE:
+            raise OSError(errno.EOPNOTSUPP, "new files do not inherit the attribute")
+
+
+@contextlib.contextmanager
+def _skip_if_disk_is_full() -> Iterator[None]:
+    """Skip a trial that finds no room. That says nothing about the file system's attributes."""
     try:
-        with tempfile.TemporaryFile(dir=folder) as file:
-            flags = _read_flags(file.fileno())
+        yield
     except OSError as error:
-        if error.errno in (errno.ENOSPC, errno.EDQUOT):  # a full disk says nothing about this
-            return
-        raise
-    if not flags & _SYNCHRONOUS_FILE:
-        raise OSError(errno.EOPNOTSUPP, "new files do not inherit the attribute")
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
 
 
 def _watch_new_entries(folder: Path) -> int:
