@@ -159,14 +159,24 @@ def train_anomaly_detector_on_cbor(user: FarmUser) -> None:
     assert not status.reasons
 
 
-def detect_in_pictures(user: FarmUser) -> None:
+def make_frame() -> np.ndarray:
     pixels = np.zeros((96, 128, 3), np.uint8)
     pixels[24:48, 32:64, 0] = 255
-    Image.fromarray(pixels).save(picture := io.BytesIO(), "PNG")
+    return pixels
+
+
+def read_pictures(user: FarmUser) -> None:
+    Image.fromarray(make_frame()).save(picture := io.BytesIO(), "PNG")
     files = {
         "model": ("camera.onnx", colour_detector()),
         "data": zip_files("pictures.zip", {"square.png": picture.getvalue()}),
     }
+    assert user.run_job(files, features=_CAMERA).verdict == "verified"
+
+
+def draw_boxes(user: FarmUser) -> None:
+    np.save(frames := user.folder / "frames.npy", make_frame()[None])
+    files = {"model": ("camera.onnx", colour_detector()), "data": frames}
     status = user.run_job(files, features=_CAMERA)
     assert "data:image/jpeg" in user.request("GET", f"/v1/jobs/{status.job_id}/report").text
 
@@ -187,6 +197,7 @@ JOB_KINDS: dict[str, Callable[[FarmUser], None]] = {
     "keras": convert_keras,
     "train": train_on_csv,
     "anomaly": train_anomaly_detector_on_cbor,
-    "detector": detect_in_pictures,
+    "pictures": read_pictures,
+    "detector": draw_boxes,
     "time": time_on_the_worker,
 }
