@@ -64,9 +64,17 @@ class Code(Enum):
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
+    INTERPRETERS_DISAGREE = (
+        "the model's own scales make {first} and {second} disagree, by up to {share} of the "
+        "output's range, so no module can be checked: quantise the float model again, with "
+        "samples of its real inputs"
+    )
     BOX_LAYOUT = "the header's _boxes function gives corners in {unit}: {layout}"
     BOX_LAYOUT_OPEN = (
         "the header has no _boxes function, since output {output} does not show {questions}"
+    )
+    COARSE_BOXES = (
+        "the detector's output has {steps}, so _boxes may miss or misplace objects: {advice}"
     )
     NO_BOXES = "the header has no _boxes function: {why}"
     SUMS_OVERFLOW = (

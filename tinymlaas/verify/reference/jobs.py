@@ -268,6 +268,12 @@ def measure_tolerance(files: ModelFiles, samples: list[Sample], name: str, seque
     )
 
 
+def run_in_litert(files: ModelFiles, samples: Sequence[Sample], fast: bool) -> ReferenceOutputs:
+    """Run `samples` as one sequence in LiteRT's reference kernels, or in its `fast` ones."""
+    litert = RuntimeFactory(files, samples[0]).open_standard(fast=fast)
+    return ReferenceOutputs(litert.name, list(stack([*map(litert.run, samples)])), exact=False)
+
+
 def run_in_float64(files: ModelFiles, samples: list[Sample], sequence: bool) -> list[Array]:
     """Run the model in float64, and return its outputs rounded to their declared types.
 

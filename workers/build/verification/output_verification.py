@@ -25,7 +25,6 @@ from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.runners import FLOAT64
 from tinymlaas.verify.sample_errors import measure_rms_error
-from tinymlaas.verify.tied_classes import accept_tied_classes
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.golden_comparison import (
     choose_golden_vectors,
@@ -40,6 +39,7 @@ from tinymlaas.workers.build.verification.stretch_comparison import (
     verify_in_stretches,
     with_achievable_tolerance,
 )
+from tinymlaas.workers.build.verification.ties import AcceptedTies, accept_ties
 from tinymlaas.workers.build.verification.undefined_answers import (
     DefinedAnswers,
     keep_defined_answers,
@@ -61,7 +61,7 @@ from tinymlaas.workers.build.verification.weak_checks import (
 class Verifier(VerificationSetup):
     """Checks the outputs that a job's module computed against the reference, in these steps.
 
-    1. Ties between classes are accepted, and inputs without a defined answer are left out.
+    1. Ties between classes or boxes are accepted, and inputs without a defined answer are left out.
     2. A module that needs it is verified in stretches: see `stretch_comparison`.
     3. Any other is verified by its outputs: see `golden_comparison` and `sample_comparison`.
     4. For wrong outputs, `mismatch_diagnosis` looks for the first wrong layer.
@@ -73,8 +73,9 @@ class Verifier(VerificationSetup):
         Raises:
             Failure: they are wrong; names the layer where that can be found.
         """
-        full_reference = self._accept_ties(reference, outputs)
-        defined = self._keep_defined(full_reference, outputs, generated=True)
+        ties = accept_ties(self, reference, outputs)
+        full_reference = ties.reference
+        defined = self._keep_defined(ties, outputs, generated=True)
         reference = defined.reference
         outputs = defined.outputs
         golden = choose_golden_vectors(self, reference, outputs)
@@ -114,8 +115,9 @@ class Verifier(VerificationSetup):
         Raises:
             Failure: they are wrong.
         """
-        reference = self._accept_ties(reference, outputs)
-        defined = self._keep_defined(reference, outputs, generated=False)
+        defined = self._keep_defined(
+            accept_ties(self, reference, outputs), outputs, generated=False
+        )
         reference = defined.reference
         outputs = defined.outputs
         stepwise = verify_in_stretches(self, reference, outputs, golden, sequence=False)
@@ -135,8 +137,9 @@ class Verifier(VerificationSetup):
         Raises:
             OutputMismatch: its `outputs` for the inputs of `reference` are wrong.
         """
-        reference = self._accept_ties(reference, outputs)
-        defined = self._keep_defined(reference, outputs, generated=True)
+        ties = accept_ties(self, reference, outputs)
+        reference = ties.reference
+        defined = self._keep_defined(ties, outputs, generated=True)
         vectors = defined.reference.vectors
         golden = defined.reference.golden
         bounds = [
@@ -162,17 +165,11 @@ class Verifier(VerificationSetup):
             )
         return view.count_compared(reference.inner) if arenas else 0
 
-    def _accept_ties(self, reference: Reference, outputs: Outputs) -> Reference:
-        """Return `reference` with the module's class wherever trees' scores are tied."""
-        if self.summary.trees is None:
-            return reference
-        accepted = accept_tied_classes(reference.vectors.outputs, stack(outputs))
-        return replace(reference, vectors=replace(reference.vectors, outputs=accepted))
-
     def _keep_defined(
-        self, reference: Reference, outputs: Outputs, *, generated: bool
+        self, ties: AcceptedTies, outputs: Outputs, *, generated: bool
     ) -> DefinedAnswers:
         """Leave out the inputs without a defined answer; fail a module that does not saturate."""
+        reference = ties.reference
         if self.requires_same_bits(reference):
             return DefinedAnswers(reference, outputs)
         defined = keep_defined_answers(
@@ -189,7 +186,11 @@ class Verifier(VerificationSetup):
                 f"infinity on {self.machine} for {defined.unsaturated} of {len(outputs)} inputs, "
                 "which are flat or silent, where the reference gives numbers"
             )
-        return defined
+        return replace(
+            defined,
+            left_out=defined.left_out + ties.unchecked_count,
+            remarks=(*defined.remarks, *ties.remarks),
+        )
 
     def _build_coverage(self, reference: Reference, comparison: ComparisonResult) -> Coverage:
         """Describe what the test inputs have covered, and what they have left untried."""

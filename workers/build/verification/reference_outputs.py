@@ -38,6 +38,7 @@ from tinymlaas.verify.reference.inner_tensors import InnerTensors
 from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
 from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
 from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.selections import Selection, find_selection
 from tinymlaas.verify.reference.singularities import find_singularities
 from tinymlaas.workers.build.size_limits import check_size_limits
 
@@ -275,6 +276,32 @@ def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tu
     return tuple(
         np.concatenate([exact, reference_output[len(exact) :]]) for exact, reference_output in pairs
     )
+
+
+def run_in_litert(files: ModelFiles, vectors: Vectors, *, fast: bool) -> tuple[str, list[Array]]:
+    """Run the inputs of `vectors` in LiteRT as one sequence; return its name and its outputs.
+
+    Raises:
+        Rejection, CompilerCrashed: it cannot run the model.
+    """
+    samples = split_samples(vectors.inputs, vectors.samples)
+    answers = sandbox.call(jobs.run_in_litert, files, samples, fast, **_sandbox_job(files))
+    if [x.shape for x in answers.outputs] != [x.shape for x in vectors.outputs]:
+        raise CompilerCrashed("the reference returned tensors that are not the model's")
+    return answers.name, answers.outputs
+
+
+def read_selection(files: ModelFiles, vectors: Vectors) -> Selection | None:
+    """Return the scores by which the reference selects its boxes for the inputs of `vectors`."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    selection = sandbox.call(find_selection, files, samples, **_sandbox_job(files))
+    if selection is not None and not (
+        selection.scores.shape[:-1] == (len(samples),)
+        and selection.scores.shape == selection.is_contested.shape
+        and set(selection.outputs) <= set(range(len(vectors.outputs)))
+    ):
+        raise CompilerCrashed("the reference returned tensors that are not the model's")
+    return selection
 
 
 def _sandbox_job(files: ModelFiles) -> JobOptions:

@@ -52,6 +52,7 @@ from tinymlaas.verify.simulators import mspdebug
 from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.disputed_outputs import blame_the_file_if_disputed
 from tinymlaas.workers.build.verification.output_verification import (
     Verifier,
     is_its_own_reference,
@@ -446,7 +447,8 @@ class VerificationStages:
             )
             evidence = replace(evidence, own_arithmetic=arithmetic)
         else:
-            verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
+            with blame_the_file_if_disputed(verifier, reference, simulation.outputs):
+                verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
             if evidence.view is not None:
                 compared = {
                     "tensors": verifier.verify_arenas(reference, evidence.view, simulation.arenas)
