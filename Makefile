@@ -65,7 +65,7 @@ soak: setup  ## the farm's long tests only: 300 jobs under random kills, brokers
 	@.venv/bin/pytest -m slow --every-combination tests/integration/farm/chaos tests/integration/farm/jobs tests/integration/broker tests/integration/client/amqp tests/integration/cluster tests/integration/farm/processes
 
 fuzz: setup  ## 3,000 random graphs and 100 Keras models, 200 and 10 for each other compiler, then 50,000 mutated files and messages; GRAPHS=, CONVERTED=, CASES=, SEED= for others
-	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --converted $(or $(CONVERTED),100) --seed $(or $(SEED),0)
+	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --converted $(or $(CONVERTED),100) --detectors 400 --seed $(or $(SEED),0)
 	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --compiler others --cases $(or $(GRAPHS),200) --converted $(or $(CONVERTED),10) --seed $(or $(SEED),0)
 	@$(PYTHON_IN_VENV) -m tests.fuzz --cases $(or $(CASES),50000) --seed $(or $(SEED),0)
 

@@ -8,7 +8,9 @@ from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.contract.models.evaluation import TaskName
 from tinymlaas.contract.results.report import CandidateReport
 
-_BOX_CODES = (Code.BOX_LAYOUT.code, Code.BOX_LAYOUT_OPEN.code, Code.NO_BOXES.code)
+_BOX_CODES = tuple(
+    kind.code for kind in (Code.BOX_LAYOUT, Code.BOX_LAYOUT_OPEN, Code.COARSE_BOXES, Code.NO_BOXES)
+)
 _MEANING_OF_TASK = {TaskName.DETECTION: "boxes", TaskName.PEAKS: "heatmap"}
 
 

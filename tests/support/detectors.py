@@ -1,11 +1,13 @@
 """Makes the outputs of object detectors in the layouts that people export, and tiny such models."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
+from tinymlaas.contract.models.box_words import ChannelPlace
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.graph_facts import ColumnRun, GraphFacts
 from tinymlaas.contract.models.model import ModelSummary, OperatorUse
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
@@ -13,6 +15,7 @@ from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
 WIDTH = 96
 HEIGHT = 64
 SAMPLES = 5
+YOLOV8 = "other:4 sigmoid:3"
 DETECTION_OPERATOR = "CUSTOM.TFLite_Detection_PostProcess"
 
 
@@ -47,32 +50,57 @@ def softmax_with_background(random, shape):
     return powers / powers.sum(axis=-1, keepdims=True)
 
 
+def runs(text):
+    """Return columns that are written as in "other:4 sigmoid:3"; a * marks the boxes' layer."""
+    return tuple(
+        ColumnRun(kind=kind.rstrip("*"), count=int(count), shares_box_layer=kind.endswith("*"))
+        for kind, count in (word.split(":") for word in text.split())
+    )
+
+
 @dataclass
 class DetectorOutputs:
-    """A detector's outputs on pictures without objects, each with the samples first."""
+    """A detector's outputs on pictures without objects, each with the samples first.
+
+    `columns` says for each output what its graph computes; see `runs`. Without it, that is unknown.
+    """
 
     outputs: list
+    columns: tuple = ()
     operators: tuple = ()
     meanings: dict = field(default_factory=dict)
+    place: ChannelPlace = ChannelPlace.LAST
 
     def transposed(self):
         """Return the export with the channels of each output first, and not last."""
         moved = [np.moveaxis(x, -1, 1) if x.ndim > 2 else x for x in self.outputs]
-        return DetectorOutputs(moved, self.operators, self.meanings)
+        return replace(self, outputs=moved, place=ChannelPlace.FIRST)
 
     def specs(self, dtype="float32"):
         return [_describe(f"y{n}", values, dtype) for n, values in enumerate(self.outputs)]
 
+    def graph_facts(self):
+        places = [self.place if x.ndim > 2 else ChannelPlace.LAST for x in self.outputs]
+        return GraphFacts(
+            outputs=[
+                {place: runs(text)} for place, text in zip(places, self.columns, strict=False)
+            ],
+            image=(WIDTH, HEIGHT),
+            selects=bool(self.operators),
+            has_detection_operator=DETECTION_OPERATOR in self.operators,
+        )
+
     def decide(self, dtype="float32", names=0, words=None, meanings=None) -> LayoutDecision:
+        """`names` are the class names, or their number."""
+        names = names if isinstance(names, tuple) else tuple(f"class {n}" for n in range(names))
         specs = self.specs(dtype)
         summary = ModelSummary.model_construct(
             inputs=(TensorSpec(name="x", shape=(1, HEIGHT, WIDTH, 3), dtype="float32"),),
             outputs=tuple(specs),
             operators=[OperatorUse(name=x, dtype="float32", indices=(0,)) for x in self.operators],
         )
-        facts = DetectorFacts(
-            summary, names, self.meanings if meanings is None else meanings, words
-        )
+        meanings = self.meanings if meanings is None else meanings
+        facts = DetectorFacts(summary, self.graph_facts(), names, meanings, words)
         return facts.decide(list(map(_round, self.outputs, specs)))
 
 
@@ -98,45 +126,59 @@ def _round(values, spec):
 def _yolov5(random):
     boxes = to_shares(empty_boxes(random, per_cell=3))
     classes = random.uniform(0.1, 0.5, (*boxes.shape[:2], 3))
-    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 1), classes])])
+    return DetectorOutputs(
+        [np.dstack([boxes, low_scores(random, boxes, 1), classes])], ("other:4 sigmoid*:4",)
+    )
 
 
 def _yolov8(random):
     boxes = to_shares(empty_boxes(random))
-    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])])
+    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])], (YOLOV8,))
 
 
 def _numbered(random):
     boxes = to_corners(to_shares(empty_boxes(random)))[:, random.permutation(126)[:50]]
     classes = random.integers(3, size=(SAMPLES, 50, 1))
-    return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 1), classes])], ("TopK",))
+    return DetectorOutputs(
+        [np.dstack([boxes, low_scores(random, boxes, 1), classes])],
+        ("other:4 sigmoid:1 class:1",),
+        ("TopK",),
+    )
 
 
 def _separate(random):
     boxes = empty_boxes(random)
-    return DetectorOutputs([low_scores(random, boxes, 3), boxes])
+    return DetectorOutputs([low_scores(random, boxes, 3), boxes], ("sigmoid:3", "other:4"))
 
 
 def _ssd(random):
     boxes = to_corners(to_shares(empty_boxes(random)))[..., [1, 0, 3, 2]]
-    return DetectorOutputs([boxes, softmax_with_background(random, (*boxes.shape[:2], 4))])
+    return DetectorOutputs(
+        [boxes, softmax_with_background(random, (*boxes.shape[:2], 4))], ("other:4", "softmax:4")
+    )
 
 
 def _with_labels(random):
     boxes = empty_boxes(random)
     labels = random.integers(3, size=boxes.shape[:2])
-    return DetectorOutputs([boxes, labels, low_scores(random, boxes, 1)[..., 0]])
+    return DetectorOutputs(
+        [boxes, labels, low_scores(random, boxes, 1)[..., 0]], ("other:4", "class:1", "sigmoid:1")
+    )
 
 
 def _detection_operator(_):
     """It has found nothing. The order is that of TensorFlow 2."""
     shapes = [(40,), (40, 4), (), (40,)]
-    return DetectorOutputs([np.zeros((SAMPLES, *shape)) for shape in shapes], (DETECTION_OPERATOR,))
+    return DetectorOutputs(
+        [np.zeros((SAMPLES, *shape)) for shape in shapes],
+        ("sigmoid:1", "other:4", "count:1", "class:1"),
+        (DETECTION_OPERATOR,),
+    )
 
 
 def _fomo(random):
     grid = softmax_with_background(random, (SAMPLES, HEIGHT // 8, WIDTH // 8, 4))
-    return DetectorOutputs([grid], meanings={"*": Meaning.HEATMAP})
+    return DetectorOutputs([grid], ("softmax:4",), meanings={"*": Meaning.HEATMAP})
 
 
 EXPORTS = {

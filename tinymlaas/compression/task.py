@@ -190,6 +190,7 @@ class _ModelAndSamples:
             overlap=parts.overlap,
             truth=take_truth(evaluation_samples.truth, parts.checking),
             head=source_model.model.boundary.head,
+            graph_facts=source_model.model.boundary.graph_facts,
             groups=take_groups(evaluation_samples.groups, parts.checking),
         )
         checking = HeldOutSet(

@@ -92,9 +92,10 @@ class BoxDecoder:
         # `scale` and `offset` are (x, y) tuples, so twice each covers both corners.
         corners = corners * np.array(layout.scale * 2, np.float32)
         corners += np.array(layout.offset * 2, np.float32)
-        rows = zip(
-            corners.tolist(), winners.scores[0].tolist(), winners.classes[0].tolist(), strict=True
-        )
+        assert winners.places is not None  # noqa: S101 - for the type checker
+        # A grid has a candidate for each class in each cell.
+        rows = winners.places[0] % layout.candidates
+        columns = (corners, winners.scores[0], winners.classes[0], rows)
         return tuple(
             DetectedBox(
                 left=left,
@@ -104,8 +105,11 @@ class BoxDecoder:
                 score=score,
                 class_id=class_id,
                 name=self.class_names[class_id] if class_id < len(self.class_names) else "",
+                row=row,
             )
-            for (left, top, right, bottom), score, class_id in rows
+            for (left, top, right, bottom), score, class_id, row in zip(
+                *(column.tolist() for column in columns), strict=True
+            )
             if score > 0
         )
 
@@ -119,6 +123,8 @@ def _to_steps(values: Array, spec: TensorSpec) -> Array:
 def _select(candidates: Objects, min_score: np.float32, max_iou: float, room: int) -> Objects:
     """Return the best of one sample's `candidates` that reach `min_score`, without duplicates."""
     scores = np.where(candidates.scores >= min_score, candidates.scores, 0)
-    places = np.flatnonzero(scores[0]) if scores.any() else [0]
-    passing = Objects(candidates.boxes[:, places], scores[:, places], candidates.classes[:, places])
+    places = np.flatnonzero(scores[0]) if scores.any() else np.zeros(1, np.int64)
+    passing = Objects(
+        candidates.boxes[:, places], scores[:, places], candidates.classes[:, places], places[None]
+    )
     return objects.suppress(passing, max_iou, room)

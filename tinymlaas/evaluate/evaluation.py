@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import chain
 
 import numpy as np
@@ -29,8 +30,10 @@ from tinymlaas.contract.models.evaluation import (
     OutputMeaning,
     TaskName,
 )
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.evaluate import anomalies, detections, overlaps, regression
-from tinymlaas.evaluate.box_layouts import LayoutClues, guess_box_layout
+from tinymlaas.evaluate.box_clues import LayoutClues
+from tinymlaas.evaluate.box_layouts import LayoutGuess, guess_box_layout
 from tinymlaas.evaluate.classes import (
     TrueAndPredictedClasses,
     class_metrics,
@@ -81,6 +84,7 @@ def evaluate(
         meanings = infer_meanings(module if original is None else original, context)
     limits_disagreement = any(limit.name is MetricName.DISAGREEMENT for limit in limits)
     metrics: list[Metric] = []
+    meanings = list(meanings)
     for position, meaning in enumerate(meanings):
         actual = squeeze_inner(module[position])
         expected = None if original is None else squeeze_inner(original[position])
@@ -99,6 +103,8 @@ def evaluate(
                 module,
             )
             output_metrics = [*_MEASURES[meaning.task](case)]
+            if meaning.task is TaskName.DETECTION:
+                meanings[position] = meaning.model_copy(update={"layout_doubt": case.layout_doubt})
             if (
                 limits_disagreement
                 and expected is not None
@@ -148,6 +154,23 @@ class _Case:
     def folds(self) -> Array:
         """Each sample's fold of the jackknife."""
         return self.context.dependence.assign_folds(len(self.got))
+
+    @cached_property
+    def box_guess(self) -> LayoutGuess:
+        """The layout of boxes that the module has recorded, or else the likeliest one."""
+        layout = _find_recorded_layout(self)
+        if layout is not None and layout.grid is None:
+            return LayoutGuess(layout)
+        clues = LayoutClues(tuple(self.context.classes), self.context.graph_facts or GraphFacts())
+        return guess_box_layout(self.original_outputs or self.module_outputs, self.position, clues)
+
+    @property
+    def layout_doubt(self) -> str:
+        """The first doubt about the layout in which the boxes are measured, in a sentence."""
+        if self.box_guess.layout is None or not self.box_guess.doubts:
+            return ""
+        doubt = self.box_guess.doubts[0]
+        return f"it does not show {doubt.reason}" if doubt.words or doubt.option else doubt.reason
 
     def both(self, change: Callable[[Array], Array]) -> tuple[Array | None, Array]:
         """Return the original's values and the module's after the same `change`."""
@@ -298,12 +321,9 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
     original = case.original_outputs
     reference = case.module_outputs if original is None else original
     class_count = len(case.context.classes)
-    layout = _find_recorded_layout(case)
-    if layout is None or layout.grid is not None:
-        clues = LayoutClues(class_count=class_count)
-        layout = guess_box_layout(reference, case.position, clues).layout
-        if layout is not None and truth is not None:
-            layout = detections.with_order_of_truth(layout, reference, truth)
+    layout = case.box_guess.layout
+    if layout is not None and truth is not None and layout is not case.context.box_layout:
+        layout = detections.with_order_of_truth(layout, reference, truth)
     if layout is not None:
         yield from case.metrics(
             detections.box_figures(

@@ -24,6 +24,7 @@ import numpy.typing as npt
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, OutputMeaning, TaskName
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.evaluate.dependence import Dependence
 from tinymlaas.evaluate.truth import Truth, TruthKind, take_truth
@@ -73,6 +74,7 @@ class Context:
         header_threshold: The anomaly threshold in the module's header.
         original_threshold: The original's anomaly threshold, if other samples have set it.
         box_layout: The layout that a detector's module has recorded.
+        graph_facts: What the file of a detector without such a layout says.
     """
 
     outputs: Sequence[str]
@@ -88,6 +90,7 @@ class Context:
     header_threshold: float | None = None
     original_threshold: float | None = None
     box_layout: BoxLayout | None = None
+    graph_facts: GraphFacts | None = None
 
     @cached_property
     def dependence(self) -> Dependence:

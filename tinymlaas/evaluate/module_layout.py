@@ -1,51 +1,78 @@
 """Decides whether a module gets a decoder of boxes, and with which layout.
 
 The decoder is a C function that turns an object detector's outputs into boxes. A *layout* says
-where in the outputs the coordinates and scores are. `box_layouts` guesses it, with a *doubt* for
+where in the outputs the coordinates and scores are. `box_layouts` finds it, with a *doubt* for
 whatever is uncertain. A doubt is *open* if the user can settle it with an option.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
 
 from tinymlaas.contract.codes import Code, Message
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.box_layout import BoxLayout, BoxUnit
 from tinymlaas.contract.models.box_words import BoxOrder, StatedLayout
-from tinymlaas.contract.models.classes import SELECTING_OPERATORS, TFLITE_DETECTION_OPERATOR
+from tinymlaas.contract.models.classes import TFLITE_DETECTION_OPERATOR, check_names_match_scores
 from tinymlaas.contract.models.detectors import (
     COORDINATES,
     OBJECT_MEANINGS,
     find_image_size,
+    has_plain_rows,
+    list_grid_strides,
     long_axes,
     looks_like_detector,
 )
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+from tinymlaas.contract.models.graph_facts import ColumnKind, GraphFacts
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.evaluate.box_clues import Doubt, LayoutClues
 from tinymlaas.evaluate.box_layouts import (
-    Doubt,
-    LayoutClues,
     LayoutGuess,
     guess_box_layout,
     guess_grid_layout,
+    read_coordinates,
 )
 from tinymlaas.evaluate.meanings import Array, Context, infer_meanings
 
 _MAX_OUTPUTS = 32  # later outputs are not searched for boxes
 _MAX_SCORE_STEP = 0.5  # a larger one leaves at most two values from 0 to 1
+# Above these steps of a score, and of a coordinate as a share of the input, the user is warned.
+_COARSE_SCORE_STEP = 0.05
+_COARSE_BOX_STEP = 1 / 32
+_MIN_RAW_STRIDE = 16  # a single finer grid of logits is more likely a segmentation
+_FINER_STEPS = (
+    "export the model with coordinates from 0 to 1, and with masks, key points or scores in an "
+    "output of their own"
+)
+_SCORE_FIELDS = ("scores", "objectness", "class_numbers", "first_class")
 
 
 class LayoutDecision(NamedTuple):
-    """A module's `layout`, if it is certain, and the `note` that states it or says why not."""
+    """A module's `layout`, if it is certain, and the `note` that states it or says why not.
+
+    The `warning` is about a layout's quantisation.
+    """
 
     layout: BoxLayout | None = None
     note: Message | None = None
+    warning: Message | None = None
+
+
+def may_be_detector(summary: ModelSummary, meanings: Mapping[str, Meaning]) -> bool:
+    """Return whether the stated `meanings` or the model's shapes suggest that it finds objects."""
+    return (
+        any(meaning in OBJECT_MEANINGS for meaning in meanings.values())
+        or any(use.name == TFLITE_DETECTION_OPERATOR for use in summary.operators)
+        or looks_like_detector(summary)
+        or bool(list_grid_strides(summary))
+    )
 
 
 @dataclass(frozen=True)
@@ -54,13 +81,15 @@ class DetectorFacts:
 
     Attributes:
         summary: The model's summary, with its front end.
-        class_count: The number of its class names.
+        graph: What its file says.
+        class_names: The names of its classes, if it has any.
         meanings: The meanings that the user has stated, by the output's name.
         words: Those of ``--box-layout``.
     """
 
     summary: ModelSummary
-    class_count: int
+    graph: GraphFacts
+    class_names: tuple[str, ...]
     meanings: Mapping[str, Meaning]
     words: str | None
 
@@ -69,19 +98,71 @@ class DetectorFacts:
         """Whether the user has said that the model is a detector."""
         return any(kind in OBJECT_MEANINGS for kind in self.meanings.values())
 
-    @property
-    def may_be_detector(self) -> bool:
-        """Whether `decide` may find anything."""
-        has_operator = self._uses(TFLITE_DETECTION_OPERATOR)
-        return self.is_stated or has_operator or looks_like_detector(self.summary)
-
     def decide(self, outputs: Sequence[Array]) -> LayoutDecision:
-        """Decide the layout, given the real values of all `outputs` for some samples."""
+        """Decide the layout, given the real values of all `outputs` for some samples.
+
+        Raises:
+            UsageError: the class names are not as many as the model's classes.
+        """
         names = [output.name for output in self.summary.outputs]
         if unknown_names := sorted(self.meanings.keys() - {*names, EVERY_OUTPUT}):
             reason = f"--meaning names {unknown_names[0][:60]!r}, but it has no such output"
             return LayoutDecision(note=Code.NO_BOXES(why=reason) if self.is_stated else None)
         clues = self._gather_clues()
+        if (choice := self._guess(outputs, clues)) is None:
+            self._check_names_of_other_model()
+            return LayoutDecision(note=self._describe_other_model())
+        position, guess = choice
+        doubts = (*self._list_limits(guess.layout), *guess.doubts)
+        # A doubt about the axis or the output comes first, and makes the rest uncertain.
+        if guess.is_possible and guess.doubts and guess.doubts[0].refuses_names:
+            raise UsageError(guess.doubts[0].reason)
+        if guess.layout is None or doubts:
+            return LayoutDecision(note=_explain(names[position], doubts, clues.stated))
+        layout = self._map_to_pixels(guess.layout)
+        sentence = layout.describe(names)
+        if layout.first_class:
+            sentence += (
+                f"; the first name, {self.class_names[0][:60]!r}, stands for the background, so "
+                "the classes of its boxes count from 1"
+            )
+        if guess.coordinates is not None and guess.coordinates.assumes_order:
+            other_orders = (BoxOrder.CORNERS_Y_FIRST, BoxOrder.CENTRE_AND_SIZE)
+            options = " or ".join(_write_option(clues.stated, order) for order in other_orders)
+            sentence += f"; corners with x first are only the convention, which {options} changes"
+        steps = " and ".join(self._list_coarse_steps(layout, clues))
+        warning = Code.COARSE_BOXES(steps=steps, advice=_FINER_STEPS) if steps else None
+        return LayoutDecision(layout, Code.BOX_LAYOUT(layout=sentence, unit=layout.unit), warning)
+
+    def find_contradiction(self, layout: BoxLayout, outputs: Sequence[Array]) -> str:
+        """Return why the scores or classes cannot be where a recorded `layout` has them, or ""."""
+        if (choice := self._guess(outputs, self._gather_clues())) is None:
+            return ""
+        _, guess = choice
+        coordinate_doubts = guess.coordinates.doubts if guess.coordinates else ()
+        doubts = [doubt for doubt in guess.doubts if doubt not in coordinate_doubts]
+        if guess.layout is None or doubts:
+            return next((x.reason for x in doubts if not (x.words or x.option)), "")
+        if all(getattr(guess.layout, name) == getattr(layout, name) for name in _SCORE_FIELDS):
+            return ""
+        if guess.layout.first_class > layout.first_class:
+            return f"the first class name, {self.class_names[0][:60]!r}, stands for the background"
+        if guess.layout.first_class < layout.first_class:
+            return "the class names do not begin with one for the background"
+        return guess.layout.describe([output.name for output in self.summary.outputs])
+
+    def follow_coordinates(self, layout: BoxLayout, outputs: Sequence[Array]) -> BoxLayout:
+        """Return `layout` with the order and the unit that `outputs` clearly have."""
+        if layout.coordinates is None:
+            return layout
+        coordinates = read_coordinates(outputs, layout, self._gather_clues())
+        fields = {"order": coordinates.order, "in_shares": coordinates.in_shares}
+        return layout if coordinates.doubts else layout.model_copy(update=fields)
+
+    def _guess(
+        self, outputs: Sequence[Array], clues: LayoutClues
+    ) -> tuple[int, LayoutGuess] | None:
+        """Return the number of the output that has the objects and its guess, if there is one."""
         guesses = {
             position: (guess_grid_layout if meaning is Meaning.HEATMAP else guess_box_layout)(
                 outputs, position, clues
@@ -94,40 +175,63 @@ class DetectorFacts:
             evident_guesses = {
                 position: guess
                 for position, guess in guesses.items()
-                if guess.is_possible and self._is_evident(outputs[position], guess, clues)
+                if guess.is_possible and self._is_evident(outputs[position], guess)
             }
-            raw_heads = {n: guess for n, guess in guesses.items() if guess.is_raw_head}
-            guesses = evident_guesses or raw_heads
-        if not guesses:
-            return LayoutDecision()
-        position, guess = self._choose_output(guesses)
-        doubts = (*self._list_limits(guess.layout), *guess.doubts)
-        if guess.layout is None or doubts:
-            return LayoutDecision(note=_explain(names[position], doubts, clues.stated))
-        layout = self._map_to_pixels(guess.layout)
-        sentence = layout.describe(names)
-        if guess.assumes_order:
-            other_orders = (BoxOrder.CORNERS_Y_FIRST, BoxOrder.CENTRE_AND_SIZE)
-            options = " or ".join(_write_option(clues.stated, order) for order in other_orders)
-            sentence += f"; corners with x first are only the convention, which {options} changes"
-        return LayoutDecision(layout, Code.BOX_LAYOUT(layout=sentence, unit=layout.unit))
+            unreadable_guesses = {
+                position: guess
+                for position, guess in guesses.items()
+                if guess.is_raw_head or self._is_evident(outputs[position], guess)
+            }
+            guesses = evident_guesses or unreadable_guesses
+        return self._choose_output(guesses) if guesses else None
 
-    def _uses(self, *operators: str) -> bool:
-        return any(use.name in operators for use in self.summary.operators)
+    def _check_names_of_other_model(self) -> None:
+        """Check the class names that the scheduler has let pass, in case they were a detector's."""
+        is_plain = has_plain_rows(len(self.class_names), self.summary)
+        if looks_like_detector(self.summary) and not (self.graph.selects or is_plain):
+            check_names_match_scores(self.class_names, self.summary.outputs)
+
+    def _describe_other_model(self) -> Message | None:
+        """Return a note for a model that gives no boxes, but may be FOMO or end in raw heads."""
+        if self.meanings or not self.graph.outputs:
+            return None
+        strides = list_grid_strides(self.summary)
+        kinds = {run.kind for axes in self.graph.outputs for runs in axes.values() for run in runs}
+        shapes = [long_axes(output.shape) for output in self.summary.outputs]
+        if len(strides) == len(shapes) == 1 and all(kind.is_score for kind in kinds):
+            advice = "if its output is a grid of objects, as in FOMO, give --meaning heatmap"
+            return Code.NO_BOXES(why=advice)
+        # Raw heads are coarse grids, or lists of offsets with lists of scores of the same length.
+        has_grids = len(strides) == len(shapes) and max(strides.values()) >= _MIN_RAW_STRIDE
+        lengths = [max(shape) for shape in shapes if len(shape) in (1, 2)]
+        has_lists = looks_like_detector(self.summary) and len(set(lengths)) < len(lengths)
+        if ColumnKind.LINEAR in kinds and (has_grids or has_lists):
+            return Code.NO_BOXES(
+                why="if its outputs are a detector's raw heads, their boxes still need anchors: "
+                "export the model with the decoding of its boxes"
+            )
+        return None
 
     def _gather_clues(self) -> LayoutClues:
         outputs = dict(enumerate(self.summary.outputs))
         return LayoutClues(
-            class_count=self.class_count,
-            image=find_image_size(self.summary),
+            class_names=self.class_names,
+            graph=self.graph,
             stated=StatedLayout.parse(self.words),
             meanings={
                 n: self.meanings[x.name] for n, x in outputs.items() if x.name in self.meanings
             },
             steps={n: x.quantization.scale for n, x in outputs.items() if x.quantization},
-            selects=self._uses(*SELECTING_OPERATORS),
-            has_detection_operator=self._uses(TFLITE_DETECTION_OPERATOR),
         )
+
+    def _list_coarse_steps(self, layout: BoxLayout, clues: LayoutClues) -> Iterator[str]:
+        """Yield a phrase for the coordinates and for the scores, if their steps are too coarse."""
+        if layout.coordinates is not None:
+            side = 1 if layout.in_shares else min(self.graph.image or (np.inf,))
+            if (share := clues.find_step(layout.coordinates) / side) > _COARSE_BOX_STEP:
+                yield f"its coordinates in steps of {share:.0%} of the input's side"
+        if (step := clues.find_step(layout.scores)) > _COARSE_SCORE_STEP:
+            yield f"its scores in steps of {step:.2g}"
 
     def _list_object_outputs(self) -> dict[int, Meaning]:
         """Return the outputs that are said to hold objects, or else those with no other meaning."""
@@ -143,12 +247,12 @@ class DetectorFacts:
             n: Meaning.BOXES for n, kind in stated_meanings.items() if kind is None
         }
 
-    def _is_evident(self, values: Array, guess: LayoutGuess, clues: LayoutClues) -> bool:
+    def _is_evident(self, values: Array, guess: LayoutGuess) -> bool:
         """Return whether an output shows by itself that it holds boxes."""
         layout = guess.layout
         if layout is None or len(long_axes(values.shape[1:])) != 2:
             return False
-        if guess.follows_cells or (clues.selects and layout.class_numbers is not None):
+        if guess.follows_cells or (self.graph.selects and layout.class_numbers is not None):
             return True
         (inferred,) = infer_meanings([values.astype(np.float32)], Context([""]))
         return inferred.meaning is Meaning.BOXES
@@ -245,14 +349,15 @@ def _explain(output_name: str, doubts: Sequence[Doubt], stated_layout: StatedLay
     output = repr(output_name[:60])
     if obstacle := next((doubt for doubt in doubts if not doubt.is_open), None):
         return Code.NO_BOXES(why=f"output {output} cannot be decoded, since {obstacle.reason}")
+    doubts = [doubt for doubt in doubts if not doubt.refuses_names]
     first_words = [doubt.words[0] for doubt in doubts if doubt.words]
     needs_list = len(first_words) > 1
 
     def advise(doubt: Doubt) -> str:
         if doubt.words and needs_list:
-            return " or ".join(doubt.words)
-        options = " or ".join(_write_option(stated_layout, word) for word in doubt.words)
-        return f"give {options or doubt.option}"
+            return " or ".join(filter(None, (*doubt.words, doubt.option)))
+        options = (doubt.option, *(_write_option(stated_layout, word) for word in doubt.words))
+        return f"give {' or '.join(filter(None, options))}"
 
     questions = ", and ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
     if needs_list:

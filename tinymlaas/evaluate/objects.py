@@ -127,7 +127,7 @@ def read_candidates(
     if (channel := layout.class_numbers) is not None:
         rounded = np.floor(read_channels(outputs[channel.output], channel, count)[..., 0] + 0.5)
         is_valid &= (rounded >= 0) & (rounded <= MAX_CLASS_NUMBER)
-        classes = np.where(is_valid, rounded, 0).astype(np.int64)
+        classes = np.where(is_valid, rounded, 0).astype(np.int64) + layout.first_class
     # This output says how many of the first candidates are valid.
     if layout.count_output is not None:
         is_valid &= np.arange(count) < np.floor(outputs[layout.count_output].reshape(-1, 1) + 0.5)

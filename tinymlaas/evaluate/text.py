@@ -95,7 +95,17 @@ def headline(findings: Sequence[str]) -> str:
 
 
 def describe_assumed_meanings(evaluation: Evaluation) -> str | None:
-    """Return a line saying how model outputs were interpreted; None if the user specified all."""
+    """Return a line saying how model outputs were interpreted; None if nothing was assumed."""
+    guessed_layouts = [
+        f"the mAP of output {_quote(output.output)} rests on a guess of its layout, since "
+        f"{output.layout_doubt}"
+        for output in evaluation.outputs
+        if output.layout_doubt
+    ]
+    return "; ".join(filter(None, (_describe_inferred(evaluation), *guessed_layouts[:1]))) or None
+
+
+def _describe_inferred(evaluation: Evaluation) -> str | None:
     inferred = [output for output in evaluation.outputs if not output.stated]
     if not inferred:
         return None

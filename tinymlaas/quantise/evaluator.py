@@ -135,6 +135,7 @@ class Evaluator:
             overlap=max(dataset.overlap / step, 1.0),
             truth=take_truth(dataset.truth, rows),
             head=boundary.head,
+            graph_facts=boundary.graph_facts,
             groups=take_groups(dataset.groups, rows),
         )
         meanings = infer_meanings(original, context)

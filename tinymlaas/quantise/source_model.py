@@ -15,11 +15,13 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.models.classes import check_names_match_scores
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.models.heads import Head, find_head
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph
+from tinymlaas.graph.detector_facts import read_facts_of_detector
 from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
@@ -47,6 +49,7 @@ class ModelInterface:
         readings: The sensor readings that a model of `train` was trained on.
         is_onnx: Whether the file's format is ONNX.
         has_variables: Whether it is a TFLite model that keeps its state in variables.
+        graph_facts: What the file says of its outputs, if it may be a detector.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -61,6 +64,7 @@ class ModelInterface:
     readings: Readings | None = None
     is_onnx: bool = False
     has_variables: bool = False
+    graph_facts: GraphFacts | None = None
 
     @property
     def marks(self) -> str:
@@ -131,6 +135,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         read_trained_readings(data),
         is_onnx=summary.format is ModelFormat.ONNX,
         has_variables=summary.stateful,
+        graph_facts=read_facts_of_detector(summary, inspected.model, data),
     )
 
 

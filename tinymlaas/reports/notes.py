@@ -19,6 +19,7 @@ _WARNINGS = frozenset(
         Code.OWN_COMPILER_DEFECT,
         Code.ADAPTER_DEFECT,
         Code.BOX_LAYOUT_OPEN,
+        Code.COARSE_BOXES,
         Code.NO_BOXES,
         Code.MIXES_ROWS,
         Code.TIME_TAKEN_FOR_BATCH,

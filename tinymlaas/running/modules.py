@@ -551,6 +551,7 @@ def run_samples(
             meanings=stated_meanings or record.meanings,
             threshold=record.anomaly_threshold,
             box_layout=record.box_layout,
+            graph_facts=record.graph_facts,
         )
         accuracy_metric = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)

@@ -27,7 +27,7 @@ from tinymlaas.verify.run import RunFailed, RunResult, run_module
 # The C struct ``NAME_box``.
 _BOX = np.dtype(
     [(field, "<f4") for field in ("left", "top", "right", "bottom", "score")]
-    + [("class_id", "<i4")]
+    + [("class_id", "<i4"), ("row", "<i4")]
 )
 _ALIGNMENT = 16
 # The wrapper, called the probe. Its three limits are the lowest score, the highest IoU and the most

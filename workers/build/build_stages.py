@@ -29,6 +29,7 @@ from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import find_classification_output
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import (
     Compiled,
@@ -51,6 +52,7 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
 from tinymlaas.evaluate.box_decoder import BoxDecoder
+from tinymlaas.evaluate.module_layout import may_be_detector
 from tinymlaas.models import class_names, input_columns, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
@@ -103,8 +105,8 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
 from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.detector_boxes import (
-    decide_layout,
     describe_detector,
+    list_real_outputs,
     verify_decoder,
 )
 from tinymlaas.workers.build.verification.verification_stages import (
@@ -188,6 +190,7 @@ class Stages:
         self._model_members: dict[str, bytes] = {}  # empty unless the model is compressed
         self._updatable: UpdatableParts | None = None  # if the module can take new weights later
         self._box_layout: BoxLayout | None = None  # how an object detector's outputs hold boxes
+        self._graph_facts: GraphFacts | None = None  # of a detector without a layout
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
 
     def prepare_reference(
@@ -299,16 +302,20 @@ class Stages:
 
     def _decide_box_layout(self, files: ModelFiles) -> tuple[str, ...]:
         """Set the layout if the model is an object detector, and return the note on that."""
-        facts = describe_detector(self._job, len(self._classes))
-        if not facts.may_be_detector:
+        meanings = self._job.box_meanings
+        if not may_be_detector(self._task.summary, meanings):
             return ()
+        words = self._task.build_options().get("box_layout")
+        facts = describe_detector(files, self._classes, meanings, words)
         try:
             golden = self._verification.load_reference(files).golden
         except (Rejection, CompilerCrashed):  # a module that needs a reference has failed already
             reason = "no reference runs the model, so its outputs are unknown"
             return (Code.NO_BOXES(why=reason),) if facts.is_stated else ()
-        self._box_layout, note = decide_layout(facts, golden)
-        return (note,) if note else ()
+        self._box_layout, note, warning = facts.decide(list_real_outputs(facts, golden))
+        if note is not None and self._box_layout is None:
+            self._graph_facts = facts.graph
+        return tuple(filter(None, (note, warning)))
 
     def _verify_box_decoder(
         self, files: ModelFiles, library: Library, compiled: Compiled
@@ -471,6 +478,7 @@ class Stages:
             box_meanings=job.box_meanings,
             box_words=job.task.build_options().get("box_layout"),
             box_layout=self._box_layout,
+            graph_facts=self._graph_facts,
             bounded_sums=read_by_us and is_static,
             updatable=self._updatable.code if self._updatable else None,
         )

@@ -22,7 +22,7 @@ from importlib import import_module
 import numpy as np
 
 from tests.fuzz.__main__ import OUT
-from tests.fuzz.graphs import adapters, cases
+from tests.fuzz.graphs import adapters, cases, detectors
 from tests.fuzz.graphs.cases import CRASHED, FAULTS, NO_REFERENCE, REFUSED, Case, Verdict
 from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.shrinking import shrunk
@@ -92,6 +92,8 @@ def main() -> int:
     )
     parser.add_argument("--cases", type=int, default=3000)
     parser.add_argument("--converted", type=int, default=0, help="further cases from Keras")
+    parser.add_argument("--detectors", type=int, default=0, help="whose true boxes are known")
+    parser.add_argument("--only-detectors", type=int, nargs="+", help="the seeds of single ones")
     parser.add_argument("--seed", type=int, default=0, help=f"begin with case SEED * {_APART}")
     parser.add_argument("--only", type=int, nargs="+", help="the numbers of single cases")
     parser.add_argument("--seconds", type=float, default=np.inf, help="begin no case after these")
@@ -104,6 +106,10 @@ def main() -> int:
     if _OTHERS in options.compiler:
         compilers += adapters.list_installed()
     faults = [_search(compiler, options) for compiler in compilers]
+    first = options.seed * _APART
+    faults.append(
+        detectors.report(options.only_detectors or range(first, first + options.detectors))
+    )
     return int(any(faults))
 
 

@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import zipfile
+from dataclasses import replace
+from itertools import count, islice
+from pathlib import Path
 
 import numpy as np
 import pytest
 from PIL import Image
 
 import tinymlaas
+from tests.fuzz.graphs.detector_ends import COLOURS, CYCLE, FAMILIES, draw_detector
+from tests.fuzz.graphs.detectors import find_wrong_box
 from tests.integration.docs.pages import blocks, read_page
 from tests.support.detectors import colour_detector
+from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.progress import Silent
+from tinymlaas.module.record import encode_record, read_record
+from tinymlaas.storage.directory import DirectoryStore
 
 pytestmark = pytest.mark.slow
 
@@ -95,9 +105,9 @@ def run_firmware(folder, frame, source=FIRMWARE):
     )
 
 
-def run_manuals_example(folder, frame):
-    (example,) = (code for code in blocks(read_page("docs/cameras.md"), "c") if "_boxes" in code)
-    example = example.replace("model_", "cam_").replace("MODEL_", "CAM_")
+def run_manuals_example(folder, frame, count=1):
+    examples = (x for x in blocks(read_page("docs/cameras.md"), "c") if "boxes[" in x)
+    example = "".join(islice(examples, count)).replace("model_", "cam_").replace("MODEL_", "CAM_")
     until_inference = FIRMWARE.partition("  const int32_t count")[0]
     source = until_inference.replace("cam_box boxes[10];", "") + example + "}"
     return run_firmware(folder, frame, source)
@@ -144,9 +154,10 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
 
 
 def test_an_open_layout_gives_no_function_until_an_option_settles_it(cli, frame):
-    (cli.home / "cam.onnx").write_bytes(colour_detector(gain=0.1))  # all scores are near 0.5
     made = cli(*ORDER, "--meaning", "boxes")
-    assert "--box-layout classes or --box-layout objectness" in made.err
+    assert "give --labels with one name for each class or --box-layout classes" in " ".join(
+        made.err.split()
+    )
     assert b"cam_boxes" not in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")
     with pytest.raises(UsageError, match=r"gives no boxes.*box.layout"):
         tinymlaas.load(cli.home / "cam-host.zip").predict(np.zeros((3, 64, 64)), boxes=True)
@@ -164,5 +175,62 @@ def test_new_weights_must_keep_the_layout_of_the_header(cli, frame):
     (cli.home / "new.onnx").write_bytes(colour_detector(gain=20))
     updated = cli(*update)
     assert updated.status == 0, updated.err
+    assert "class names do not suit" in cli(*update, "--labels", "???,red,green,blue").err
     (cli.home / "new.onnx").write_bytes(colour_detector(unit=1))
     assert "does not suit the module's header" in cli(*update).err
+
+
+def find_detector(*phrases):
+    """Return a drawn detector whose description has all `phrases`; the first is its family."""
+    seeds = count(list(FAMILIES).index(phrases[0]), len(FAMILIES))
+    drawn = map(draw_detector, islice(seeds, 10 * CYCLE))
+    return next(x for x in drawn if all(phrase in x.description for phrase in phrases))
+
+
+def test_the_manuals_example_reads_the_key_points_of_a_box(cli, frame):
+    detector = find_detector("own branches", "float ONNX", "1 classes", "21 key points")
+    (cli.home / "cam.onnx").write_bytes(detector.file)
+    assert "and one score" in " ".join(cli(*ORDER).err.split())
+    module = tinymlaas.load(cli.home / "cam-host.zip")
+    boxes = module.predict(detector.picture[0], boxes=True)
+    assert not find_wrong_box(detector, boxes, named=False)
+    assert cli("export", "cam-host.zip", "--as", "cmake", "-o", "exported").status == 0
+    (header,) = (cli.home / "exported").rglob("cam.h")
+    printed = run_manuals_example(header.parent.parent, detector.picture, count=2).stdout.decode()
+    points = np.array(re.findall(r"point \d+: \((.*), (.*)\)", printed), float)
+    points *= (96, 64) if "shares" in detector.words else 1
+    best = boxes[0]
+    assert len(points) == 17
+    assert ((points > (best.left, best.top)) & (points < (best.right, best.bottom))).all()
+
+
+def test_an_ssd_takes_a_first_name_for_the_background_and_recheck_finds_a_shift(
+    cli, frame, monkeypatch
+):
+    detector = find_detector("suppression", "float TFLite", "3 classes")
+    (cli.home / "ssd.tflite").write_bytes(detector.file)
+    order = ("compile", "ssd.tflite", *ORDER[2:], "--labels")
+    refused = cli(*order, "red,green")
+    assert refused.status == 2
+    assert "has 2 names, but the detector has 3 classes" in " ".join(refused.err.split())
+    assert "stands for the background" in " ".join(
+        cli(*order, f"???,{','.join(COLOURS)}").err.split()
+    )
+    boxes = tinymlaas.load(cli.home / "ssd-host.zip").predict(detector.picture[0], boxes=True)
+    assert not find_wrong_box(detector, boxes, named=True)
+    report = cli("recheck", "--json").json
+    assert {entry["finding"] for entry in report["modules"]} == {"right"}
+
+    def read_as_earlier(data, read=recheck.read_archive):
+        archive = read(data)
+        record = read_record(archive)
+        layout = record.box_layout.model_copy(update={"first_class": 0})
+        record = record.model_copy(update={"box_layout": layout})
+        return replace(archive, members={**archive.members, **encode_record(record)})
+
+    monkeypatch.setattr(recheck, "read_archive", read_as_earlier)
+    store = DirectoryStore(Path(report["store"]))
+    modules = affected.search(store, "", "", "", "").modules
+    shifted = next(recheck.recheck(store, modules, cli.home, Silent()))
+    assert shifted.finding == "wrong"
+    assert "'???', stands for the background" in shifted.reasons[0]

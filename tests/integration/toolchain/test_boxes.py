@@ -23,7 +23,8 @@ ROOM = 80
 
 def build_header(export, dtype):
     specs = export.specs(dtype)
-    layout = export.decide(dtype).layout
+    # With int8, the class numbers count from 1, as if the names began with the background.
+    layout = export.decide(dtype).layout.model_copy(update={"first_class": int(dtype == "int8")})
     # The outputs lie in reverse order, so that the function must look before its pointer too.
     offsets = np.cumsum([0, *(spec.nbytes // 16 * 16 + 16 for spec in reversed(specs))]).tolist()
     outputs = [ArenaTensor(spec=x, offset=n) for x, n in zip(specs, offsets[-2::-1], strict=True)]

@@ -1,4 +1,6 @@
-"""The layout of a detector is found from its outputs, or a note says what is open."""
+"""The layout of a detector follows from facts, or a note says what is open."""
+
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -6,6 +8,7 @@ import pytest
 from tests.support.detectors import (
     EXPORTS,
     SAMPLES,
+    YOLOV8,
     DetectorOutputs,
     empty_boxes,
     low_scores,
@@ -14,6 +17,7 @@ from tests.support.detectors import (
     to_shares,
 )
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.box_words import parse_box_layout
 from tinymlaas.contract.models.detectors import looks_like_detector
 from tinymlaas.contract.models.evaluation import Meaning
@@ -21,6 +25,9 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.evaluate.evaluation import evaluate
+from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.text import describe_assumed_meanings
 
 BOXES = {"*": Meaning.BOXES}
 SENTENCES = {
@@ -46,7 +53,7 @@ def test_usual_exports_are_recognised_in_every_type_and_order_of_axes(kind):
     for variant in (export, export.transposed()):
         for dtype in ("float32", "int8", "uint8"):
             for names in (0, 3):
-                layout, note = variant.decide(dtype, names)
+                layout, note, _ = variant.decide(dtype, names)
                 assert layout is not None, note
                 assert SENTENCES[kind] in note
 
@@ -60,7 +67,7 @@ def test_boxes_are_suppressed_within_their_class_and_given_in_pixels():
     rows[11] = [0.1, 0.1, 0.1, 0.1, 0.125, 1, 0, 0]  # too low an objectness
     decoder = BoxDecoder(export.decide().layout, export.specs(), "abc")
     boxes = [tuple(box.model_dump().values()) for box in decoder.decode([rows], BoxLimits())]
-    assert boxes == [(36, 16, 60, 48, 0.75, 2, "c"), (36, 16, 60, 48, 0.5, 1, "b")]
+    assert boxes == [(36, 16, 60, 48, 0.75, 2, "c", 9), (36, 16, 60, 48, 0.5, 1, "b", 7)]
 
 
 @pytest.mark.parametrize(("names", "class_id"), [(0, 1), (3, 1), (4, 2)])
@@ -71,6 +78,7 @@ def test_a_saturated_blob_gives_its_middle_cell_with_the_number_of_its_name(name
     decoder = BoxDecoder(export.decide("int8", names).layout, export.specs("int8"))
     (box,) = decoder.decode([grid], BoxLimits())
     assert (box.left, box.top, box.right, box.bottom, box.class_id) == (56, 24, 64, 32, class_id)
+    assert box.row == 3 * 12 + 7
 
 
 def test_offsets_from_anchors_get_no_decoder(random):
@@ -78,7 +86,7 @@ def test_offsets_from_anchors_get_no_decoder(random):
     separate = DetectorOutputs([offsets, low_scores(random, offsets, 3)])
     raw_head = DetectorOutputs([random.normal(0, 2, (SAMPLES, 8, 12, 24))])
     for export in (separate, raw_head):
-        layout, note = export.decide(meanings=BOXES)
+        layout, note, _ = export.decide(meanings=BOXES)
         assert layout is None
         assert Code.NO_BOXES.matches(note)
         assert "still need anchors" in note
@@ -91,16 +99,20 @@ def open_exports(random):
     unplaced = random.uniform(0.3, 0.7, boxes.shape)
     return {
         "objectness": DetectorOutputs([np.dstack([boxes, unsure_scores])]),
-        "yxyx": DetectorOutputs([shuffled, low_scores(random, boxes, 3)]),
-        "decoded": DetectorOutputs([np.dstack([unplaced, low_scores(random, boxes, 3)])]),
-        "pixels": DetectorOutputs([np.dstack([boxes / 8, low_scores(random, boxes, 3)])]),
+        "yxyx": DetectorOutputs([shuffled, low_scores(random, boxes, 3)], ("other:4", "sigmoid:3")),
+        "decoded": DetectorOutputs(
+            [np.dstack([unplaced, low_scores(random, boxes, 3)])], (YOLOV8,)
+        ),
+        "pixels": DetectorOutputs(
+            [np.dstack([boxes / 8, low_scores(random, boxes, 3)])], (YOLOV8,)
+        ),
     }
 
 
 @pytest.mark.parametrize("word", ["objectness", "yxyx", "decoded", "pixels"])
 def test_what_is_open_is_not_guessed_and_the_option_in_the_note_settles_it(word, random):
     export = open_exports(random)[word]
-    layout, note = export.decide(meanings=BOXES)
+    layout, note, _ = export.decide(meanings=BOXES)
     assert layout is None
     assert Code.BOX_LAYOUT_OPEN.matches(note)
     assert f"--box-layout {word}" in note
@@ -112,7 +124,7 @@ def test_the_advice_on_several_questions_works_as_printed(random):
         [np.dstack([empty_boxes(random) / 8, random.uniform(0.3, 0.7, (SAMPLES, 126, 4))])]
     )
     note = export.decide(meanings=BOXES).note
-    assert "(classes or objectness)" in note
+    assert "(classes or objectness or --labels with" in note
     assert note.endswith("as in --box-layout classes,pixels")
     assert export.decide(words="classes,pixels", meanings=BOXES).layout is not None
     second_note = export.decide(words="objectness", meanings=BOXES).note
@@ -122,10 +134,8 @@ def test_the_advice_on_several_questions_works_as_printed(random):
 @pytest.mark.parametrize(("kind", "word"), [("yolov8", "objectness"), ("separate", "background")])
 def test_one_name_too_few_does_not_take_the_first_class_away(kind, word):
     export = make_export(kind)
-    layout, note = export.decide(names=2)
-    assert layout is None
-    assert "a class name is missing" in note
-    assert f"--box-layout {word}" in note
+    with pytest.raises(UsageError, match=f"has 2 names, but .* 3 classes.*--box-layout {word}"):
+        export.decide(names=2)
     assert export.decide(names=2, words=word).layout.scores.count == 2
 
 
@@ -144,7 +154,7 @@ def test_anchors_are_noticed_whatever_is_stated(words, meanings, random):
     ssd = DetectorOutputs([offsets, low_scores(random, offsets, 3)])
     yolo = DetectorOutputs([np.dstack([distances, low_scores(random, distances, 3)])])
     for export in (ssd,) if words == "xyxy" else (ssd, yolo):
-        layout, note = export.decide(words=words, meanings=meanings)
+        layout, note, _ = export.decide(words=words, meanings=meanings)
         assert layout is None
         assert "anchors" in note
 
@@ -154,20 +164,30 @@ def test_a_wrong_order_is_not_blamed_on_anchors():
     assert "write xywh in place of xyxy" in note
 
 
-def test_scores_in_the_steps_of_pixels_get_no_decoder(random):
-    boxes = 4 * empty_boxes(random)
-    export = DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])])
-    assert export.decide().layout is not None
-    layout, note = export.decide("int8")
+def test_coarse_steps_get_a_warning_and_those_that_leave_no_scores_get_no_decoder(random):
+    def make_yolov8(boxes):
+        return DetectorOutputs([np.dstack([boxes, low_scores(random, boxes, 3)])], (YOLOV8,))
+
+    in_pixels = make_yolov8(empty_boxes(random))
+    assert in_pixels.decide().warning is make_export("yolov8").decide("int8").warning is None
+    assert "its scores in steps of 0.3" in in_pixels.decide("int8").warning
+    layout, note, _ = make_yolov8(4 * empty_boxes(random)).decide("int8")
     assert layout is None
     assert "too coarse" in note
+    rows = np.dstack([*make_export("yolov8").outputs, random.uniform(-6, 6, (SAMPLES, 126, 32))])
+    with_mask = DetectorOutputs([rows], (f"{YOLOV8} linear:32",))
+    assert "its coordinates in steps of 5% of the input" in with_mask.decide("int8").warning
 
 
-def test_class_names_settle_the_objectness_unless_their_count_is_wrong(random):
-    export = open_exports(random)["objectness"]
-    assert export.decide(names=3).layout.objectness is not None
-    assert export.decide(names=4).layout.objectness is None
-    assert "there are 2 class names" in export.decide(names=2, meanings=BOXES).note
+@pytest.mark.parametrize("columns", [(), ("other:4 sigmoid*:4",)])
+def test_one_score_more_than_names_may_be_an_objectness_or_an_angle(columns, random):
+    export = DetectorOutputs(open_exports(random)["objectness"].outputs, columns)
+    assert export.decide(names=4).layout.scores.count == 4
+    assert Code.BOX_LAYOUT_OPEN.matches(export.decide(names=3).note)
+    assert export.decide(names=3, words="objectness").layout.scores.first == 5
+    assert export.decide(names=3, words="classes").layout.scores.first == 4
+    with pytest.raises(UsageError, match="has 6 names, but the detector has 4 classes"):
+        export.decide(names=6)
 
 
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
@@ -176,24 +196,63 @@ def test_too_many_names_do_not_turn_a_second_score_into_a_class_number(dtype, ra
     for last_score in (0, 0.99):  # of a second class, or of the only one behind an objectness
         scores = low_scores(random, boxes, 2) + np.array([0, last_score])
         export = DetectorOutputs([np.dstack([boxes, scores])])
-        layout, note = export.decide(dtype, names=80)
-        assert layout is None
-        assert "80 class names" in note
+        with pytest.raises(UsageError, match="80 names"):
+            export.decide(dtype, names=80)
         assert export.decide(dtype, names=80, words="numbered").layout.class_numbers is not None
 
 
+def test_a_class_number_that_the_graph_does_not_show_is_asked_about():
+    export = replace(make_export("numbered"), columns=("other:4 sigmoid:1 other:1",))
+    assert "--box-layout numbered" in export.decide().note
+    assert export.decide(words="numbered").layout.class_numbers.first == 5
+    with pytest.raises(UsageError, match="too few names"):
+        export.decide(names=2, words="numbered")
+
+
+@pytest.mark.parametrize("columns", ["other:5 sigmoid:2", "index:1 other:4 sigmoid:2"])
+def test_columns_in_another_order_get_no_decoder(columns):
+    export = replace(make_export("yolov8"), columns=(columns,))
+    assert "do not begin with four coordinates" in export.decide(words="yolov8").note
+
+
+@pytest.mark.parametrize("kind", ["yolov5", "yolov8", "separate", "ssd", "fomo"])
+@pytest.mark.parametrize("name", ["???", "__background__", "BACKGROUND"])
+def test_a_first_name_for_the_background_gets_no_box_and_is_mentioned(kind, name):
+    layout, note, _ = make_export(kind).decide(names=(name, "a", "b", "c"))
+    assert (layout.first_class, layout.scores.count) == (1, 3)
+    assert f"{name!r}, stands for the background" in note
+
+
+def test_a_background_after_the_classes_is_not_taken_for_the_first_class():
+    export = make_export("ssd")
+    export.outputs[1] = export.outputs[1][..., ::-1]
+    assert export.decide().layout is export.decide(names=3).layout is None
+    layout = export.decide(names=3, words="classes,extras").layout
+    assert (layout.scores.first, layout.scores.count) == (0, 3)
+
+
 def test_one_name_too_many_does_not_turn_an_objectness_into_a_class():
-    export = make_export("yolov5")
-    layout, note = export.decide(names=4)
-    assert layout is None
-    assert Code.BOX_LAYOUT_OPEN.matches(note)
-    assert "there are 4 class names" in export.decide(names=4, words="yolov5", meanings=BOXES).note
+    for words in (None, "yolov5"):
+        with pytest.raises(UsageError, match="has 4 names, but the detector has 3 classes"):
+            make_export("yolov5").decide(names=4, words=words)
+    one_anchor = DetectorOutputs(
+        [make_export("yolov5").outputs[0][:, :200]], ("other:4 sigmoid*:4",)
+    )
+    assert Code.BOX_LAYOUT_OPEN.matches(one_anchor.decide(names=4, meanings=BOXES).note)
+
+
+def test_an_objectness_that_key_points_follow_is_not_read_as_the_only_class():
+    face = replace(make_export("yolov5"), columns=("other:4 sigmoid*:1 other:2 sigmoid*:1",))
+    assert Code.BOX_LAYOUT_OPEN.matches(face.decide().note)
+    assert "write classes in place of objectness" in face.decide(words="yolov5").note
+    assert face.decide(words="classes").layout.scores.count == 1
 
 
 def test_an_objectness_and_a_single_class_are_no_softmax(random):
     boxes = to_shares(empty_boxes(random, per_cell=3))
     person = DetectorOutputs(
-        [np.dstack([boxes, low_scores(random, boxes, 2) + np.array([0, 0.99])])]
+        [np.dstack([boxes, low_scores(random, boxes, 2) + np.array([0, 0.99])])],
+        ("other:4 sigmoid*:2",),
     )
     for dtype in ("float32", "uint8"):
         assert "an objectness, and one score" in person.decide(dtype).note
@@ -201,7 +260,8 @@ def test_an_objectness_and_a_single_class_are_no_softmax(random):
 
 def test_many_low_scores_that_add_up_to_much_show_no_objectness(random):
     noisy = DetectorOutputs(
-        [np.dstack([empty_boxes(random), random.uniform(0, 0.08, (SAMPLES, 126, 20))])]
+        [np.dstack([empty_boxes(random), random.uniform(0, 0.08, (SAMPLES, 126, 20))])],
+        ("other:4 sigmoid:20",),
     )
     assert "and scores of 20 classes" in noisy.decide().note
 
@@ -214,12 +274,19 @@ def test_any_outputs_give_a_note_or_a_layout_that_can_be_decoded(random):
     )
     words = (None, None, "xyxy,shares", "yolov5", "numbered", "background,channels-first")
     decoded = 0
-    for _ in range(400):
+    for _ in range(600):
         shapes = [random.choice([1, 2, 4, 4, 6, 20, 20], random.integers(4)) for _ in range(3)]
         outputs = [random.choice(fills)((SAMPLES, *shape)) for shape in shapes]
-        export = DetectorOutputs(outputs[: random.integers(1, 4)])
+        kinds = random.choice(["other", "sigmoid", "sigmoid*", "softmax", "class", "ones"], (3, 4))
+        columns = [" ".join(f"{x}:{random.choice([1, 1, 2, 4])}" for x in row) for row in kinds]
+        export = DetectorOutputs(outputs[: random.integers(1, 4)], columns[: random.integers(4)])
         meanings = {"*": Meaning.HEATMAP} if random.random() < 0.2 else BOXES
-        layout, note = export.decide("float32", random.integers(3), random.choice(words), meanings)
+        try:
+            layout, note, _ = export.decide(
+                "float32", int(random.integers(3)), random.choice(words), meanings
+            )
+        except UsageError as error:
+            layout, note = None, str(error)
         assert note
         if layout is not None:
             scene = make_scene(layout, export.specs(), seed=0, objects=3)
@@ -229,11 +296,45 @@ def test_any_outputs_give_a_note_or_a_layout_that_can_be_decoded(random):
 
 def test_key_points_after_the_scores_are_no_classes(random):
     boxes = to_shares(empty_boxes(random))
-    pose = DetectorOutputs(
-        [np.dstack([boxes, low_scores(random, boxes, 1), random.random((5, 126, 51))])]
-    )
-    assert pose.decide().layout is None
-    assert pose.decide(names=1).layout.scores.count == 1
+    rows = np.dstack([boxes, low_scores(random, boxes, 1 + 12)])
+    pose = DetectorOutputs([rows], ("other:4 sigmoid:1" + " other:2 sigmoid:1" * 4,))
+    assert pose.decide().layout.scores.count == pose.decide(names=1).layout.scores.count == 1
+    unknown_graph = DetectorOutputs([rows])
+    assert "--labels" in unknown_graph.decide().note
+    assert unknown_graph.decide(names=1, words="classes").layout.scores.count == 1
+
+
+def test_fomo_and_raw_heads_get_a_note_on_their_next_step(random):
+    assert "--meaning heatmap" in make_export("fomo").decide(meanings={}).note
+    grids = [random.normal(size=(SAMPLES, 64 // n, 96 // n, 6)) for n in (8, 16, 32)]
+    lists = [random.normal(size=(SAMPLES, 200, count)) for count in (16, 2)]
+    for outputs in (grids, lists):
+        assert (
+            "need anchors" in DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
+        )
+    segmentation = DetectorOutputs(grids[:1], ("linear:6",))
+    assert segmentation.decide().note is None
+
+
+def test_names_that_suit_neither_a_detector_nor_the_scores_are_refused(random):
+    letters = DetectorOutputs([random.dirichlet(np.ones(37), (SAMPLES, 24))], ("softmax:37",))
+    assert letters.decide(names=37).note is None
+    with pytest.raises(UsageError, match="has 10 names, but output 'y0' has shape"):
+        letters.decide(names=10)
+
+
+def test_metrics_state_the_doubt_about_a_layout_unless_facts_settle_it():
+    export = make_export("yolov5")
+    export.outputs[0][:, 0, 4] = 1
+
+    def measure(facts):
+        context = Context(["y0"], BOXES, graph_facts=facts)
+        evaluation = evaluate(export.outputs, export.outputs, context)
+        assert evaluation.task_metrics[0].module.value == 1
+        return describe_assumed_meanings(evaluation)
+
+    assert measure(export.graph_facts()) is None
+    assert "the mAP of output 'y0' rests on a guess of its layout" in measure(None)
 
 
 def test_other_models_get_neither_decoder_nor_note(random):
@@ -241,8 +342,8 @@ def test_other_models_get_neither_decoder_nor_note(random):
     key_points = random.random((SAMPLES, 17, 3))
     features = random.normal(size=(SAMPLES, 49, 64))
     for values in (letters, key_points, features, random.random((SAMPLES, 24, 10))):
-        assert DetectorOutputs([values]).decide() == (None, None)
-    assert make_export("yolov8").decide(meanings={"y0": Meaning.VALUES}) == (None, None)
+        assert DetectorOutputs([values]).decide() == (None, None, None)
+    assert make_export("yolov8").decide(meanings={"y0": Meaning.VALUES}) == (None, None, None)
 
 
 @pytest.mark.parametrize("step", [1, 2])

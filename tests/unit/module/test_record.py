@@ -50,6 +50,7 @@ BUILT = {
     "box_meanings": {"*": "heatmap"},
     "box_words": "channels-last",
     "box_layout": {"candidates": 4, "grid": [2, 2], "scores": CHANNELS},
+    "graph_facts": {"outputs": [{"channels-last": [{"kind": "sigmoid", "count": 3}]}]},
 }
 TRAINING = {"candidates": [], "training_windows": 80, "training_groups": 8, "learnt": True}
 TRAINING |= {"test_windows": 20, "test_groups": 2, "confusion": [[9, 1], [0, 10]]}
@@ -122,7 +123,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
         | beside
         | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
         | {"bounded_sums": False, "stack_is_bound": None, "input_costs": None}
-        | {"box_meanings": {}, "box_words": None, "box_layout": None}
+        | {"box_meanings": {}, "box_words": None, "box_layout": None, "graph_facts": None}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"

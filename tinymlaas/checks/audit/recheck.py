@@ -43,6 +43,7 @@ from tinymlaas.verify.run_job import RunFailed, RunTimedOut
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.inspection.sum_overflows import name_overflowing_layers
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
+from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
 from tinymlaas.workers.build.verification.output_verification import Verifier, is_its_own_reference
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
@@ -55,6 +56,11 @@ from tinymlaas.workers.build.verification.verification_results import OutputMism
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
 _OVERFLOW = "some inputs of a layer overflow its 32-bit sums ({layers}): compile the model again"
 _UNBOUNDED = "its model's 32-bit sums can overflow ({layers}); only our compiler rules that out"
+_WRONG_BOXES = (
+    "its _boxes function gives wrong classes or scores. It assumes that {in_header}. But {fact}. "
+    "Compile the model again"
+)
+_UNPROVEN_BOXES = "its _boxes function rests on the guess that {in_header}; in a new build, {note}"
 # These compilers get an ONNX model only after our reader has converted it to TFLite.
 _COMPILERS_GIVEN_CONVERTED_ONNX = ("ethos-u", "fpga", "iree", "tflm", "xmos")
 
@@ -146,6 +152,7 @@ def _recheck_archive(
     ]:
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
     overflow_notes = _check_sums(archive, files)
+    box_notes = _check_boxes(archive, job, files, scratch)
     recorded = manifest.verification
     has_run = recorded is not None and recorded.level is not Level.HOST
     if manifest.compiler.calls_users_cmsis_nn or (manifest.compiler.name == "tflm" and not has_run):
@@ -193,7 +200,31 @@ def _recheck_archive(
         *coverage.notes,
         *([_OVERLAP] if _io_overlaps(manifest) else []),
         *overflow_notes,
+        *box_notes,
     )
+
+
+def _check_boxes(
+    archive: Archive, job: CandidateJob, files: ModelFiles, scratch: ObjectStore
+) -> tuple[str, ...]:
+    """Return notes on the layout in which a detector's header reads its boxes.
+
+    Raises:
+        OutputMismatch: the model has its scores or classes elsewhere.
+    """
+    record = read_record(archive)
+    if record.box_layout is None:
+        return ()
+    facts = describe_detector(files, record.classes, record.box_meanings, record.box_words)
+    reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
+    outputs = list_real_outputs(facts, reference.golden)
+    in_header = record.box_layout.describe([output.name for output in files.summary.outputs])
+    if contradiction := facts.find_contradiction(record.box_layout, outputs):
+        raise OutputMismatch(_WRONG_BOXES.format(in_header=in_header, fact=contradiction))
+    layout, note, warning = facts.decide(outputs)
+    if layout is None and note is not None:
+        return (_UNPROVEN_BOXES.format(in_header=in_header, note=note),)
+    return (warning,) if warning else ()
 
 
 def _choose_excused(archive: Archive, files: ModelFiles) -> Singularity:

@@ -82,7 +82,8 @@ class BoxLayout(Model):
     count_output: _Index | None = omittable(None)
     # Whether the channel before `scores` is the background's.
     has_background: bool = omittable(False)
-    # The class of the first of `scores`: 1 if the class names begin with the background.
+    # The class of the first of `scores`, or of the class number 0. It is 1 if the class names begin
+    # with the background.
     first_class: _Index = omittable(0)
     # For x and y: a corner is a coordinate, or a number of cells, times `scale` plus `offset`.
     scale: tuple[float, float] = (1.0, 1.0)
@@ -144,6 +145,9 @@ class DetectedBox(Model):
     class_id: int
     # The name of that class; empty if the module has none.
     name: str = omittable("")
+    # The candidate that it came from: its row in the output, or its cell in a grid, from 0.
+    # It is None in what earlier releases have stored.
+    row: int | None = omittable(None)
 
     @property
     def label(self) -> str:

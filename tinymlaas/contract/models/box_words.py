@@ -48,12 +48,19 @@ class AnchorState(StrEnum):
     DECODED = "decoded"
 
 
+class ExtraColumns(StrEnum):
+    """Says that only as many scores are those of classes as there are class names."""
+
+    EXTRAS = "extras"
+
+
 _KINDS = {
     "order": BoxOrder,
     "unit": CoordinateUnit,
     "scores": ScoreKind,
     "channels": ChannelPlace,
     "anchors": AnchorState,
+    "extras": ExtraColumns,
 }
 _PRESETS = {
     "yolov5": "xywh,objectness",
@@ -71,6 +78,7 @@ class StatedLayout:
     scores: ScoreKind | None = None
     channels: ChannelPlace | None = None
     anchors: AnchorState | None = None
+    extras: ExtraColumns | None = None
 
     @staticmethod
     def parse(text: str | None) -> StatedLayout:

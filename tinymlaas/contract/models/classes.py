@@ -203,14 +203,18 @@ def check_classes(
     Raises:
         UsageError: their count is not the model's.
     """
-    from tinymlaas.contract.models.detectors import suits_detector
+    from tinymlaas.contract.models.detectors import list_grid_strides, suits_detector
 
     selects = any(use.name in SELECTING_OPERATORS for use in summary.operators)
     if names and not selects and not suits_detector(len(names), summary, meanings or {}):
-        check_names_match_scores(names, summary.outputs)
+        is_grid = not meanings and len(summary.outputs) == len(list_grid_strides(summary)) == 1
+        advice = "; for a FOMO model, give --meaning heatmap" if is_grid else ""
+        check_names_match_scores(names, summary.outputs, advice)
 
 
-def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]) -> None:
+def check_names_match_scores(
+    names: Sequence[str], outputs: Sequence[TensorSpec], more_advice: str = ""
+) -> None:
     """Reject class `names` if the model has score outputs, but none with one score per name.
 
     Raises:
@@ -225,6 +229,7 @@ def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]
         f"{output.name[:80]!a} has shape {output.shape}" for output in real_outputs[:4]
     )
     advice = "give one name for each score, also for a class such as background or unknown"
+    advice += more_advice
     if len(names) == 1:  # a word that names no file is taken for a class
         raise UsageError(
             f"--labels has 1 name, {names[0]!r}, but output {shapes_text}: if that was meant as a "

@@ -67,7 +67,8 @@ class OutputMeaning(Model):
 
     Its `task` decides the metrics; older versions leave it out. It is `unclear` if nothing but the
     values suggests it. `axis` is that of the classes or channels of a map, where the samples are
-    axis 0 and axes of length 1 are left out.
+    axis 0 and axes of length 1 are left out. `layout_doubt` says why a detector's metrics may read
+    its outputs wrongly.
     """
 
     output: str
@@ -76,6 +77,7 @@ class OutputMeaning(Model):
     task: TaskName | None = omittable(None)
     unclear: bool = omittable(False)
     axis: int | None = omittable(None)
+    layout_doubt: str = omittable("")
 
 
 class MetricName(StrEnum):

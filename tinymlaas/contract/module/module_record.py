@@ -15,6 +15,7 @@ from tinymlaas.contract.front_ends.sensor import Readings, Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.input_columns import InputColumn
@@ -179,6 +180,7 @@ class BuildFacts(Model):
     - `input_costs`: how the time of an inference varies over the generated inputs.
     - `box_meanings`, `box_words`: what the user has said of a detector's outputs.
     - `box_layout`: how the header's ``NAME_boxes`` reads a detector's outputs.
+    - `graph_facts`: what the file of a detector without a `box_layout` says, for its metrics.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -204,6 +206,7 @@ class BuildFacts(Model):
     box_words: str | None = omittable(None)
     box_layout: BoxLayout | None = omittable(None)
     emulated: bool = omittable(False)
+    graph_facts: GraphFacts | None = omittable(None)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

@@ -40,11 +40,18 @@ _MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeErro
 class OnnxModel:
     """An ONNX model with its constants folded and its shapes inferred."""
 
-    def __init__(self, data: bytes, refused: Collection[tuple[int, str]] | None = None) -> None:
+    def __init__(
+        self,
+        data: bytes,
+        refused: Collection[tuple[int, str]] | None = None,
+        *,
+        intact_types: Collection[str] = (),
+    ) -> None:
         """Parse the ONNX file `data`.
 
         If `refused` is given, those nodes are decomposed into simpler ones, and so are all nodes
         that have no reader. Each is the `place` and the `part` of an operator's `Origin`.
+        Operators of the `intact_types` are never decomposed.
 
         Raises:
             UnsupportedModel: the file cannot be read, its opset is too old, or a shape is only
@@ -57,7 +64,9 @@ class OnnxModel:
             if refused is None
             else for_missing_kernels(READERS, refused, self._failures)
         )
-        self.rewriter = Rewriter(data, rewrites)
+        self.rewriter = Rewriter(
+            data, {n: rule for n, rule in rewrites.items() if n not in intact_types}
+        )
         if self.rewriter.opset < _OLDEST_OPSET:
             raise UnsupportedModel(f"opset {self.rewriter.opset} is older than {_OLDEST_OPSET}")
 

@@ -94,6 +94,7 @@ def measure_archive_accuracy(
             limits=limits,
             threshold=threshold,
             box_layout=record.box_layout,
+            graph_facts=record.graph_facts,
         )
         measured_fields: dict[str, object] = {
             "samples": evaluation.samples,

@@ -21,6 +21,7 @@ from tinymlaas.contract.models.evaluation import (
     MetricLimit,
     MetricName,
 )
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.evaluation import evaluate, stack_outputs
@@ -47,12 +48,13 @@ def evaluate_outputs(
     limits: Sequence[MetricLimit] = (),
     threshold: AnomalyThreshold | None = None,
     box_layout: BoxLayout | None = None,
+    graph_facts: GraphFacts | None = None,
 ) -> Evaluation:
     """Return the evaluation of a module's `outputs`, as it stores them, on the `loaded` samples.
 
     Of clips only one call is evaluated: see `find_peak_hops`, or else the last. `original` has an
     array of real numbers for each output, with a row for each call of the module. `threshold` and
-    `box_layout` are those in its header.
+    `box_layout` are those in its header, and `graph_facts` those in its record.
 
     Raises:
         UsageError: one of the stated `meanings` does not suit the module's outputs.
@@ -79,6 +81,7 @@ def evaluate_outputs(
         groups=loaded.groups,
         header_threshold=threshold.value if threshold else None,
         box_layout=box_layout,
+        graph_facts=graph_facts,
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:

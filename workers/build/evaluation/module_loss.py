@@ -17,12 +17,13 @@ import numpy as np
 
 from tinymlaas.compression import judging
 from tinymlaas.compression.judging import HeldOutSet
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, MachineFault, UsageError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
 from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
+from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.limits import largest_error
@@ -73,6 +74,8 @@ class _OutputInterpretation(Model):
     frame: tuple[int, ...] = ()
     # The original model's anomaly threshold.
     threshold: float | None = None
+    # What the file of a detector says of its outputs.
+    graph_facts: GraphFacts | None = omittable(None)
 
 
 def encode_original_outputs(checking: HeldOutSet) -> bytes:
@@ -92,6 +95,7 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
         truth=truth and truth.kind,
         frame=truth.frame if truth else (),
         threshold=context.original_threshold,
+        graph_facts=context.graph_facts,
     )
     arrays = {
         "facts": np.array([checking.of_data, measure, context.labelled_output], np.int64),
@@ -138,6 +142,7 @@ def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> H
             overlap=interpretation.overlap,
             groups=arrays.get("groups"),
             original_threshold=interpretation.threshold,
+            graph_facts=interpretation.graph_facts,
             truth=Truth(interpretation.truth, arrays["truth"], interpretation.frame)
             if interpretation.truth
             else None,

@@ -121,6 +121,7 @@ def _measure_task_loss(
     numerics = check_plausible(
         tensors.outputs, expected, module_outputs, job.compiler, "the reference"
     )
+    record = read_record(archive)
     evaluation = evaluate_outputs(
         manifest,
         tensors,
@@ -129,8 +130,9 @@ def _measure_task_loss(
         original=list(map(real_values, stack_outputs(expected), tensors.outputs)),
         meanings=criteria.meanings,
         limits=criteria.limits,
-        threshold=read_record(archive).anomaly_threshold,
-        box_layout=read_record(archive).box_layout,
+        threshold=record.anomaly_threshold,
+        box_layout=record.box_layout,
+        graph_facts=record.graph_facts,
     )
     loss = judging.summarise_loss(evaluation)
     return SampleCheck(

@@ -24,7 +24,6 @@ from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.timing import WORK_PATH
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.evaluate.module_layout import DetectorFacts
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
@@ -57,7 +56,8 @@ from tinymlaas.workers.build.updates.image_of_weights import (
 )
 from tinymlaas.workers.build.updates.weights_cost import NewWeightsRun, check_cost
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
-from tinymlaas.workers.build.verification.detector_boxes import decide_layout
+from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
+from tinymlaas.workers.build.verification.disputed_outputs import blame_the_file_if_disputed
 from tinymlaas.workers.build.verification.output_verification import Verifier, promises_exactness
 from tinymlaas.workers.build.verification.reference_outputs import (
     fetch_model_files,
@@ -133,7 +133,7 @@ def make_new_weights(
     verdict, inputs, simulation, self_test_outputs = _verify(
         module, job, files, probe_compiler, tools
     )
-    _check_box_layout(record, job, verdict.golden)
+    _check_box_layout(read_record(stored), record.classes, files, verdict.golden)
     module = _with_results(module, verdict, simulation)
     # Check that the new weights need no more time or stack than is allowed.
     run = NewWeightsRun(stored, module, simulation, cache, inputs if files.summary.trees else ())
@@ -231,16 +231,25 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
         )
 
 
-def _check_box_layout(record: ModuleRecord, job: CandidateJob, golden: Vectors) -> None:
-    """Refuse a detector that clearly writes its boxes otherwise than the header reads them."""
+def _check_box_layout(
+    record: ModuleRecord, classes: Sequence[str], files: ModelFiles, golden: Vectors
+) -> None:
+    """Refuse a detector that clearly writes its coordinates otherwise than the header reads them.
+
+    The scores stay where they are, since new weights have the same graph. They are compared only
+    with new names of `classes`, so that a module with an earlier release's guess takes new weights.
+    """
     if (in_header := record.box_layout) is None:
         return
-    facts = DetectorFacts(
-        job.task.summary, len(record.classes), record.box_meanings, record.box_words
-    )
-    in_model = decide_layout(facts, golden).layout
-    if in_model is not None and in_model != in_header:
-        names = [output.name for output in job.task.summary.outputs]
+    facts = describe_detector(files, classes, record.box_meanings, record.box_words)
+    outputs = list_real_outputs(facts, golden)
+    if tuple(classes) != record.classes and (fact := facts.find_contradiction(in_header, outputs)):
+        raise UnsupportedModel(
+            f"the class names do not suit the module's header: {fact}; {_ADVICE}"
+        )
+    in_model = facts.follow_coordinates(in_header, outputs)
+    if in_model != in_header:
+        names = [output.name for output in files.summary.outputs]
         raise UnsupportedModel(
             f"the model does not suit the module's header: its {in_model.describe(names)}, and the "
             f"module's {in_header.describe(names)}; {_ADVICE}"
@@ -341,7 +350,8 @@ def _verify(
         without_clamps=lacks_clamps(record, summary),
     )
     try:
-        verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
+        with blame_the_file_if_disputed(verifier, reference, simulation.outputs):
+            verdict = verifier.verify_generated_inputs(reference, simulation.outputs)
         verifier.verify_arenas(reference, view, simulation.arenas)
     except Failure as error:
         advice = f"the module's code cannot be trusted with these weights: {_ADVICE}"

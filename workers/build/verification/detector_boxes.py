@@ -6,34 +6,48 @@ the module's header that reads them. `golden` are the reference's outputs for th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from tinymlaas import sandbox
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.box_layout import BoxLayout
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.evaluate.box_decoder import BoxDecoder
-from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
+from tinymlaas.evaluate.module_layout import DetectorFacts
+from tinymlaas.graph.detector_facts import read_graph_facts
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.verify.box_check import check_decoder, list_test_cases
 from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.stand_in_build import HOST
 
 
-def describe_detector(job: CandidateJob, class_count: int) -> DetectorFacts:
-    """Return what a job says of its model's boxes."""
-    words = job.task.build_options().get("box_layout")
-    return DetectorFacts(job.task.summary, class_count, job.box_meanings, words)
+def describe_detector(
+    files: ModelFiles, classes: Sequence[str], meanings: Mapping[str, Meaning], words: str | None
+) -> DetectorFacts:
+    """Return what a model's file and its user say of its boxes; `words` are ``--box-layout``."""
+    graph = sandbox.call(
+        read_graph_facts,
+        files.summary,
+        files.static,
+        files.source,
+        step=sandbox.WorkKind.REFERENCE,
+        what="reading the detector's last operators",
+    )
+    return DetectorFacts(files.summary, graph, tuple(classes), meanings, words)
 
 
-def decide_layout(facts: DetectorFacts, golden: Vectors) -> LayoutDecision:
-    """Decide a model's layout on the reference's `golden` outputs, which all candidates share."""
-    return facts.decide(list(map(to_real_values, golden.outputs, facts.summary.outputs)))
+def list_real_outputs(facts: DetectorFacts, golden: Vectors) -> list[Array]:
+    """Return the reference's `golden` outputs, which all candidates share, as real numbers."""
+    return list(map(to_real_values, golden.outputs, facts.summary.outputs))
 
 
 def verify_decoder(

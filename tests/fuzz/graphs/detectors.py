@@ -1,0 +1,125 @@
+"""Decides the layout of drawn detectors as a build does, and compares their boxes with the truth.
+
+A detector may get no function if a note asks for an option. It may never get wrong boxes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+
+from benchmarks.planted_faults import without_sandbox
+from tests.fuzz.graphs.detector_ends import COLOURS, SIDE, Detector, draw_detector
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.box_layout import DetectedBox
+from tinymlaas.contract.models.classes import check_classes
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import inspect
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
+
+RIGHT = "right boxes"
+ASKED = "no function, and a question"
+REFUSED = "names refused"
+_MAX_PIXELS_OFF = 2.5
+
+
+def find_wrong_box(detector: Detector, boxes: Sequence[DetectedBox], *, named: bool) -> str:
+    """Return how `boxes` differ from the squares in the detector's picture, or nothing."""
+    if len(boxes) != len(detector.squares):
+        return f"{len(boxes)} boxes for {len(detector.squares)} objects"
+    for number, square in enumerate(detector.squares):
+        corners = np.add([square.left, square.top] * 2, [0, 0, SIDE, SIDE])
+        errors = [abs([x.left, x.top, x.right, x.bottom] - corners).max() for x in boxes]
+        box = boxes[np.argmin(errors)]
+        has_class = box.name == COLOURS[square.colour] if named else box.class_id == square.colour
+        has_row = detector.rows is None or box.row == detector.rows[number]
+        if min(errors) > _MAX_PIXELS_OFF or not (has_class and has_row and 0.75 < box.score < 1.01):
+            return f"{box!r} for {square}"
+    return ""
+
+
+class _Trial:
+    """A detector with its reference's outputs, on which several command lines are tried."""
+
+    def __init__(self, detector: Detector) -> None:
+        self._detector = detector
+        inspected = inspect(detector.file, "model")
+        summary = inspected.summary
+        self._files = ModelFiles(summary, inspected.model, detector.file)
+        self._golden = make_reference(self._files).golden
+        self._outputs = open_reference(inspected.model, summary.format).run([detector.picture])
+
+    def run(self, names: Sequence[str], words: str | None = None) -> str:
+        """Return `RIGHT`, `ASKED`, `REFUSED`, or a fault."""
+        summary = self._files.summary
+        meanings = {EVERY_OUTPUT: Meaning.BOXES} if words else {}
+        if words and self._detector.score_output is not None:
+            meanings[summary.outputs[self._detector.score_output].name] = Meaning.SCORE
+        if self._detector.is_grid:
+            meanings = {EVERY_OUTPUT: Meaning.HEATMAP}
+        facts = describe_detector(self._files, names, meanings, words)
+        try:
+            check_classes(names, summary, meanings)
+            layout, note, _ = facts.decide(list_real_outputs(facts, self._golden))
+        except UsageError:
+            return REFUSED
+        if layout is None:
+            return ASKED if note and Code.BOX_LAYOUT_OPEN.matches(note) else f"no function: {note}"
+        boxes = BoxDecoder(layout, summary.outputs, names).decode(self._outputs, BoxLimits())
+        fault = find_wrong_box(self._detector, boxes, named=bool(names))
+        return f"{fault}, since {note}" if fault else RIGHT
+
+
+def judge(detector: Detector) -> tuple[list[str], list[str]]:
+    """Try a detector with several command lines. Return the allowed outcomes, and the faults."""
+    names = COLOURS[: detector.class_count]
+    allowed = {RIGHT} if detector.is_evident else {RIGHT, ASKED, REFUSED}
+    command_lines = [
+        (names, None, allowed),
+        (("???", *names), None, allowed),
+        (names, detector.words, {RIGHT}),
+        (("__background__", *names), detector.words, {RIGHT}),
+    ]
+    if not detector.needs_names:
+        command_lines.append(((), None, allowed - {REFUSED}))
+    if detector.is_evident:
+        command_lines.append(((*names, "black", "white"), None, {REFUSED}))
+    if detector.is_evident and len(names) > 2:
+        command_lines.append((names[:-1], None, {REFUSED}))
+    outcomes = []
+    faults = []
+    with without_sandbox():
+        trial = _Trial(detector)
+        for labels, words, expected in command_lines:
+            if (outcome := trial.run(labels, words)) in expected:
+                outcomes.append(outcome)
+            else:
+                faults.append(f"with the names {labels} and the words {words}: {outcome}")
+    return outcomes, faults
+
+
+def search(seeds: Iterable[int]) -> tuple[Counter[str], list[str]]:
+    """Return how often each allowed outcome occurs for these `seeds`, and a line for each fault."""
+    counts: Counter[str] = Counter()
+    lines = []
+    for seed in seeds:
+        detector = draw_detector(seed)
+        outcomes, faults = judge(detector)
+        counts.update(outcomes)
+        lines += [f"detector {seed} ({detector.description}) {fault}" for fault in faults]
+    return counts, lines
+
+
+def report(seeds: Iterable[int]) -> bool:
+    """Print the faults and the counts for these `seeds`; return whether there is a fault."""
+    counts, faults = search(seeds)
+    for line in (*faults, *(f"{count:6,}  detectors: {kind}" for kind, count in counts.items())):
+        print(line)
+    return bool(faults)

@@ -1,0 +1,163 @@
+"""Finds the order and the unit of a detector's four coordinates, from their values.
+
+The values need show no object: those of generated inputs are enough for trained detectors.
+*Anchors* are the default boxes of which a raw output gives only offsets. Coordinates in *shares*
+are fractions of the input's size. The thresholds in this file are heuristics.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.contract.models.box_layout import BoxLayout
+from tinymlaas.contract.models.box_words import AnchorState, BoxOrder, CoordinateUnit
+from tinymlaas.evaluate.box_clues import Doubt, LayoutClues
+from tinymlaas.evaluate.meanings import Array
+from tinymlaas.evaluate.objects import MAX_SHARE, to_corners
+
+MIN_CANDIDATES = 12
+"""Fewer candidates show no order."""
+_MAX_CELL_DISTANCE = 16  # YOLOv8's head predicts distances of up to so many cells
+_MIN_EXTENT = 0.1  # smaller coordinates show no unit
+# Reasons for doubts, as the user reads them.
+_NEEDS_ANCHORS = (
+    "its coordinates are offsets that still need anchors: export the model with the decoding of "
+    "its boxes"
+)
+_ANCHORS_OPEN = "that its boxes need no anchors, since they do not follow its cells"
+
+
+class Coordinates(NamedTuple):
+    """The likeliest `order` of the coordinates, whether they are `in_shares`, and the `doubts`.
+
+    With `follows_cells`, the boxes keep to their own places in all samples and cover the input.
+    With `assumes_order`, only a convention says that they are corners with x first.
+    """
+
+    order: BoxOrder
+    in_shares: bool
+    doubts: tuple[Doubt, ...]
+    follows_cells: bool
+    assumes_order: bool
+
+    @property
+    def may_need_anchors(self) -> bool:
+        """Whether they are, or may be, offsets from each candidate's own place."""
+        return any(doubt.reason in (_NEEDS_ANCHORS, _ANCHORS_OPEN) for doubt in self.doubts)
+
+
+class CoordinateReader:
+    """Reads the coordinates of one output."""
+
+    def __init__(self, boxes: Array, layout: BoxLayout, clues: LayoutClues) -> None:
+        """`boxes` has the shape (samples, candidates, 4). `layout` says where the scores are."""
+        self._boxes = boxes
+        self._layout = layout
+        self._clues = clues
+        # A model that selects its boxes fills the unused rows with zeros.
+        self._used_boxes = boxes[boxes.any(axis=-1)]
+        self._anchors_per_cell = clues.count_anchors(layout.candidates)
+        self._doubts: list[Doubt] = []
+        self._assumes_order = False
+
+    def read(self) -> Coordinates:
+        """Return what the values and the user's words say of the coordinates."""
+        order = self._find_order()
+        in_shares = self._find_unit() is CoordinateUnit.SHARES
+        follows_cells = self._follows_cells(order)
+        if self._clues.stated.anchors is None and not self._clues.graph.has_detection_operator:
+            self._check_for_anchors(order, follows_cells=follows_cells)
+        return Coordinates(
+            order, in_shares, tuple(self._doubts), follows_cells, self._assumes_order
+        )
+
+    def _share_of_corners(self) -> float:
+        """Return the share of the boxes whose last two numbers are at least their first two."""
+        boxes = self._used_boxes
+        return float((boxes[:, 2:] >= boxes[:, :2]).all(axis=1).mean()) if len(boxes) else 1.0
+
+    def _find_order(self) -> BoxOrder:
+        """Return what the four coordinates mean: corners, or a centre and a size.
+
+        Corners ascend in nearly all boxes. A centre and a size do so only by chance.
+        """
+        if self._clues.stated.order is not None:
+            return self._clues.stated.order
+        if self._clues.graph.has_detection_operator:
+            return BoxOrder.CORNERS_Y_FIRST
+        ascending_share = self._share_of_corners()
+        if 0.9 < ascending_share <= 0.99 or not len(self._used_boxes):
+            self._doubts.append(Doubt("how its boxes are written", tuple(BoxOrder)))
+            return BoxOrder.CENTRE_AND_SIZE if len(self._used_boxes) else BoxOrder.CORNERS
+        if ascending_share <= 0.9:
+            return BoxOrder.CENTRE_AND_SIZE
+        if self._follows_cells(BoxOrder.CORNERS):
+            # Cells are listed row by row, so x changes more often than y.
+            centres = self._centres(BoxOrder.CORNERS).mean(axis=0)
+            first_travel, second_travel = np.abs(np.diff(centres, axis=0)).sum(axis=0) / np.ptp(
+                centres, axis=0
+            )
+            if max(first_travel, second_travel) > 1.5 * min(first_travel, second_travel):
+                return (
+                    BoxOrder.CORNERS if first_travel > second_travel else BoxOrder.CORNERS_Y_FIRST
+                )
+        # Exporters that join corners and scores in a row put x first. Others differ.
+        if self._layout.scores.output != self._layout.main_output:
+            question = "whether its corners begin with x or y"
+            self._doubts.append(Doubt(question, (BoxOrder.CORNERS, BoxOrder.CORNERS_Y_FIRST)))
+        self._assumes_order = True
+        return BoxOrder.CORNERS
+
+    def _find_unit(self) -> CoordinateUnit:
+        """Return whether the coordinates are shares or pixels, judged by their size."""
+        if self._clues.stated.unit is not None:
+            return self._clues.stated.unit
+        if self._clues.graph.has_detection_operator:
+            return CoordinateUnit.SHARES
+        extent = self._extent()
+        is_few_pixels = MAX_SHARE < extent < min(self._clues.graph.image or (0,)) / 4
+        if is_few_pixels or extent < _MIN_EXTENT:
+            self._doubts.append(Doubt("the unit of its coordinates", tuple(CoordinateUnit)))
+        return CoordinateUnit.SHARES if extent <= MAX_SHARE else CoordinateUnit.PIXELS
+
+    def _extent(self) -> float:
+        """Return the size of the largest coordinates, without outliers."""
+        return float(np.percentile(self._used_boxes, 95)) if len(self._used_boxes) else 0.0
+
+    def _centres(self, order: BoxOrder) -> Array:
+        corners = to_corners(self._boxes, order)
+        return np.asarray(corners[..., :2] + corners[..., 2:]) / 2
+
+    def _follows_cells(self, order: BoxOrder) -> bool:
+        """Return whether each box stays near its own place, close to that of the next one."""
+        if self._layout.candidates < MIN_CANDIDATES:
+            return False
+        centres = self._centres(order)
+        places = centres.mean(axis=0)
+        # `spread` is how far the candidates lie apart, and `moves` the step from one to the next.
+        spread = places.std(axis=0)
+        moves = np.median(np.abs(np.diff(places, axis=0)), axis=0)
+        is_steady = spread.min() > max(centres.std(axis=0).mean(), 0.1 * self._extent())
+        return bool(is_steady and (moves < 0.3 * spread).any())
+
+    def _check_for_anchors(self, order: BoxOrder, *, follows_cells: bool) -> None:
+        """Add a doubt if the coordinates are, or may be, relative to each candidate's own place."""
+        if not len(self._used_boxes):
+            return
+        if not self._are_boxes(order):
+            reason = _NEEDS_ANCHORS
+            if self._are_boxes(BoxOrder.CENTRE_AND_SIZE):
+                reason = f"its coordinates are no corners: write xywh in place of {order}"
+            self._doubts.insert(0, Doubt(reason))
+        elif self._anchors_per_cell and not follows_cells and self._extent() <= _MAX_CELL_DISTANCE:
+            self._doubts.append(Doubt(_ANCHORS_OPEN, (AnchorState.DECODED,)))
+
+    def _are_boxes(self, order: BoxOrder) -> bool:
+        """Return whether most boxes, read in this `order`, have no negative centre or size."""
+        corners = to_corners(self._used_boxes, order)
+        margin = -0.02 * self._extent()
+        is_outside = (corners[:, :2] + corners[:, 2:] < margin).any(axis=1)
+        has_no_size = (corners[:, 2:] - corners[:, :2] < margin).any(axis=1)
+        return bool((is_outside | has_no_size).mean() <= 0.2)
