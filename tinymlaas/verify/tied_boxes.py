@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE
-from tinymlaas.verify.reference.selections import TIE, Selection
+from tinymlaas.verify.reference.selections import Selection, measure_tie_margins
 
 _MAX_DISTANCE = 10 * FLOAT32_TOLERANCE  # between two rows that are of the same candidate
 
@@ -94,8 +94,8 @@ def _match_rows(
     pairs = [(x / peak, y / peak) for x, y in flat_outputs if (peak := np.abs(x).max() or 1)]
     reference, module = (np.hstack(side) for side in zip(*pairs, strict=True))
     order = np.arange(len(scores))
-    for row, score in enumerate(scores):
-        is_tied = np.abs(scores[order[row:]] - score) <= TIE * abs(score)
+    for row, (score, margin) in enumerate(zip(scores, measure_tie_margins(scores), strict=True)):
+        is_tied = np.abs(scores[order[row:]] - score) <= margin
         is_tied[0] = True
         tied_places = row + np.flatnonzero(is_tied)
         distances = np.abs(reference[order[tied_places]] - module[row]).max(axis=1)

@@ -34,6 +34,7 @@ BUILT = {
     "logit": True,
     "from_float": True,
     "bounded_sums": True,
+    "emulated": True,
     "stack_is_bound": False,
     "input_costs": {"inputs": 53, "first": 900, "fastest": 800, "slowest": 1000},
     "missing_values": True,
@@ -122,7 +123,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
         BUILT
         | beside
         | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
-        | {"bounded_sums": False, "stack_is_bound": None, "input_costs": None}
+        | {"bounded_sums": False, "emulated": False, "stack_is_bound": None, "input_costs": None}
         | {"box_meanings": {}, "box_words": None, "box_layout": None, "graph_facts": None}
     )
     other = read_record(read_archive(modules.archive()), path)

@@ -15,16 +15,14 @@ import numpy as np
 from tinymlaas.contract.models.classes import SELECTING_OPERATORS, TFLITE_DETECTION_OPERATOR
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import FLOAT32_TOLERANCE
 from tinymlaas.models.reference import Place, open_reference
 from tinymlaas.verify.reference.front_ends import to_network_inputs
 from tinymlaas.verify.reference.random_inputs import Sample
 from tinymlaas.verify.reference.runners import ModelFiles
 
-TIE = 1e-3
-"""Two scores are tied if they differ by at most this share of their size.
-
-A low score errs by as large a share as its logit does in absolute terms.
-"""
+# A low score errs by as large a share of its size as its logit does in absolute terms.
+_RELATIVE_TIE = 1e-3
 _SUPPRESSION = "NonMaxSuppression"
 _PADDING_NODES = 3
 _ARG_MAX = ("ArgMax", "ARG_MAX")
@@ -129,9 +127,15 @@ def _read_row_scores(name: str, candidates: Array, results: Sequence[Array]) -> 
     return results[0].ravel() if max(results[0].shape, default=0) == results[0].size else None
 
 
+def measure_tie_margins(scores: Array) -> Array:
+    """Return by how much another score may differ from each in a list, and still tie with it."""
+    sizes = np.abs(np.nan_to_num(scores))
+    return np.asarray(np.maximum(_RELATIVE_TIE * sizes, FLOAT32_TOLERANCE * sizes.max()))
+
+
 def _count_ties(scores: Array, candidates: Array) -> Array:
     """Return for each of `scores` how many of the `candidates` tie with it."""
     ordered = np.sort(candidates, axis=None)
-    margins = TIE * np.abs(scores)
+    margins = measure_tie_margins(scores)
     ends = np.searchsorted(ordered, scores + margins, "right")
     return np.where(np.isnan(scores), 0, ends - np.searchsorted(ordered, scores - margins))
