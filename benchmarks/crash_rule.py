@@ -1,6 +1,6 @@
 """What the agent's rule for crashes costs a product, beside the agents of 0.5.0 and 0.6.0.
 
-    python benchmarks/crash_rule.py [--rounds 1000] [--devices 5] [--all]
+    python benchmarks/crash_rule.py [--rounds 1000] [--devices 1] [--all]
 
 Each product is a routine of the firmware, a port, and a module on trial that may hang. It prints
 exact counts of lost answers, hangs, and erases or writes of flash: in sum, and for each product in
@@ -72,7 +72,7 @@ def main() -> None:
     """Play every product with every agent."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=1000, help="seconds or wakes")
-    parser.add_argument("--devices", type=int, default=5, help="of each product")
+    parser.add_argument("--devices", type=int, default=1, help="of each product")
     parser.add_argument("--all", action="store_true", help="print every product")
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder:
