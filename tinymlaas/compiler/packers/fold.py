@@ -68,6 +68,11 @@ class FoldedLayer:
         return max_abs_sum < (1 << 31) >> (-self.right.astype(np.int64)).clip(0)
 
     @property
+    def has_large_scale(self) -> bool:
+        """True if a channel's scale is 0.5 or more, so that its sum is not shifted to the right."""
+        return bool((self.right < 1).any())
+
+    @property
     def uniform(self) -> bool:
         """True if all channels have the same multiplier and shift."""
         return len(set(self.multipliers)) == len(set(self.right)) == 1

@@ -33,7 +33,11 @@ def rows_of(layer: ConvolutionS16) -> Int8:
 
 
 def sums_fit_int32(layer: ConvolutionS16) -> bool:
-    """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums."""
+    """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums.
+
+    One channel decides for all. Unlike one of int8, a quiet channel of int16 is seldom constant, so
+    its bias cannot be replaced, and the kernels for 32 bits have no other way to add it.
+    """
     scaling = layer.scaling
     # An int16 input has a magnitude of at most 2^15.
     max_abs_products = np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15

@@ -48,7 +48,7 @@ class Int8Packer:
         The extra array ``numbers`` holds the zero points, the activation's bounds, and a flag that
         selects the general routine.
         """
-        folded = _fold_with_constant_channels(layer)
+        folded = fold_with_constant_channels(layer)
         arrays = self.lay_out(folded, **parameters) if folded.narrow or self.any_scale else None
         numbers = folded.input_zero, folded.output_zero, folded.low, folded.high, arrays is None
         if arrays is None:
@@ -77,7 +77,7 @@ def blank_layer(channels: int, taps: int) -> FoldedLayer:
     return FoldedLayer(weights, 0 * ones, ones << 30, 8 * ones, True, 0, 0, -128, 127)
 
 
-def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
+def fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
     """Move the input's zero point into the bias, and clear channels whose output is constant.
 
     Training can leave such channels with a huge bias, which no fast kernel could handle.

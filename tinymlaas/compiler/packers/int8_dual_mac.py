@@ -60,13 +60,13 @@ def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
     return pairs.append_corrections(stream, 2, wrapped, lambda tap: tap // 4 * 32 + tap % 4 - end)
 
 
-def lay_out_depthwise(weights: Int8, bias: Array, numbers: Array) -> Words:
+def lay_out_depthwise(weights: Int8, bias: Array, numbers: Array, bits: int = 2) -> Words:
     """Return a row for each channel of a 3×3 depthwise layer: bias, rescaling `numbers`, weights.
 
-    The bias and the weights are multiplied by 4, and the weights are stored as int16.
+    The bias and the weights are multiplied by 2^`bits`, and the weights are stored as int16.
     """
-    params = as_words(np.column_stack([4 * bias, numbers]))
-    return np.hstack([params, as_words(4 * weights.astype(np.int64)[:, _IN_REGISTERS], "<i2")])
+    params = as_words(np.column_stack([bias << bits, numbers]))
+    return np.hstack([params, as_words(weights.astype(np.int64)[:, _IN_REGISTERS] << bits, "<i2")])
 
 
 def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:

@@ -12,16 +12,25 @@ A channel's `spread` is the most by which its products can move the accumulator 
 
 from __future__ import annotations
 
-from dataclasses import replace
+from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
 
+from tinymlaas.compiler.packers.channel import Channel
 from tinymlaas.compiler.packers.fold import FoldedLayer
 
 Int64 = NDArray[np.int64]
 _MAX_FITTED_SHIFT = 22  # so that all int8 and a few more, shifted left, fit 32 bits
 _TRIED_BIASES = 1024
+
+
+def choose_scale(folded: FoldedLayer, bits: int) -> tuple[Int64, Int64] | None:
+    """Return the biases and `scale_numbers` of a layer, or if these overflow, its `fit_scale`."""
+    numbers = scale_numbers(folded, bits, signed=folded.signed)
+    if numbers is None:
+        return fit_scale(folded, bits, signed=folded.signed)
+    return folded.bias.astype(np.int64), numbers
 
 
 def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | None:
@@ -56,7 +65,7 @@ def fit_scale(folded: FoldedLayer, bits: int, *, signed: bool) -> tuple[Int64, I
     spread = folded.spread
     monotonic = folded.is_monotonic
     for c in np.flatnonzero(~fits):
-        channel = replace(folded, multipliers=folded.multipliers[c], right=folded.right[c])
+        channel = Channel.from_layer(folded, int(c))
         solution = (
             _search_numbers(channel, int(bias[c]), int(spread[c]), bits) if monotonic[c] else None
         )
@@ -83,29 +92,27 @@ def _derive_numbers(
     return np.stack([folded.multipliers, offset, shift], axis=1), fits
 
 
+# The choice of kernels asks for each layer several times, and a search takes milliseconds.
+@lru_cache(4096)
 def _search_numbers(
-    channel: FoldedLayer, bias: int, spread: int, bits: int
+    channel: Channel, bias: int, spread: int, bits: int
 ) -> tuple[int, int, int, int] | None:
     """Search for a bias, multiplier, offset and shift that give a channel's exact int8 outputs.
 
     The sum of products lies within ±`spread`, and the new bias keeps the accumulator from being
     negative. The result is None if the search fails.
     """
-    exact_shift = int(channel.right) + bits - 1
+    exact_shift = channel.right + bits - 1
     extremes = np.array([-spread, spread])
     output_range = channel.requantise(bias + extremes)
     levels = np.arange(output_range[0] + 1, output_range[1] + 1)
     if exact_shift < 1 or not len(levels) or 2 * spread + _TRIED_BIASES >= 1 << 31 - bits:
         return None
-    below, first = (np.full(len(levels), end) for end in extremes)
-    while (first - below > 1).any():  # finds the first sum of products that reaches each level
-        middle = (below + first) >> 1
-        reached = channel.requantise(bias + middle) >= levels
-        below = np.where(reached, below, middle)
-        first = np.where(reached, middle, first)
+    first = channel.find_thresholds(levels) - bias
+    below = first - 1
     shift = min(exact_shift, _MAX_FITTED_SHIFT)
     biases = spread + np.arange(_TRIED_BIASES)[:, None]
-    multiplier = int(channel.multipliers) >> exact_shift - shift
+    multiplier = channel.multiplier >> exact_shift - shift
 
     def high(products: Int64) -> Int64:
         """Return the high word of the scaled accumulator times the multiplier, for each bias."""

@@ -7,6 +7,7 @@ import pytest
 
 from tests.unit.compiler.kernels import reference
 from tinymlaas.compiler.layers import Requantisation
+from tinymlaas.compiler.packers.channel import Channel
 from tinymlaas.compiler.packers.fold import fold_bias
 from tinymlaas.compiler.packers.scale import fit_scale
 
@@ -32,3 +33,20 @@ def test_a_fitted_scale_is_exact_for_every_sum(bits):
         np.testing.assert_array_equal(got.clip(-128, 127), wanted.clip(-128, 127))
         refitted += new_bias != bias[0]
     assert refitted >= 15
+
+
+def test_a_quiet_channel_gets_a_shorter_shift_with_the_same_results():
+    rng, shortened = np.random.default_rng(0), 0
+    for right in [*range(16, 26)] * 4:
+        multiplier, zero = int(rng.integers(1 << 30, 1 << 31)), int(rng.integers(-60, 60))
+        step = 2.0 ** (31 + right) / multiplier
+        bias, spread = int((rng.integers(-25, 25) + 0.5) * step), 1 << 18
+        channel = Channel(multiplier, right, zero, low=-128, high=127)
+        if (solution := channel.shorten_shift(bias, spread, 15)) is None:
+            continue
+        sums = np.arange(bias - spread, bias + spread + 1)
+        expected = reference.requantise(sums, np.array([multiplier]), -right)
+        actual = reference.requantise(sums + solution[1], np.array([solution[0]]), -15)
+        np.testing.assert_array_equal(actual, expected)
+        shortened += 1
+    assert shortened >= 38

@@ -40,6 +40,11 @@ def long_conv(rng):
     return _make_conv(rng, (2, 3), 3, int(rng.integers(120, 200)), int(rng.integers(4, 8)))
 
 
+def longest_whole_conv(rng):
+    """Return a layer whose sums take nearly all 24 bits of the dual MAC."""
+    return _make_conv(rng, (2, 3), 3, 72, 4)
+
+
 def wide_conv(rng):
     size, outputs = (2, int(rng.integers(2, 6))), int(rng.choice([513, 1024, 1280, 1367]))
     return _make_conv(rng, size, 1, int(rng.integers(3, 9)), outputs)
@@ -64,6 +69,13 @@ def depthwise(rng):
     shapes = (1, 2, width, channels), (1, 1 // stride + 1, (width - 1) // stride + 1, channels)
     numbers = scaled(rng, weights, channels)
     return DepthwiseLayer(*shapes, weights, *numbers, (stride, stride), padding=(1,) * 4)
+
+
+def any_depthwise(rng):
+    window = [(1, 3), (5, 5), (4, 3)][rng.integers(3)]
+    weights = _draw_weights(rng, 1, *window, 8)
+    shapes = (1, 2 + window[0], 9 + window[1], 8), (1, 3, 10, 8)
+    return DepthwiseLayer(*shapes, weights, *scaled(rng, weights, 8))
 
 
 def _with_shifts(rng, layer, shifts):
@@ -91,19 +103,28 @@ def _with_dead_channel(layer):
     return replace(layer, bias=bias, quant=replace(quant, multipliers=multipliers, shifts=shifts))
 
 
-def _list_layers(rng, makers, rounds, *, large_scales):
+def _with_quiet_channel(layer):
+    """Return `layer` with a channel whose bias is over 2^30, and just at a step of its results."""
+    count, quant, bias = len(layer.bias), layer.quant, layer.bias.copy()
+    multipliers, shifts = (np.resize(each, count) for each in (quant.multipliers, quant.shifts))
+    bias[2], multipliers[2], shifts[2] = 41 << 25, 1 << 30, -25
+    quant = replace(quant, input_zero_point=0, multipliers=multipliers, shifts=shifts)
+    return replace(layer, bias=bias, quant=quant)
+
+
+def _list_layers(rng, makers, rounds):
     for make in makers * rounds:
         yield make(rng)
         yield _with_shifts(rng, make(rng), range(-21, -15))
         yield _with_dead_channel(make(rng))
-        if large_scales and make is not depthwise:
-            yield _with_large_scale(rng, make(rng))
+        yield _with_quiet_channel(make(rng))
+        yield _with_large_scale(rng, make(rng))
 
 
 def _check(board, makers, rounds, folder, runner=None, optimise="-O2"):
     """Run each kind of layer with each kind of scale, and return the names of the C functions."""
     rng, target, cases = np.random.default_rng(rounds), firmware.BOARDS[board].target, []
-    layers = _list_layers(rng, makers, rounds, large_scales=board != "m55")
+    layers = _list_layers(rng, makers, rounds)
     for number, layer in enumerate(layers):
         most = 3000 if board == "m0plus" else 20_000
         allowed = ScratchBudget(most, most, long_tiles=bool(rng.integers(2)))
@@ -118,7 +139,8 @@ def _check(board, makers, rounds, folder, runner=None, optimise="-O2"):
     return " ".join(each.name for case in cases for each in case.kernel.snippets)
 
 
-_DSP = [conv, many_pixels, long_conv, wide_conv, dense, long_dense, depthwise]
+_DSP = [conv, many_pixels, long_conv, longest_whole_conv, wide_conv, dense, long_dense]
+_DSP += [depthwise, any_depthwise]
 
 
 def test_dual_mac_kernels_are_exact(tmp_path):
@@ -138,4 +160,5 @@ def test_dual_mac_kernels_are_exact_on_many_layers(board, runner, optimise, tmp_
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["m55", "m0plus", "rv32"])
 def test_other_cores_keep_their_fast_convolutions(board, tmp_path):
-    _check(board, [conv, many_pixels, *[wide_conv] * (board != "m0plus")], 2, tmp_path)
+    makers = [conv, many_pixels, *[wide_conv, any_depthwise, any_depthwise] * (board != "m0plus")]
+    _check(board, makers, 2, tmp_path)

@@ -7,6 +7,9 @@ A layer is summed *pairwise* if partial sums are added in a tree, for precision.
 soft-float kernel adds as integers before it rounds. A *tap* is one input of a weighted sum, or its
 weight. An *updatable* module can be given retrained weights later, so its C must not depend on
 them.
+
+The writers have further conditions on weights, biases and scales. ``docs/kernels.md`` lists them
+all, with what one odd channel costs.
 """
 
 from __future__ import annotations

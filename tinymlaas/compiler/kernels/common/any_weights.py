@@ -45,7 +45,14 @@ from tinymlaas.compiler.kernels.common.updatable import (
 from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, Layer
 from tinymlaas.compiler.packers.fields import pack_scalars
 from tinymlaas.compiler.packers.fold import FoldedLayer, fold_bias
-from tinymlaas.compiler.packers.int8 import NUMBERS, Int8Packer, Weighted, blank_layer, rows_of
+from tinymlaas.compiler.packers.int8 import (
+    NUMBERS,
+    Int8Packer,
+    Weighted,
+    blank_layer,
+    fold_with_constant_channels,
+    rows_of,
+)
 from tinymlaas.compiler.packers.registry import Packer, name_of
 
 # Helium's kernels saturate. They get `low` to choose a loop that need not round negative results.
@@ -110,7 +117,9 @@ def fold_layer(
     """
     rows = rows_of(layer)
     if not context.updatable:
-        return fold_bias(rows, layer.bias, layer.quant)
+        folded = fold_bias(rows, layer.bias, layer.quant)
+        # Clearing a channel gives it a scale of its own, and one scale for all takes less flash.
+        return folded if folded.narrow and folded.uniform else fold_with_constant_channels(layer)
     if isinstance(layer, DenseLayer):
         g = Geometry.for_dense_layer(layer.batch, rows.shape[1], len(rows))
     family = Family.PLAIN if clamps else context.isa.family

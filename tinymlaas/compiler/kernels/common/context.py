@@ -17,7 +17,6 @@ from tinymlaas.targets.cores import record_of
 
 UNLIMITED_BYTES = 1 << 30
 # Reasons for declining that several kernels share.
-EXTREME_SCALE = "a channel's scale is 0.5 or more, or below 2^-32, or its sums reach 2^30"
 FEW_ELEMENTS = "it computes too few adjacent elements at a time"
 UNSUITED_SCALES = "its scales would give other roundings there"
 

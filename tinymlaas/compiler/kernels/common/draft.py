@@ -100,7 +100,7 @@ class KernelBuilder:
         narrow = self.folded.narrow
         constants = store(name, pack_compact, self.folded, **layout)
         if self.family is Family.MVE:
-            helpers = requant.vector_snippets(narrow, self.isa)
+            helpers = requant.vector_snippets(narrow)
             fields["includes"] = requant.HELIUM
         else:
             dsp_helpers = dsp_snippets() if self.family is Family.DSP else ()

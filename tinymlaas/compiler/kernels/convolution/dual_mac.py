@@ -72,7 +72,7 @@ def write_product(
         # That form doubles a sum before it multiplies, so the bias is doubled too.
         late_bias_numbers = np.column_stack([folded.multipliers, 2 * folded.bias, folded.right - 1])
         bias, numbers = (
-            (folded.bias, scale.numbers) if scale else (0 * folded.bias, late_bias_numbers)
+            (scale.bias, scale.numbers) if scale else (0 * folded.bias, late_bias_numbers)
         )
         words = pairs.pack_weight_pairs(weights, bias)
         stream = lay_out_conv(words, numbers, wrapped if corrected else None)

@@ -35,7 +35,7 @@ from tinymlaas.compiler.kernels.common.code import (
     body_of,
     signed_name,
 )
-from tinymlaas.compiler.kernels.common.context import EXTREME_SCALE, KernelContext
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.int16 import finish_s16, is_narrow, store_s16, usual_scaling
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
@@ -125,13 +125,12 @@ def conv(
     # share the instruction cache with a shorter product.
     # A quad takes 8 bytes for each tap, so the second test is that three quads do not fit.
     brief = rows.size < _BRIEF and context.budget.bytes_to_use(_WORTH_RAM) < 3 * 8 * rows.shape[1]
-    if context.isa.family is Family.MVE and not folded.narrow:
-        return context.decline(EXTREME_SCALE)
     # On RV32 the packed product competes with the ordinary one, and the lower estimate wins.
     step = g.step_x if in_segment else 0
     matmul = _choose_matmul(folded, g, function, context, brief=brief, step=step)
     if matmul is None:
         return None
+    # The packed product rescales all channels alike, in a loop that has no register to spare.
     packed = (
         _packed_pixels_matmul(folded, function, context)
         if context.isa.rv32 and folded.narrow
@@ -563,6 +562,7 @@ def _matmul_snippet(
     """Return the C function of the product named `tile`; `values` go to its template."""
     channels, taps = folded.weights.shape
     ending = name_outputs(folded) + ("" if folded.narrow else "_wide")
+    ending += "_large" * (tile == "vectors" and folded.has_large_scale)
     ending += _name_step(values.get("step", 0))
     return render_shared(
         _PRODUCT_TEMPLATES[tile],

@@ -29,7 +29,11 @@ from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.pack import round_up
-from tinymlaas.compiler.kernels.common.rescale.scale import UNSUITED_SCALE, scale_of
+from tinymlaas.compiler.kernels.common.rescale.scale import (
+    UNSUITED_SCALE,
+    Scale,
+    scale_with_fewest_bits,
+)
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.convolution.segments import copy_run_snippet
@@ -47,13 +51,15 @@ def conv(
 ) -> KernelCode | None:
     """Return the Xtensa MAC16 convolution with the largest pixel tile that fits the budget.
 
-    Return None if not even one pixel fits, or if some input could overflow a sum. With
+    Return None if not even one pixel fits, or if no rescaling is exact. With
     `in_segment`, the layer is the part of `segments.py`.
     """
     g = geometry_of(layer)
     folded = fold_layer(layer, context)
     taps = round_up(folded.weights.shape[1], 4)
-    if isinstance(product := _product_snippet(folded, taps, context), str):
+    # The rescaling by one multiplication. An updatable module's packer finds its numbers.
+    scale = None if context.updatable else scale_with_fewest_bits(folded)
+    if isinstance(product := _product_snippet(folded, scale, taps, context), str):
         return context.decline(product)
     # A row of weights follows the columns, and the unit reads one word beyond it.
     # `room` is the number of pixels whose columns fit the scratch.
@@ -89,7 +95,7 @@ def conv(
     code = KernelCode(
         function,
         source,
-        store(function, pack_mac16, folded),
+        store(function, pack_mac16, folded, **({"bits": scale.bits} if scale else {})),
         # The tile's columns and one row of weights, as int16, and the word that is read beyond.
         scratch_bytes=2 * taps * (tile + 1) + 4,
         snippets=(
@@ -103,7 +109,9 @@ def conv(
     return finish(code, folded)
 
 
-def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> Snippet | str:
+def _product_snippet(
+    folded: FoldedLayer, scale: Scale | None, taps: int, context: KernelContext
+) -> Snippet | str:
     """Return the function that multiplies and rescales, or why the layer does not suit it."""
     render = partial(render_shared, "convolution/fast_mac16_product.c.j2", taps=taps)
     if context.updatable:
@@ -111,14 +119,14 @@ def _product_snippet(folded: FoldedLayer, taps: int, context: KernelContext) -> 
         long_sums = 255 * 128 * taps >= _MAX_ACCUMULATOR
         has_relu_loop = taps < _LONG_TAPS
         return render(f"tk_mac16_{taps}_any", scale=None, long_sums=long_sums, both=has_relu_loop)
-    # The rescaling by one multiplication, of sums that are shifted left by `BITS`.
-    if (scale := scale_of(folded, BITS)) is None:
+    if scale is None:
         return UNSUITED_SCALE
     weights = folded.weights.astype(np.int64)
     # Inputs are 0 to 255, so a sum is largest if they meet only the weights of one sign.
     max_sum = 255 * max(
         weights.clip(min=0).sum(axis=1).max(), -weights.clip(max=0).sum(axis=1).min()
     )
-    if max_sum >= _MAX_ACCUMULATOR:
-        return "its sums need more than 24 bits"
-    return render(f"tk_mac16_{taps}{scale.name}", scale=scale, long_sums=False, both=False)
+    long_sums = bool(max_sum >= _MAX_ACCUMULATOR)
+    name = f"tk_mac16_{taps}{scale.name}" + "_long" * long_sums
+    name += f"_times_{1 << scale.bits}" if scale.bits > BITS else ""
+    return render(name, scale=scale, long_sums=long_sums, both=False)

@@ -229,6 +229,7 @@ def _describe_scaling(layer: Weighted, folded: FoldedLayer | None) -> _Scaling |
             return _Scaling("f32", bounds, residual=layer.residual)
         in_turn = layer.in_turn and not isinstance(layer, DepthwiseF32Layer)
         return _Scaling("scaled", bounds, in_turn=in_turn) if layer.zero_points is None else None
+    # The lanes double their sums and shift only to the right, in each of six instruction sets.
     if folded is None or not folded.narrow:
         return None
     bounds = write_bounds(folded.low, folded.high)

@@ -45,14 +45,14 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     folded = fold_layer(layer, context)
     # The scale allows for sums that are 2^2 times the accumulator.
     scale = any_scale(2, signed=True) if context.updatable else scale_of(folded, 2)
-    if scale is None:
+    if scale is None:  # a scale of 1 or more, for which the direct kernel's sums have more bits
         return None
     if context.updatable:
         # The packer is recorded with the constants, so that an update can run it again.
         constants = store(function, pack_winograd, folded)
     else:
         # `scale.numbers` has each channel's multiplier, offset and shift.
-        stream = lay_out_winograd(folded.weights, folded.bias, scale.numbers)
+        stream = lay_out_winograd(folded.weights, scale.bias, scale.numbers)
         constants = (Constant(f"{function}_weights", stream),)
     # The sums take input channels in groups of four. An output row has `across` tiles.
     groups = g.channels // 4

@@ -88,7 +88,8 @@ def _lay_out(
     folded: FoldedLayer, scale: Scale | None, parts: pairs.Parts | None, function: str
 ) -> tuple[Constant, ...]:
     """Return the weights and scales of an ordinary module, with corrections if it needs any."""
-    words = parts.words if parts else pairs.pack_weight_pairs(folded.weights, folded.bias)
+    bias = scale.bias if scale else folded.bias
+    words = parts.words if parts else pairs.pack_weight_pairs(folded.weights, bias)
     stream = interleave(DENSE_BLOCK, words)
     wrapped = pairs.find_wrapped_weights(folded.weights)
     if wrapped.any():

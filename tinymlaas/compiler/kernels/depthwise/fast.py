@@ -15,7 +15,11 @@ from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor
-from tinymlaas.compiler.kernels.common.rescale.scale import UNSUITED_SCALE, any_scale, scale_of
+from tinymlaas.compiler.kernels.common.rescale.scale import (
+    UNSUITED_SCALE,
+    any_scale,
+    scale_with_fewest_bits,
+)
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel
@@ -47,8 +51,8 @@ def dsp_3x3_kernel(
             f"it has over {_MAX_CHANNELS:,} channels, or is over {_MAX_WIDTH} wide"
         )
     folded = fold_layer(layer, context)
-    # The kernel's sums are scaled by 2^2, which lets one multiplication requantise them.
-    scale = any_scale(2, signed=None) if context.updatable else scale_of(folded, 2)
+    # The kernel's sums are scaled by 2^2 or more, which lets one multiplication requantise them.
+    scale = any_scale(2, signed=None) if context.updatable else scale_with_fewest_bits(folded)
     if scale is None:
         return context.decline(UNSUITED_SCALE)
     if context.updatable:
@@ -56,13 +60,14 @@ def dsp_3x3_kernel(
         constants = store(function, pack_depthwise, folded)
     else:
         # `scale.numbers` has each channel's multiplier, offset and shift.
-        stream = lay_out_depthwise(folded.weights, folded.bias, scale.numbers)
+        stream = lay_out_depthwise(folded.weights, scale.bias, scale.numbers, scale.bits)
         constants = (Constant(f"{function}_weights", stream),)
     has_far_offsets = g.channels > _MAX_NEAR_CHANNELS
     name = (
         f"tk_depthwise_3x3_stride_{g.step_y}x{g.step_x}_width_{plane.width}"
         f"_to_{g.out_height}x{g.out_width}x{g.channels}{scale.name}"
     )
+    name += f"_times_{1 << scale.bits}" if scale.bits > 2 else ""
     source = render_body(
         "depthwise/fast_3x3_s8.c.j2",
         function=function,

@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import StandIn, fold_layer, output_arguments
 from tinymlaas.compiler.kernels.common.code import signed_name
-from tinymlaas.compiler.kernels.common.context import EXTREME_SCALE, KernelContext
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.int16 import is_narrow, usual_scaling
 from tinymlaas.compiler.kernels.depthwise.plane import shape_suffix
@@ -40,9 +40,7 @@ class DepthwiseView:
     def from_layer(
         layer: DepthwiseLayer | DepthwiseS16Layer, context: KernelContext
     ) -> DepthwiseView | None:
-        """Describe a depthwise layer, untransposed; None if its sums or scales need over
-        32 bits.
-        """
+        """Describe a depthwise layer, untransposed; None if its sums need over 32 bits."""
         g = geometry_of(layer)
         weights = np.moveaxis(layer.weights[0], 2, 0)
         if isinstance(layer, DepthwiseS16Layer):
@@ -52,10 +50,7 @@ class DepthwiseView:
             context.decline("its sums need more than 32 bits")
             return None
         folded = fold_layer(layer, context)
-        if folded.narrow:
-            return DepthwiseView(g, folded.weights.reshape(weights.shape), folded)
-        context.decline(EXTREME_SCALE)
-        return None
+        return DepthwiseView(g, folded.weights.reshape(weights.shape), folded)
 
     def transpose(self) -> DepthwiseView:
         """Return the same depthwise layer with its height and width exchanged."""
@@ -106,6 +101,7 @@ class DepthwiseView:
             numbers = ["any"]
         elif isinstance(n, FoldedLayer):
             numbers = [*map(signed_name, (n.input_zero, n.output_zero, n.low, n.high))]
+            numbers += ["wide"] * (not n.narrow) + ["large"] * n.has_large_scale
         else:
             numbers = [*map(signed_name, (n.activation_min, n.activation_max))]
         shape = shape_suffix(self.g, f"s{8 * self.itemsize}") + ("_turned" if self.turned else "")

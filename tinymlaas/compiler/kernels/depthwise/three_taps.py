@@ -149,8 +149,11 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
         routine = render_shared(
             "depthwise/fast_three_taps.c.j2", name, sweep=sweep, walks=walks, pairs=pairs
         )
-        # True selects the short requantisation; `DepthwiseView` has checked that it suits.
-        snippets = (*(dsp_snippets() if pairs else ()), *requant.snippets(True, isa), routine)
+        snippets = (
+            *(dsp_snippets() if pairs else ()),
+            *requant.snippets(folded.narrow, isa),
+            routine,
+        )
     arguments = ", ".join(["in", "out", *operands, *sweep.runtime_numbers])
     code = KernelCode(
         function,

@@ -260,8 +260,7 @@ def kernel(
         scratch_bytes=scratch,
         snippets=(
             *(dsp_snippets() if tile.pairs else ()),
-            # True selects the short requantisation; `DepthwiseView` has checked that it suits.
-            *requant.snippets(True, context.isa),
+            *requant.snippets(not isinstance(numbers, FoldedLayer) or numbers.narrow, context.isa),
             routine,
         ),
         in_place=g.output_fits,

@@ -128,7 +128,7 @@ def _render(
     values = {"family": isa.family, "weighted": weighted, "units": units}
     code = render_kernel("elementwise/fast_binary.c.j2", layer, function, in_place=True, **values)
     if isa.family is Family.MVE:
-        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, isa))
+        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True))
     dsp_helpers = dsp_snippets() if isa.family is Family.DSP else ()
     saturation = requant.int16_snippets() if layer.dtypes[0] is DType.INT16 else ()
     return replace(code, snippets=(*dsp_helpers, *requant.snippets(True, isa), *saturation))

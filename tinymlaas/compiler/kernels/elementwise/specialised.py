@@ -35,8 +35,6 @@ def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | 
         return None
     if context.isa.family is Family.MVE:
         code = render_kernel("elementwise/mve_add_s8.c.j2", layer, function, in_place=True)
-        return replace(
-            code, includes=requant.HELIUM, snippets=requant.vector_snippets(True, context.isa)
-        )
+        return replace(code, includes=requant.HELIUM, snippets=requant.vector_snippets(True))
     code = render_kernel("elementwise/add_s8.c.j2", layer, function, in_place=True)
     return replace(code, snippets=requant.snippets(True, context.isa))

@@ -31,6 +31,9 @@ NN_LANES(vmulq_n_u16(nn_lanes a, uint16_t n), 8, (uint16_t)(NN_A * n))
 NN_LANES(vmulq_n_u32(nn_lanes a, uint32_t n), 4, NN_A * n)
 NN_LANES(vmlaq_n_s32(nn_lanes a, nn_lanes b, int32_t n), 4, NN_A + NN_B * n)
 NN_LANES(vmvnq_s32(nn_lanes a), 4, ~NN_A)
+NN_LANES(vandq_s32(nn_lanes a, nn_lanes b), 4, NN_A & NN_B)
+NN_LANES(vsliq_n_s32(nn_lanes a, nn_lanes b, int n), 4, (uint32_t)NN_B << n | ((uint32_t)NN_A & ((UINT32_C(1) << n) - 1)))
+NN_LANES(vreinterpretq_u32_s32(nn_lanes a), 4, NN_A)
 NN_PAIR(vaddq, NN_A + NN_B)
 NN_PAIR(vsubq, NN_A - NN_B)
 NN_PAIR(vmulq, NN_A * NN_B)
@@ -49,6 +52,8 @@ NN_LANES(vldrwq_gather_offset_z_s32(const int32_t *from, nn_lanes b, mve_pred16_
 NN_LANES(vldrwq_gather_offset_s32(const int32_t *from, nn_lanes b), 4, nn_word_at(from + NN_B / 4))
 NN_LANES(vldrhq_gather_offset_z_s16(const int16_t *from, nn_lanes b, mve_pred16_t p), 8, NN_ON(2) ? from[NN_B / 2] : 0)
 NN_LANES(vldrhq_gather_offset_s16(const int16_t *from, nn_lanes b), 8, from[NN_B / 2])
+NN_LANES(vldrhq_gather_shifted_offset_s32(const int16_t *from, nn_lanes b), 4, from[NN_B])
+NN_LANES(vldrwq_gather_shifted_offset_s32(const int32_t *from, nn_lanes b), 4, from[NN_B])
 NN_LANES(vldrbq_z_s16(const int8_t *from, mve_pred16_t p), 8, NN_ON(2) ? from[i] : 0)
 NN_LANES(vldrbq_s16(const int8_t *from), 8, from[i])
 NN_LANES(vldrhq_s16(const int16_t *from), 8, from[i])
@@ -78,6 +83,8 @@ NN_INLINE void vstrhq_p_s16(int16_t *to, nn_lanes a, mve_pred16_t p) { for (int 
 NN_INLINE void vstrhq_p_s32(int16_t *to, nn_lanes a, mve_pred16_t p) { for (int i = 0; i < 4; i++) if (NN_ON(4)) to[i] = (int16_t)NN_A; }
 NN_INLINE void vstrhq_s16(int16_t *to, nn_lanes a) { vstrhq_p_s16(to, a, 0xFFFF); }
 NN_INLINE void vstrhq_s32(int16_t *to, nn_lanes a) { vstrhq_p_s32(to, a, 0xFFFF); }
+NN_INLINE void vstrwq_p_s32(int32_t *to, nn_lanes a, mve_pred16_t p) { for (int i = 0; i < 4; i++) if (NN_ON(4)) to[i] = a.lane[i]; }
+NN_INLINE void vstrwq_s32(int32_t *to, nn_lanes a) { vstrwq_p_s32(to, a, 0xFFFF); }
 NN_INLINE void vst1q_s32(int32_t *to, nn_lanes a) { memcpy(to, a.lane, 4 * sizeof *to); }
 NN_INLINE int32_t vmladavaq_s8(int32_t sum, nn_lanes a, nn_lanes b) {
   for (int i = 0; i < 16; i++) sum = (int32_t)(sum + NN_A * NN_B);

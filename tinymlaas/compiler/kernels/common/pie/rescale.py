@@ -12,17 +12,49 @@ An *updatable* module can be given retrained weights later, so its C must not de
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache
+from typing import TypeVar
+
+import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
 from tinymlaas.compiler.kernels.common.templates import render_shared
-from tinymlaas.compiler.layers import Requantisation
-from tinymlaas.compiler.packers.pie import LANES, PLAIN_SHIFT
+from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, Requantisation
+from tinymlaas.compiler.packers.channel import Channel
+from tinymlaas.compiler.packers.int8 import fold_with_constant_channels
+from tinymlaas.compiler.packers.pie import LANES, MAX_SHIFT, PLAIN_SHIFT
 
 SUM_BYTES = 4 * LANES  # of a pixel, in scratch
 RESCALE = "tk_pie_rescale"
+_Layer = TypeVar("_Layer", ConvLayer, DepthwiseLayer)
+
+
+def fit_to_lanes(layer: _Layer, context: KernelContext) -> _Layer:
+    """Return `layer` with equivalent scales for the channels whose shift is too long for a lane.
+
+    Otherwise the seven channels beside each of them would be rescaled in plain C too. That remains
+    so in an updatable module, whose packers cannot change.
+    """
+    if context.updatable or layer.quant.shifts.min() >= -MAX_SHIFT:
+        return layer
+    folded = fold_with_constant_channels(layer)
+    bias = layer.bias.astype(np.int64)
+    multipliers = np.resize(layer.quant.multipliers, len(bias))
+    shifts = np.resize(layer.quant.shifts, len(bias))
+    spread = folded.spread
+    for index in np.flatnonzero((folded.right > MAX_SHIFT) & folded.is_monotonic):
+        channel = Channel.from_layer(folded, int(index))
+        if solution := channel.shorten_shift(
+            int(folded.bias[index]), int(spread[index]), MAX_SHIFT
+        ):
+            multipliers[index], bias_change = solution
+            shifts[index] = -MAX_SHIFT
+            bias[index] += bias_change
+    quant = replace(layer.quant, multipliers=multipliers, shifts=shifts)
+    return replace(layer, bias=bias.astype(np.int32), quant=quant)
 
 
 def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Snippet, ...]:

@@ -27,12 +27,14 @@ HELIUM = ("<stdint.h>", "<arm_mve.h>")
 
 def snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
     """Return the C helper functions that the requantisation of `expression` calls."""
-    if not narrow:
-        return types_snippet(), render_shared("common/rescale/rescale_wide.c.j2", "tk_scale_any")
     dsp = isa.family is not Family.PLAIN
-    return types_snippet(), render_shared(
+    short_form = render_shared(
         "common/rescale/rescale_narrow.c.j2", "tk_scale", dsp=dsp, long_multiply=isa.long_multiply
     )
+    if narrow:
+        return types_snippet(), short_form
+    any_form = render_shared("common/rescale/rescale_wide.c.j2", "tk_scale_any")
+    return types_snippet(), short_form, any_form
 
 
 def int16_snippets() -> tuple[Snippet, ...]:
@@ -55,13 +57,12 @@ def expression(folded: FoldedLayer, acc: str, multiplier: str, shift: str) -> st
     return f"(int8_t)tk_clamp({value}, {'-128, 127' if folded.saturates else 'low, high'})"
 
 
-def vector_snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
+def vector_snippets(narrow: bool) -> tuple[Snippet, ...]:
     """Return the C helper functions that Helium requantisation (`vector_expression`) calls."""
-    scalar = (types_snippet(),) if narrow else snippets(narrow, isa)
     scale = render_shared(
         "common/rescale/mve_rescale.c.j2", "tk_scale4" if narrow else "tk_scale4_any", narrow=narrow
     )
-    return *scalar, scale, render_shared("common/rescale/mve_finish.c.j2", "tk_finish4")
+    return types_snippet(), scale, render_shared("common/rescale/mve_finish.c.j2", "tk_finish4")
 
 
 def vector_expression(folded: FoldedLayer, acc: str, multiplier: str, right: str) -> str:

@@ -13,22 +13,24 @@ from numpy.typing import NDArray
 
 from tinymlaas.compiler.kernels.common.code import signed_name
 from tinymlaas.compiler.packers.fold import FoldedLayer
-from tinymlaas.compiler.packers.scale import scale_numbers
+from tinymlaas.compiler.packers.scale import choose_scale
 
-UNSUITED_SCALE = "a channel's scale is 0.5 or more, or below 2^-23, or its bias is huge"
-"""Why a kernel whose accumulators are scaled by 4 declines a layer."""
+UNSUITED_SCALE = "a channel's scale is 64 or more, or its sums can overflow"
+"""Why a kernel declines a layer for which `scale_with_fewest_bits` finds nothing."""
 
 
 @dataclass(frozen=True, eq=False)
 class Scale:
     """Requantisation by one multiplication and shift, for accumulators scaled by 2^`bits`.
 
-    `numbers` holds the multiplier, offset and shift of each channel. `signed` says whether results
-    may lie below the output's zero point, so that the rounding of negative sums must be corrected.
-    If it is None, that is decided at run time: the packer marks it by subtracting 256 from the
-    shift, which makes that negative. `low` and `high` are the activation's bounds.
+    `numbers` holds the multiplier, offset and shift of each channel, and `bias` the bias that goes
+    with them, which for an extreme scale is not the layer's. `signed` says whether results may lie
+    below the output's zero point, so that the rounding of negative sums must be corrected. If it is
+    None, that is decided at run time: the packer marks it by subtracting 256 from the shift, which
+    makes that negative. `low` and `high` are the activation's bounds.
     """
 
+    bias: NDArray[np.int64]
     numbers: NDArray[np.int64]
     bits: int
     signed: bool | None
@@ -63,11 +65,20 @@ def bounds_name_suffix(low: int, high: int) -> str:
 
 def any_scale(bits: int, *, signed: bool | None) -> Scale:
     """Return the requantisation in an updatable module, whose packer has the numbers."""
-    return Scale(np.empty((0, 3), np.int64), bits, signed, -128, 127)
+    return Scale(np.empty(0, np.int64), np.empty((0, 3), np.int64), bits, signed, -128, 127)
 
 
 def scale_of(folded: FoldedLayer, bits: int) -> Scale | None:
     """Return the fast requantisation of accumulators times 2^`bits`; None if it may overflow."""
-    signed = folded.signed
-    numbers = scale_numbers(folded, bits, signed=signed)
-    return None if numbers is None else Scale(numbers, bits, signed, folded.low, folded.high)
+    if (solution := choose_scale(folded, bits)) is None:
+        return None
+    bias, numbers = solution
+    return Scale(bias, numbers, bits, folded.signed, folded.low, folded.high)
+
+
+def scale_with_fewest_bits(folded: FoldedLayer) -> Scale | None:
+    """Return the requantisation for a kernel that can scale its accumulators by 2^2 to 2^8.
+
+    Two bits suffice for scales below 1, and each further bit doubles that limit.
+    """
+    return next(filter(None, (scale_of(folded, bits) for bits in range(2, 9))), None)
