@@ -1,13 +1,14 @@
 """Measures our kernels beside Arm's: on networks drawn from a seed, and on MLPerf Tiny's.
 
-    python benchmarks/kernels.py [--seed 1] [--networks unet,my.tflite] [--cores m4,m55]
+    python benchmarks/kernels.py [--seed 1] [--networks unet,my.tflite] [--cores m4,m55] [--trained]
     python benchmarks/kernels.py --models kws_int8,ad_fp32 [--cores m4,m0+] [--compilers native]
     python benchmarks/kernels.py --floats [signal,separable] [--seed 1] [--cores rv32,m0+]
 
 Arm's kernels need TINYMLAAS_CMSIS_NN_ROOT. The exit status is 1 if a limit or a goal was missed.
 
 The first form builds a network of each family in `networks.py`, and prints modelled cycles, and
-ours over Arm's (`beside_arm.py`). Another seed gives other sizes.
+ours over Arm's (`beside_arm.py`). Another seed gives other sizes, and --trained gives them dead,
+quiet and loud channels.
 
 --models, --compilers or --mlperf choose the second form, for MLPerf Tiny's models.
 Every row is a candidate of `tinymlaas compile`, from the same service and store, so a second run
@@ -301,6 +302,7 @@ def _arguments(compilers: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")
     families = ",".join(networks.FAMILIES)
     parser.add_argument("--networks", default=families, help="or files; default: %(default)s")
+    parser.add_argument("--trained", action="store_true", help="weights as training leaves them")
     parser.add_argument("--cores", help=f"of {','.join(BOARDS)}")
     parser.add_argument("--models", help=f"default: {','.join(MODELS)}")
     parser.add_argument("--compilers", help=f"default: {','.join(compilers)}")
@@ -335,7 +337,9 @@ def _of_seed(arguments: argparse.Namespace) -> int:
         folder = Path(name)
         boards = {core: BOARDS[core] for core in cores}
         for each in names:
-            file = Path(each) if each in files else networks.write(each, arguments.seed, folder)
+            file = Path(each)
+            if each not in files:
+                file = networks.write(each, arguments.seed, folder, trained=arguments.trained)
             for pair in beside_arm.measure(file, boards, folder):
                 pairs.append(pair)
                 if not arguments.json:

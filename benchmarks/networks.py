@@ -1,6 +1,6 @@
-"""Writes integer networks of twelve families, whose sizes and weights are drawn from a seed.
+"""Writes integer networks of thirteen families, whose sizes and weights are drawn from a seed.
 
-python benchmarks/networks.py FOLDER [--seed 1] [FAMILY ...]
+python benchmarks/networks.py FOLDER [--seed 1] [--trained] [FAMILY ...]
 """
 
 from __future__ import annotations
@@ -50,6 +50,19 @@ def inverted(g: Graph, pick: Pick, *, squeeze: bool = False) -> Tensor:
         y = g.conv(y, channels)
         x = g.binary("ADD", x, y) if x.shape == y.shape else y
     return _classes(g, g.mean(x, 1, 2), 10)
+
+
+def narrow(g: Graph, pick: Pick) -> Tensor:
+    """FOMO: the start of a MobileNetV2 of width 0.35, and a score for each class in each cell."""
+    size = pick(96, 96, 80, 64)
+    x = g.conv(g.input(1, size, size, pick(1, 1, 3)), 16, (3, 3), 2, RELU6)
+    x = g.conv(g.conv(x, None, (3, 3), 1, RELU6), 8)
+    for channels, stride in ((8, 2), (8, 1), (16, 2), (16, 1), (16, 1)):
+        y = g.conv(x, 6 * x.shape[3], activation=RELU6)
+        y = g.conv(g.conv(y, None, (3, 3), stride, RELU6), channels)
+        x = g.binary("ADD", x, y) if x.shape == y.shape else y
+    x = g.conv(g.conv(x, 96, activation=RELU6), 32, activation=RELU)
+    return g.conv(x, pick(2, 3, 4, 5))
 
 
 def activity(g: Graph, pick: Pick) -> Tensor:
@@ -187,6 +200,7 @@ FAMILIES: dict[str, Callable[[Graph, Pick], Tensor]] = {
     "mobilenet": mobilenet,
     "inverted": inverted,
     "squeeze": partial(inverted, squeeze=True),
+    "narrow": narrow,
     "activity": activity,
     "temporal": temporal,
     "wake_word": wake_word,
@@ -199,10 +213,10 @@ FAMILIES: dict[str, Callable[[Graph, Pick], Tensor]] = {
 }
 
 
-def write(family: str, seed: int, folder: Path) -> Path:
-    """Write the network of `family` for `seed` into `folder`."""
+def write(family: str, seed: int, folder: Path, *, trained: bool = False) -> Path:
+    """Write the network of `family` for `seed` into `folder`; see `Graph` for `trained`."""
     random = np.random.default_rng([seed, zlib.crc32(family.encode())])
-    graph = Graph(random, "int16" if family.endswith("16x8") else "int8")
+    graph = Graph(random, "int16" if family.endswith("16x8") else "int8", trained=trained)
     output = FAMILIES[family](graph, lambda *choices: int(random.choice(choices)))
     folder.mkdir(parents=True, exist_ok=True)
     (folder / f"{family}.tflite").write_bytes(graph.file(output))
@@ -214,8 +228,9 @@ if __name__ == "__main__":
     parser.add_argument("folder", type=Path)
     parser.add_argument("families", nargs="*", metavar="FAMILY", help=", ".join(FAMILIES))
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--trained", action="store_true", help="weights as training leaves them")
     asked = parser.parse_intermixed_args()
     if unknown := set(asked.families) - set(FAMILIES):
         parser.error(f"there is no family {min(unknown)}: choose from {', '.join(FAMILIES)}")
     for each in asked.families or FAMILIES:
-        print(write(each, asked.seed, asked.folder))
+        print(write(each, asked.seed, asked.folder, trained=asked.trained))

@@ -1,7 +1,8 @@
 """Writes a TFLite file operator by operator, without TensorFlow.
 
 Each operator is also computed in float on a few samples, and its output is quantised to their
-range, as the converter does it. Weights are random and dense, so that no channel is dead.
+range, as the converter does it. Weights are random and dense, so that no channel is dead, unless
+a graph is `trained`: see `draw_channel_factors`.
 """
 
 from __future__ import annotations
@@ -37,6 +38,24 @@ _BINARY = {
     "SQUARED_DIFFERENCE": (lambda a, b: (a - b) ** 2, "SquaredDifference"),
 }
 _UNIT: Steps = (1 / 256, -128)
+# A channel's scale is made coarser until its bias fits, by the type of the activations.
+_MAX_BIAS = {"int8": 2**30, "int16": 2**40, "float32": np.inf}
+_MIN_SCALE = 1e-12  # of weights that are all 0
+
+
+def draw_channel_factors(random: np.random.Generator, is_idle: Array) -> tuple[Array, Array]:
+    """Return factors for the weights and the bias of each channel, such as training leaves.
+
+    Most channels are within a factor of 10 of each other. Weight decay makes some quiet by up to
+    eight powers of ten, and kills others. Their biases stay, and are huge in their own scale.
+    Batch normalisation makes a channel loud if it `is_idle`, which means that its input is 0.
+    """
+    count = len(is_idle)
+    kinds = random.choice(["usual", "quiet", "dead"], count, p=[0.8, 0.16, 0.04])
+    exponents = np.where(kinds == "quiet", random.uniform(-8, -1, count), -random.random(count))
+    exponents = np.where(is_idle, random.uniform(1, 3.5, count), exponents)
+    is_dead = kinds == "dead"
+    return np.where(is_dead, 0, 10**exponents), np.where(kinds == "usual", 1, 10)
 
 
 @dataclass(frozen=True, eq=False)
@@ -54,10 +73,17 @@ class Tensor:
 
 
 class Graph:
-    """A model whose activations are of `dtype`: int8, int16 or float32."""
+    """A model whose activations are of `dtype`: int8, int16 or float32.
 
-    def __init__(self, random: np.random.Generator, dtype: str = "int8") -> None:
+    If it is `trained`, its convolutions have the same random weights times `draw_channel_factors`.
+    """
+
+    def __init__(
+        self, random: np.random.Generator, dtype: str = "int8", *, trained: bool = False
+    ) -> None:
         self._random = random
+        # A generator of its own, so that a seed gives the same sizes as without training.
+        self._training = random.spawn(1)[0] if trained else None
         self._dtype = dtype
         self._unit = (2.0**-15, 0) if dtype == "int16" else _UNIT  # for results from 0 to 1
         self._graph = schema.SubGraphT()
@@ -251,11 +277,17 @@ class Graph:
     ) -> tuple[Array, int, Array]:
         """Return real weights, their tensor, and their scales: one, or one for each of `axis`."""
         taps = np.prod(shape) // shape[axis or 0]
-        real = self._random.normal(0, gain * (1.5 / taps) ** 0.5, shape)
+        return self._add_weights(self._random.normal(0, gain * (1.5 / taps) ** 0.5, shape), axis)
+
+    def _add_weights(
+        self, real: Array, axis: int | None, min_scales: Array | float = 0
+    ) -> tuple[Array, int, Array]:
+        """Quantise `real` weights, and return what `_weights` does."""
+        shape = real.shape
         if self._dtype == "float32":
             return real, self._tensor(shape, "float32", data=real), np.ones(1)
         others = tuple(each for each in range(len(shape)) if each != axis)
-        scales = abs(real).max(others, keepdims=True) / 127
+        scales = np.maximum(abs(real).max(others, keepdims=True) / 127, min_scales)
         data = np.rint(real / scales)
         return real, self._tensor(shape, "int8", scales.ravel(), 0, data, axis or 0), scales.ravel()
 
@@ -265,13 +297,38 @@ class Graph:
         """Return real weights and biases, and the inputs of their operator."""
         # As after batch normalisation: else the input would fade away behind the biases.
         gain = max(np.mean(x.samples**2), 0.01) ** -0.5
-        weights, number, scales = self._weights(shape, axis, gain)
-        bias = self._random.normal(0, 0.1, shape[axis or 0])
+        if self._training and axis is not None:
+            real, bias = self._draw_trained_weights(self._training, x, shape, axis, gain)
+            min_scales = abs(bias) / x.steps[0] / _MAX_BIAS[self._dtype] + _MIN_SCALE
+            others = tuple(each for each in range(len(shape)) if each != axis)
+            weights, number, scales = self._add_weights(
+                real, axis, np.expand_dims(min_scales, others)
+            )
+        else:
+            weights, number, scales = self._weights(shape, axis, gain)
+            bias = self._random.normal(0, 0.1, shape[axis or 0])
         scales = scales * x.steps[0]
         dtype = {"float32": "float32", "int16": "int64"}.get(self._dtype, "int32")
         data = bias if dtype == "float32" else np.rint(bias / scales)
         added = self._tensor(bias.shape, dtype, scales, 0, data)
         return weights, bias, [x.number, number, added]
+
+    def _draw_trained_weights(
+        self,
+        training: np.random.Generator,
+        x: Tensor,
+        shape: tuple[int, ...],
+        axis: int,
+        gain: float,
+    ) -> tuple[Array, Array]:
+        """Return real weights with their channels along `axis`, and biases."""
+        count = shape[axis]
+        weights = self._random.normal(0, gain * (1.5 * count / np.prod(shape)) ** 0.5, shape)
+        bias = self._random.normal(0, 0.1, count)
+        is_depthwise = axis > 0
+        is_idle = ~x.samples.reshape(-1, count).any(0) if is_depthwise else np.zeros(count, bool)
+        factors, bias_factors = draw_channel_factors(training, is_idle)
+        return (weights.swapaxes(axis, -1) * factors).swapaxes(axis, -1), bias * bias_factors
 
     def _integers(self, values: Any) -> int:
         return self._tensor(np.shape(values), "int32", data=values)

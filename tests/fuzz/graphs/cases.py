@@ -17,7 +17,14 @@ import numpy as np
 
 from benchmarks.faulty_module import FaultyModule
 from benchmarks.planted_faults import Check, make_native_job, without_sandbox
-from tests.fuzz.graphs import converted, extreme_sums, onnx_moves, tflite_moves, unlike_units
+from tests.fuzz.graphs import (
+    converted,
+    extreme_sums,
+    onnx_moves,
+    tflite_moves,
+    trained_weights,
+    unlike_units,
+)
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
@@ -87,7 +94,16 @@ _BROADCASTS = (3,)
 _BANDED = (11,)
 _UNGUARDED = (1, 5, 7, 13, 17)
 _FOR_VECTORS = (2, 6, 14, 18)
-_NEGATED = (*_EXTREME_SUMS, *_UNLIKE_UNITS, *_BROADCASTS, *_BANDED, *_UNGUARDED, *_FOR_VECTORS)
+_TRAINED = (4, 10, 16)
+_NEGATED = (
+    *_EXTREME_SUMS,
+    *_TRAINED,
+    *_UNLIKE_UNITS,
+    *_BROADCASTS,
+    *_BANDED,
+    *_UNGUARDED,
+    *_FOR_VECTORS,
+)
 _MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
 _REFUSING_SECTION = "### What only TFLM runs"
 
@@ -152,6 +168,7 @@ def drawn(seed: int) -> Case:
     unguarded = seed < 0 and -seed % _CYCLE in _UNGUARDED
     broadcasts = seed < 0 and -seed % _CYCLE in _BROADCASTS
     for_vectors = seed < 0 and -seed % _CYCLE in _FOR_VECTORS
+    trained = seed < 0 and -seed % _CYCLE in _TRAINED
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, converted.FORMS[seed % len(converted.FORMS)])
     elif int8_weights:
@@ -159,6 +176,8 @@ def drawn(seed: int) -> Case:
     elif unguarded:
         moves = pick(onnx_moves, tflite_moves, tflite_moves)
         graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
+    elif trained:
+        graph = trained_weights.draw_graph(rng)
     elif for_vectors:
         graph = tflite_moves.grown_for_vectors(rng)
     elif broadcasts:
@@ -175,7 +194,7 @@ def drawn(seed: int) -> Case:
         options = {"objective": "latency"}
     verified = unguarded or seed >= FIRST_CONVERTED
     case = Case(graph, options=options, verified=verified, int8_weights=int8_weights)
-    if for_vectors or rng.random() < _SIMULATED:
+    if for_vectors or trained or rng.random() < _SIMULATED:
         target = pick("m55", "m55", "m55", "s3", "p4", "m4") if for_vectors else pick(*REAL_CORES)
         by_zig = rng.random() < _BY_ZIG and target != "s3"
         return replace(

@@ -50,6 +50,11 @@ def draw_network(rng: np.random.Generator, kind: str, *, tail: bool = False):
 def draw_graph(rng: np.random.Generator, kind: str | None = None) -> OnnxGraph:
     """Return such a network in the QDQ form, with the value of each tensor."""
     model, x = draw_network(rng, kind or rng.choice(KINDS), tail=rng.random() < 0.5)
+    return read_quantised(model, x, rng)
+
+
+def read_quantised(model: bytes, x: list[np.ndarray], rng: np.random.Generator) -> OnnxGraph:
+    """Return a float `model` as onnxruntime quantises it on the samples `x`."""
     activations = rng.choice(["QInt8", "QUInt8"])
     stored = onnx.load_from_string(quantised(model, kind=activations, calibration=x)).graph
     graph = OnnxGraph(["x"], [stored.output[0].name], values={"x": x})

@@ -27,7 +27,7 @@ def seeds(tmp_path_factory):
 
 def test_seed_determines_benchmark_network_sizes(seeds):
     first, again, other = seeds
-    assert len(first) == 12
+    assert len(first) == 13
     assert first == again
     for name in first:
         shapes = [[t.shape for t in from_tflite.read(s[name]).tensors()] for s in (first, other)]

@@ -180,6 +180,13 @@ def _depthwise(window, stride, graph: Layers, sides: Sides):
     return graph.conv(_image(graph, sides), None, window, stride, sides.count % 2)
 
 
+def _idle_depthwise(window, graph: Layers, sides: Sides):
+    """Write a depthwise layer of which every fifth channel saw only zeros in its training."""
+    x = _image(graph, sides)
+    x.samples[..., 1::5] = 0
+    return graph.conv(x, None, window, 1, sides.count % 2)
+
+
 def _long_depthwise(graph: Layers, sides: Sides):
     x = graph.input(1, 1, sides.count + sides.width, sides.depth)
     return graph.conv(x, None, (1, sides.count), same=False)
@@ -285,10 +292,15 @@ def _quantise(graph: Layers, sides: Sides):
 
 
 def _tflite(
-    name: str, add_layer: Callable, dtypes: Sequence[str], long_sides: str = "depth"
+    name: str,
+    add_layer: Callable,
+    dtypes: Sequence[str],
+    long_sides: str = "depth",
+    *,
+    trained: bool = False,
 ) -> Iterator[Series]:
     def write(dtype: str, sides: Sides) -> ModelFile:
-        graph = Layers(np.random.default_rng(sides), dtype)
+        graph = Layers(np.random.default_rng(sides), dtype, trained=trained)
         data = graph.file(add_layer(graph, sides))
         return ModelFile(data, positive_inputs=name in OF_POSITIVES)
 
@@ -315,6 +327,12 @@ def _weighted_layers() -> Iterator[Series]:
         name = f"DEPTHWISE_CONV_2D {window[0]}x{window[1]}/{stride}"
         yield from _tflite(name, partial(_depthwise, window, stride), _USUAL_TYPES, "depth width")
     yield from _tflite("DEPTHWISE_CONV_2D 1-D", _long_depthwise, _USUAL_TYPES, "count")
+    for window in ((1, 1), (3, 3)):
+        name = f"CONV_2D {window[0]}x{window[1]} trained"
+        yield from _tflite(name, partial(_convolution, window, 1), _INTEGERS, trained=True)
+    for window in ((3, 3), (5, 5), (1, 3)):
+        name = f"DEPTHWISE_CONV_2D {window[0]}x{window[1]} trained"
+        yield from _tflite(name, partial(_idle_depthwise, window), _INTEGERS, trained=True)
     yield from _tflite("TRANSPOSE_CONV", _transposed, _INTEGERS, "depth count")
     yield from _tflite("FULLY_CONNECTED", _dense, _USUAL_TYPES, "depth count")
     yield from _tflite("FULLY_CONNECTED deep", _deep_dense, ["int8"], "depth count")
