@@ -125,6 +125,10 @@ class Code(Enum):
         "about {speedup:.1f} times as fast ({cycles:,} cycles), and need up to {ram_bytes:,} B "
         "more RAM"
     )
+    SLOW_LAYERS = (
+        "layers without their fastest kind of kernel take {share:.0%} of the cycles: {layers}; "
+        "--profile shows every layer"
+    )
     WAITS_FOR_FLASH = "the module waits for flash during {share:.0%} of its time: {advice}"
     TIME_MARGIN_NARROW = (
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but a real chip may take "

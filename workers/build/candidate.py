@@ -25,6 +25,7 @@ from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.signing import ensure_signed
+from tinymlaas.workers.build.slow_layer_note import slow_layer_notes
 
 if TYPE_CHECKING:  # the stages and their imports are loaded for a build only
     from tinymlaas.workers.build.build_stages import BuiltModule
@@ -206,7 +207,7 @@ def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> Candid
             "compiler": job.compiler,
             "kernels": job.task.kernels,
             "options": job.task.options,
-            "reasons": (*remarks, *product.box_notes),
+            "reasons": (*remarks, *product.box_notes, *slow_layer_notes(product.work)),
             "module_digest": digest,
             "built_digest": digest,
             "sandbox": sandbox.sandbox_kind(),
