@@ -14,6 +14,7 @@ from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudg
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer
 
 M4 = firmware.BOARDS["m4"].target
+_WINDOWS = ((1, 3), (5, 5), (4, 3))  # each has a kernel of its own on Helium
 
 
 def _draw_weights(rng, *shape):
@@ -71,11 +72,21 @@ def depthwise(rng):
     return DepthwiseLayer(*shapes, weights, *numbers, (stride, stride), padding=(1,) * 4)
 
 
+def make_depthwise(window):
+    def make(rng):
+        weights = _draw_weights(rng, 1, *window, 8)
+        shapes = (1, 2 + window[0], 9 + window[1], 8), (1, 3, 10, 8)
+        return DepthwiseLayer(*shapes, weights, *scaled(rng, weights, 8))
+
+    return make
+
+
 def any_depthwise(rng):
-    window = [(1, 3), (5, 5), (4, 3)][rng.integers(3)]
-    weights = _draw_weights(rng, 1, *window, 8)
-    shapes = (1, 2 + window[0], 9 + window[1], 8), (1, 3, 10, 8)
-    return DepthwiseLayer(*shapes, weights, *scaled(rng, weights, 8))
+    return make_depthwise(_WINDOWS[rng.integers(len(_WINDOWS))])(rng)
+
+
+def pointwise(rng):
+    return _make_conv(rng, (3, 5), 1, int(rng.integers(4, 17)), 12)
 
 
 def _with_shifts(rng, layer, shifts):
@@ -155,6 +166,12 @@ def test_dual_mac_kernels_are_exact(tmp_path):
 )
 def test_dual_mac_kernels_are_exact_on_many_layers(board, runner, optimise, tmp_path):
     _check(board, _DSP, 3, tmp_path, runner, optimise)
+
+
+@pytest.mark.parametrize("runner", ["host", pytest.param("m55", marks=pytest.mark.slow)])
+def test_heliums_depthwise_kernels_are_exact_in_assembly_and_in_plain_c(runner, tmp_path):
+    names = _check("m55", [pointwise, *map(make_depthwise, _WINDOWS)], 1, tmp_path, runner, "-O0")
+    assert all(form in names for form in ("tk_stacks", "tk_three_taps", "tk_depthwise", "_large"))
 
 
 @pytest.mark.slow

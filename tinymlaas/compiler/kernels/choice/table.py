@@ -82,6 +82,7 @@ from tinymlaas.compiler.kernels.depthwise import fast as depthwise_fast
 from tinymlaas.compiler.kernels.depthwise import float32 as depthwise_float32
 from tinymlaas.compiler.kernels.depthwise import generic as depthwise_generic
 from tinymlaas.compiler.kernels.depthwise import helium as depthwise_helium
+from tinymlaas.compiler.kernels.depthwise import helium_stacks as depthwise_helium_stacks
 from tinymlaas.compiler.kernels.depthwise import p4_pie as depthwise_p4_pie
 from tinymlaas.compiler.kernels.depthwise import pie as depthwise_pie
 from tinymlaas.compiler.kernels.depthwise import three_taps as depthwise_three_taps
@@ -361,6 +362,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(P4_VECTOR_UNIT, depthwise_p4_pie.kernel, when=[is_plain]),
         Kernel(FAST, depthwise_three_taps.kernel, when=[is_plain, repays_a_copy]),
         Kernel(FAST, depthwise_fast.dsp_3x3_kernel, when=[is_plain, repays_a_copy, has_dual_mac]),
+        Kernel(FAST, depthwise_helium_stacks.kernel, when=[is_plain, has_helium]),
         Kernel(FAST, depthwise_helium.kernel, when=[is_plain, repays_a_copy, has_helium]),
         Kernel(FAST, depthwise_tiles.kernel, when=[is_plain, repays_a_copy, gains_from_tiles]),
         Kernel(SPECIALISED, depthwise_three_taps.kernel, when=[is_plain, repays_a_copy]),
