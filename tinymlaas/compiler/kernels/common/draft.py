@@ -38,6 +38,7 @@ class KernelBuilder:
     isa: Isa
     folded: FoldedLayer
     family: Family = Family.PLAIN
+    gains_from_relu: bool = False  # see `requant.gains_from_relu`
 
     @staticmethod
     def from_layer(
@@ -47,7 +48,9 @@ class KernelBuilder:
         g: Geometry | None = None,
     ) -> KernelBuilder:
         """Return a builder for `layer`. `g` is the geometry to compute, if not the layer's own."""
-        return KernelBuilder(function, context.isa, fold_layer(layer, context, g))
+        folded = fold_layer(layer, context, g)
+        gains_from_relu = requant.gains_from_relu(folded, context)
+        return KernelBuilder(function, context.isa, folded, gains_from_relu=gains_from_relu)
 
     @property
     def updatable(self) -> bool:

@@ -496,8 +496,10 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
     tile = "1x4" if quads == 1 else "1x4_tiles"
     # The words of a channel: its bias, multiplier and shift, and then its weights.
     row = 3 + round_up(taps, 4) // 4
-    code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads)
-    snippets = (*requant.snippets(folded.narrow, context.isa), sums, code)
+    relu = requant.gains_from_relu(folded, context)
+    code = _matmul_snippet(tile, folded, context, unroll=unroll, row=row, quads=quads, relu=relu)
+    rescale = (*requant.snippets(folded.narrow, context.isa), *[requant.relu_snippet()] * relu)
+    snippets = (*rescale, sums, code)
     return _Matmul("halves", 2 * taps, constants, snippets, output_arguments(folded), quads)
 
 

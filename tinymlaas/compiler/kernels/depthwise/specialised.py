@@ -20,14 +20,15 @@ requantisation. MVE is Helium, Arm's vector extension.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.kernels.common.draft import KernelBuilder
 from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up
+from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.depthwise.plane import PaddedChannel, shape_suffix
 
 # The largest window of the kernels for Helium and for the dual MAC.
@@ -65,8 +66,16 @@ def kernels(draft: KernelBuilder, g: Geometry) -> Iterator[KernelCode]:
             products=products,
         )
     flipped = not draft.isa.signed_loads
+    relu = draft.gains_from_relu
     yield _render(
-        draft, "depthwise/depthwise_plain_s8.c.j2", "tk_plain", plane, size, flipped=flipped
+        draft,
+        "depthwise/depthwise_plain_s8.c.j2",
+        "tk_plain" + "_relu" * relu,
+        plane,
+        size,
+        helpers=[requant.relu_snippet()] * relu,
+        flipped=flipped,
+        relu=relu,
     )
 
 
@@ -90,11 +99,12 @@ def _render(
     prefix: str,
     plane: PaddedChannel,
     size: int,
+    helpers: Sequence[Snippet] = (),
     **values: object,
 ) -> KernelCode:
     """Return the kernel of `template`, whose `plane` takes `size` bytes of scratch.
 
-    `prefix` begins the name of its shared C function, and `values` go to the template.
+    `prefix` begins the name of its C function, which calls `helpers`. `values` go to the template.
     """
     g = plane.geometry
     name = f"{prefix}_depthwise_{shape_suffix(g)}"
@@ -103,7 +113,9 @@ def _render(
     numbers = f"{g.channels}, {draft.folded.input_zero}, {draft.ending()}"
     call = f"{kernel.name}(in, out, (void *)scratch, {draft.operands()}, {numbers});"
     layout = {"unsigned_input": bool(values.get("flipped"))}
-    return draft.code(body_of([call]), [kernel], layout, scratch_bytes=size, in_place=g.output_fits)
+    return draft.code(
+        body_of([call]), [*helpers, kernel], layout, scratch_bytes=size, in_place=g.output_fits
+    )
 
 
 def _assign_weight_registers(g: Geometry) -> dict[int, bool]:

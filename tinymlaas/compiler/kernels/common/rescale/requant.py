@@ -17,6 +17,7 @@ bounds are those of int8. A *folded* layer has its input's zero point included i
 from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_shared
@@ -35,6 +36,17 @@ def snippets(narrow: bool, isa: Isa) -> tuple[Snippet, ...]:
         return types_snippet(), short_form
     any_form = render_shared("common/rescale/rescale_wide.c.j2", "tk_scale_any")
     return types_snippet(), short_form, any_form
+
+
+def gains_from_relu(folded: FoldedLayer, context: KernelContext) -> bool:
+    """Return whether a layer should be rescaled by ``tk_scale_relu``, from `relu_snippet`."""
+    is_slow = not context.isa.long_multiply and context.switches.for_speed
+    return is_slow and folded.narrow and not folded.signed
+
+
+def relu_snippet() -> Snippet:
+    """Return the C of ``tk_scale_relu``, which follows that of `snippets`."""
+    return render_shared("common/rescale/rescale_relu.c.j2", "tk_scale_relu")
 
 
 def int16_snippets() -> tuple[Snippet, ...]:
