@@ -96,6 +96,11 @@ def is_int16_link(layer: Linkable, context: KernelContext) -> bool:
     return as_chain(layer).dtype is DType.INT16 and context.switches.allows_chain_kernels
 
 
+def lacks_only_its_scales(layer: Layer, context: KernelContext) -> bool:
+    """Return whether a layer would have a chain's kernel if the module were not updatable."""
+    return context.updatable and context.switches.bulky_kernels
+
+
 def is_product_link(layer: layers.ElementwiseLayer, context: KernelContext) -> bool:
     """Return whether a layer is a MUL that may have a chain's kernel, in a module for speed."""
     switches = context.switches

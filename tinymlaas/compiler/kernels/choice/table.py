@@ -46,6 +46,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     is_plain,
     is_product_link,
     is_updatable_module,
+    lacks_only_its_scales,
     repays_a_copy,
     wants_no_winograd,
     wants_winograd,
@@ -487,7 +488,10 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, pooling_generic.pool_s16),
     ],
     layers.ReluS16Layer: _INT16_ACTIVATIONS,
-    layers.SigmoidS16Layer: _INT16_ACTIVATIONS,
+    layers.SigmoidS16Layer: [
+        Kernel(FAST, masked(chains.helium_curve), when=[has_helium, lacks_only_its_scales]),
+        *_INT16_ACTIVATIONS,
+    ],
     layers.SoftmaxS16Layer: [Kernel(GENERIC, softmax_generic.softmax_s16)],
     # Layers of uint8.
     UnsignedAverageLayer: [Kernel(GENERIC, from_template("unsigned/average_u8.c.j2"))],

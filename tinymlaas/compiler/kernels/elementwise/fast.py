@@ -70,13 +70,12 @@ def binary(
     is_sum = layer.kind in ("add", "sub")
     prelu = layer.kind == "prelu"
     if context.updatable and not prelu:
-        if is_int16:
-            return (
-                _for_any_scales(original_layer, function, pack_sum_s16, context) if is_sum else None
-            )
-        return _for_any_scales(
-            original_layer, function, pack_weighted_sum if is_sum else pack_product, context
-        )
+        # Without a long multiplication, the generic kernel of an int16 product is as fast.
+        if is_int16 and not (is_sum or (layer.kind == "mul" and context.isa.long_multiply)):
+            return None
+        pack_sum = pack_sum_s16 if is_int16 else pack_weighted_sum
+        packer = pack_sum if is_sum else pack_product
+        return _for_any_scales(original_layer, function, packer, context)
     # The last shift is the output's. If it is not negative, the factor is 1/2 or more.
     if (prelu and not _suits_prelu(layer, context)) or layer.shifts[-1] >= 0:
         return None
@@ -158,7 +157,7 @@ def _for_any_scales(
     elementwise = as_elementwise_layer(layer)
     names = WEIGHTED_SUM if weighted else PRODUCT
     variables: dict[str, Any] = {name: RuntimeNumber(name) for name in (*WEIGHTED_SUM, *PRODUCT)}
-    if is_int16 := packer is pack_sum_s16:
+    if is_int16 := elementwise.dtypes[0] is DType.INT16:
         variables |= {"zero0": 0, "zero1": 0, "output_zero": 0}
     # Other kernels only saturate to int8, and a second pass applies the activation's bounds.
     clamps = is_int16 or context.isa.family is Family.PLAIN
@@ -184,9 +183,10 @@ def _for_any_scales(
     if not clamps:
         code = with_clamp_pass(code, context.isa.family, prod(elementwise.shape), numbers.name)
     write = add_s8 if isinstance(layer, AddLayer) else from_template("elementwise/binary.c.j2")
-    return with_general_kernel(
-        code, layer, write, f"{numbers.name}[{names.index('general')}]", context
-    )
+    # The flag of `pack_product` ignores zero points, which the kernel of int16 lacks.
+    flags = ["general", *["zero0", "zero1", "output_zero"] * (is_int16 and packer is pack_product)]
+    condition = " | ".join(f"{numbers.name}[{names.index(flag)}]" for flag in flags)
+    return with_general_kernel(code, layer, write, condition, context)
 
 
 def _extreme(

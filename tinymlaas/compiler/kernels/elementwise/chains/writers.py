@@ -2,7 +2,7 @@
 
 All are generated from the chain's formula: as C for any core, and as assembly for Helium and for
 the ESP32-S3's vector unit (PIE). They have their scales in their code, so an updatable module
-cannot use them.
+cannot use them. Only `helium_curve` is a template, and serves such a module.
 """
 
 from __future__ import annotations
@@ -22,8 +22,14 @@ from tinymlaas.compiler.kernels.common.pie.assembly import (
 )
 from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.snippets import dsp_snippets, types_snippet
-from tinymlaas.compiler.kernels.common.templates import render, render_body, render_shared
+from tinymlaas.compiler.kernels.common.templates import (
+    render,
+    render_body,
+    render_kernel,
+    render_shared,
+)
 from tinymlaas.compiler.kernels.elementwise.chains import helium, pie
+from tinymlaas.compiler.kernels.elementwise.chains.curves import CURVES, MIDDLE
 from tinymlaas.compiler.kernels.elementwise.chains.formula import (
     Linear,
     UnsuitedChain,
@@ -32,6 +38,7 @@ from tinymlaas.compiler.kernels.elementwise.chains.formula import (
 from tinymlaas.compiler.kernels.elementwise.chains.scalar import ScalarWriter
 from tinymlaas.compiler.kernels.elementwise.chains.tables import Tables
 from tinymlaas.compiler.kernels.elementwise.runs import choose_run_length, find_broadcast_runs
+from tinymlaas.compiler.layers import SigmoidS16Layer
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer, Linkable, as_chain
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 
@@ -108,6 +115,17 @@ def vector_kernel(layer: _Chain, function: str, context: KernelContext) -> Kerne
     # The ends of a run that is not aligned are plain C, which counts if there are many runs.
     alignment = VECTOR_BYTES if runs.copies or runs.outer else code.alignment
     return replace(code, snippets=snippets, alignment=alignment)
+
+
+def helium_curve(layer: SigmoidS16Layer, function: str, context: KernelContext) -> KernelCode:
+    """Return Helium's kernel of one curve, which can read its scale at run time.
+
+    On other cores, such a kernel would gain at most a fifth over the generic one.
+    """
+    template = "elementwise/chains/fast_helium_curve.c.j2"
+    curve = CURVES[layer.kind]
+    code = render_kernel(template, layer, function, in_place=True, curve=curve, middle=MIDDLE)
+    return replace(code, includes=HELIUM)
 
 
 def _write_scalar(
