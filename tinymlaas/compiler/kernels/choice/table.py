@@ -474,6 +474,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, convolution_generic.conv_s16),
     ],
     layers.DepthwiseS16Layer: [
+        Kernel(VECTOR_UNIT, depthwise_pie.int16_kernel, when=[is_plain]),
         Kernel(FAST, depthwise_helium.kernel, when=[is_plain, has_helium]),
         Kernel(FAST, depthwise_tiles.kernel, when=[is_plain, gains_from_tiles]),
         Kernel(GENERIC, depthwise_generic.depthwise_s16),

@@ -120,9 +120,8 @@ def small_layer_factor(network: Sequence[Layer], context: KernelContext, turns: 
 
     def is_small(layer: Layer) -> bool:
         # Most other layers of an int16 network stay scalar on the ESP32-S3, and need the factor.
-        layer_context = (
-            context.without_vector_unit() if isinstance(layer, ConvS16Layer) else context
-        )
+        is_int16 = isinstance(layer, ConvS16Layer | DepthwiseS16Layer)
+        layer_context = context.without_vector_unit() if is_int16 else context
         return not is_worth_fast_kernel(layer, layer_context, turns)
 
     small_macs = sum(map(_count_macs, filter(is_small, candidates)))
@@ -163,7 +162,7 @@ def _is_large_convolution(layer: _Image, family: Family, times: int) -> bool:
 
 def _is_worth_vector_unit(layer: Layer, macs: int) -> bool:
     """Return whether a layer with only `macs` multiply-accumulates gains from the vector unit."""
-    if isinstance(layer, DepthwiseLayer):
+    if isinstance(layer, DepthwiseLayer | DepthwiseS16Layer):
         return macs >= _MIN_VECTOR_UNIT_MACS and _count_channel_macs(layer) >= _MIN_CHANNEL_MACS
     if isinstance(layer, MatMulLayer):
         return layer.dtype is DType.INT8 and layer.macs >= _MIN_VECTOR_UNIT_MACS
@@ -171,7 +170,7 @@ def _is_worth_vector_unit(layer: Layer, macs: int) -> bool:
     return plain and macs >= _MIN_VECTOR_UNIT_MACS
 
 
-def _count_channel_macs(layer: DepthwiseLayer) -> int:
+def _count_channel_macs(layer: DepthwiseLayer | DepthwiseS16Layer) -> int:
     """Return the MACs of one channel: the output's pixels times the window's size."""
     return prod(layer.output_shape[1:3]) * prod(layer.weights.shape[1:3])
 

@@ -23,7 +23,7 @@ from tinymlaas.compiler.kernels.common.pie.assembly import (
     write_statement,
 )
 from tinymlaas.compiler.kernels.common.pie.dot import count_spare_bytes, pad_column
-from tinymlaas.compiler.kernels.common.pie.rescale import SUM_BYTES, int16_rescale_snippet
+from tinymlaas.compiler.kernels.common.pie.rescale import SUM_BYTES, int16_rescale_snippets
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.convolution.pie import (
     choose_tile,
@@ -83,6 +83,7 @@ def conv(
         short_sums=layer.scaling.short,
         **gather,
     )
+    rescale = int16_rescale_snippets(in_halves=True)
     spare = count_spare_bytes(row_bytes, g.out_channels)
     return KernelCode(
         function,
@@ -90,7 +91,7 @@ def conv(
         vector_constants(function, pack_conv_s16, layer, context, column=row_bytes, spare=spare),
         # The dot products of long columns load a vector beyond the last.
         scratch_bytes=windows_at + (tile + 1) * window_bytes + VECTOR_BYTES,
-        snippets=(*base_snippets(), *copies, _split_snippet(), int16_rescale_snippet(), *dots),
+        snippets=(*base_snippets(), *copies, _split_snippet(), *rescale, *dots),
         alignment=4 if g.out_channels % LANES else VECTOR_BYTES,
         library=("nn_scaling_s16.h",),
     )

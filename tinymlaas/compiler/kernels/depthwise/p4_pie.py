@@ -9,8 +9,6 @@ of the band.
 
 from __future__ import annotations
 
-from functools import cache
-
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry
@@ -24,22 +22,17 @@ from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 
 def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the depthwise kernel for the vector unit; None if it does not suit the layer."""
-    return write_kernel(layer, function, context, _describe_unit())
-
-
-@cache
-def _describe_unit() -> VectorUnit:
-    """Return the parts of the shared depthwise kernel that are the ESP32-P4's own."""
-    return VectorUnit(
+    unit = VectorUnit(
         lanes=LANES,
         snippets=(*p4.base_snippets(), p4.copy_snippet()),
-        load=render_shared("depthwise/fast_p4_rows.c.j2", "tk_pie_copy_rows"),
+        load=render_shared("depthwise/fast_pie_rows.c.j2", "tk_pie_copy_rows"),
         write_windows=_write_windows,
-        rescale_snippets=p4.rescale_snippets,
+        rescale=p4.rescale_snippets(layer.quant, context),
         packer=pack_weighted,
         library=p4.LIBRARY,
         chosen_at_run_time=True,
     )
+    return write_kernel(layer, function, context, unit)
 
 
 def _write_windows(g: Geometry) -> str:

@@ -145,14 +145,25 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
 
 
 @cache
-def int16_rescale_snippet() -> Snippet:
-    """Return the C of ``tk_pie_rescale16``, whose constants are those of `packers.pie_int16`."""
+def int16_rescale_snippets(*, in_halves: bool) -> tuple[Snippet, Snippet]:
+    """Return the C that rescales to int16, whose constants are those of `packers.pie_int16`.
+
+    With `in_halves`, a pixel has two sums for each channel: of its inputs' high bytes, and of their
+    low bytes. The last snippet is the function to call.
+    """
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
     down = "ee.srcmb.s16.qacc"
-    # A pixel has two sums for each channel: of its inputs' high bytes, and of their low bytes. They
-    # are joined first. `mac`, `load` and `down` are as in `_rescale_pixel`.
-    pixel = [
+    # Both ways put the sums with their biases into q0 and q1.
+    whole_sums = [
+        "ee.vld.128.ip q0, a2, 16",
+        "ee.vld.128.ip q2, a3, 16",
+        "ee.vld.128.ip q1, a2, 16",
+        "ee.vld.128.ip q3, a3, -16",
+        "ee.vadds.s32 q0, q0, q2",
+        "ee.vadds.s32 q1, q1, q3",
+    ]
+    joined_sums = [
         "ee.vld.128.ip q2, a2, 16",
         "ee.vld.128.ip q1, a2, 16",
         "ee.zero.q q0",
@@ -168,6 +179,10 @@ def int16_rescale_snippet() -> Snippet:
         "ee.vadds.s32 q0, q0, q1",
         "ee.vadds.s32 q3, q3, q4",
         "ee.vadds.s32 q1, q2, q3",
+    ]
+    # `mac`, `load` and `down` are as in `_rescale_pixel`.
+    pixel = [
+        *(joined_sums if in_halves else whole_sums),
         "ee.vld.128.ip q4, a4, 16",
         "ee.vunzip.16 q0, q1",  # the low and the high digit
         "ee.xorq q0, q0, q4",
@@ -190,6 +205,10 @@ def int16_rescale_snippet() -> Snippet:
     lines = [*(f"ee.vld.128.ip q{n}, a3, 16" for n in (5, 6, 7)), *repeat("a6", pixel)]
     registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
     statement = write_statement(lines, **registers, a8="step", a9=16, a10=0)
-    return render_shared(
-        "common/pie/fast_rescale_s16.c.j2", "tk_pie_rescale16", statement=statement
+    name = "tk_pie_rescale16" if in_halves else "tk_pie_rescale16_whole"
+    return (
+        render_shared("common/pie/fast_rescale_plain_s16.c.j2", "tk_pie_rescale16_plain"),
+        render_shared(
+            "common/pie/fast_rescale_s16.c.j2", name, statement=statement, in_halves=in_halves
+        ),
     )
