@@ -15,7 +15,7 @@ from tests.unit.compiler.kernels import test_any_weights as any_weights
 from tests.unit.compiler.kernels import test_unusual_weights as unusual
 from tests.unit.compiler.operators.running import HOST
 from tinymlaas.compiler.kernels.choice import worth
-from tinymlaas.compiler.layers import PoolLayer
+from tinymlaas.compiler.layers import DepthwiseS16Layer, PoolLayer, ScalingS16
 from tinymlaas.compiler.memory import kernel_choice
 
 CHIPS = {"esp32": ESP32, "s3": S3, "p4": P4, "host": HOST}
@@ -118,6 +118,30 @@ def test_they_take_extreme_weights_scales_and_bounds(chip, runner, monkeypatch):
 @pytest.mark.slow
 def test_simd_kernels_do_so_too(monkeypatch):
     check("host", (*USUAL, add, *COMPOSED), TRAININGS, 3, monkeypatch)
+
+
+@with_tools
+@pytest.mark.slow
+@pytest.mark.parametrize("runner", [S3, HOST], ids=["simulated", "plain-c"])
+def test_the_s3s_int16_depthwise_kernel_takes_other_weights_and_scales(runner):
+    rng = np.random.default_rng(0)
+    shape = (1, 6, 7, 20)
+
+    def draw_case(max_bias: int):
+        weights = rng.integers(-128, 128, (1, 3, 3, 20)).astype(np.int8)
+        multipliers = rng.integers(1 << 14, 1 << 15, 20).astype(np.int32)
+        shifts = rng.integers(0, 3, 20).astype(np.int32) + max_bias.bit_length()
+        bias = rng.integers(-max_bias, max_bias, 20)
+        scaling = ScalingS16(bias, multipliers, shifts, False, -30000, 32767)
+        layer = DepthwiseS16Layer(shape, shape, weights, scaling, padding=(1, 1, 1, 1))
+        x = rng.integers(-32768, 32768, shape).astype(np.int16)
+        return layer, [x], reference.evaluate(layer, x)
+
+    built = build_updatable(program_of([draw_case(1 << 21)]), S3)
+    assert "tk_pie_depthwise_" in built.source
+    for case in map(draw_case, (1 << 20, 1 << 25, 1 << 34)):
+        ran = run_with_weights_of(built, program_of([case]), runner, [case[1]])
+        np.testing.assert_array_equal(ran.outputs[0][0], case[2])
 
 
 @with_tools

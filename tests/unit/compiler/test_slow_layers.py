@@ -97,7 +97,7 @@ def test_any_large_scalar_layer_with_helium_says_so():
 )
 def test_a_layer_names_the_option_that_keeps_its_vector_kernel_from_it(options, cause):
     chain = Chain(0, "int16", (1, 8, 8, 16))
-    model = chain.finish(chain.curve("TANH", chain.input(8))).to_bytes()
+    model = chain.finish(chain.leaky_relu(chain.input(8), 0.2)).to_bytes()
     built = build(model, "m_run", catalog.get(M55).capability_class(), parse(options))
     (row,) = layer_list(built.module, built.switches, built.chosen_for)
     assert row.why_slow == f"no vector kernel: {cause} leaves it out"
