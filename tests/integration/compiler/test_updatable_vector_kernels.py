@@ -147,4 +147,4 @@ def test_the_s3s_int16_depthwise_kernel_takes_other_weights_and_scales(runner):
 @with_tools
 def test_the_s3_computes_a_layer_with_large_scales(monkeypatch):
     source = check("s3", [pointwise], [any_weights.with_large_scales], 4, monkeypatch)
-    assert "tk_pie_dot_" in source
+    assert "tk_pie_running_sums" in source

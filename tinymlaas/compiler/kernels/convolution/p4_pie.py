@@ -72,6 +72,7 @@ def conv(
         taps=taps,
         lanes=LANES,
         copies_windows=True,
+        widens=False,
         # The bytes of one channel's weights, which are not padded here.
         stored=taps,
         dot=dots[-1].name,

@@ -69,6 +69,32 @@ def write_dot_products(column: int, *, bits: int, step: int = 0) -> str:
     return write_statement(repeat("a5", pixel), **registers, **temporary, **loop_registers)
 
 
+def write_running_sums() -> str:
+    """Return the C statement for ``columns`` of eight int16, and the rows of `pack_differences`.
+
+    ACCX is cleared only once for eight channels, so a sum takes three instructions instead of four.
+    One vector beyond the last column is read.
+    """
+    pixel = ["ee.zero.accx"]
+    for channel in range(LANES):
+        # Each product loads the next row. The pointer returns to the first after the last.
+        step = VECTOR_BYTES * (1 - LANES if channel == LANES - 2 else 1)
+        pixel.append(f"ee.vmulas.s16.accx.ld.ip q0, a3, {step}, q0, q1")
+        # Storing the previous sum hides the latency of this one.
+        pixel.append(f"s32i a10, a4, {4 * channel - 4}" if channel else "addi a4, a4, 32")
+        pixel.append("ee.srs.accx a10, a8, 0")
+    pixel += ["ee.vld.128.ip q1, a2, 16", "s32i a10, a4, 28"]
+    return write_statement(
+        ["ee.vld.128.ip q0, a3, 16", "ee.vld.128.ip q1, a2, 16", *repeat("a5", pixel)],
+        a2="columns",
+        a3="weights",
+        a4="(uintptr_t)sums - 32",
+        a5="pixels",
+        a8=0,
+        a10=0,
+    )
+
+
 def _load_first_weights(vectors: int) -> list[str]:
     return ["mov a9, a3", *(f"ee.vld.128.ip q{n}, a9, 16" for n in range(min(vectors, 2)))]
 
