@@ -2,10 +2,6 @@
 
 Everything that reads a model, or runs what was made from it, runs in the sandbox and exchanges
 bytes only. The stages that read samples are imported on use, since few builds have them.
-
-A candidate is one way to compile a model: a compiler, its kernel library and options. The reference
-is the interpreter that the module's outputs are compared with. Golden vectors are the test inputs
-and outputs that the module stores. `members` are the files of its archive, by path.
 """
 
 from __future__ import annotations
@@ -25,7 +21,6 @@ from tinymlaas.contract.errors import (
     UnsupportedModel,
     one_line,
 )
-from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import find_classification_output
@@ -39,7 +34,6 @@ from tinymlaas.contract.module.compiler import (
     OwnMemory,
 )
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
-from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.manifest import (
     CompilerUsed,
     Level,
@@ -53,13 +47,10 @@ from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
 from tinymlaas.evaluate.box_decoder import BoxDecoder
 from tinymlaas.evaluate.module_layout import may_be_detector
-from tinymlaas.models import class_names, input_columns, missing_values, user_names
+from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
-from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive_layout import (
-    MODEL_PATH,
     library_path,
     pack,
 )
@@ -103,6 +94,7 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
     network_only_task,
 )
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
+from tinymlaas.workers.build.model_facts import ModelFacts, read_model_facts
 from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.detector_boxes import (
     describe_detector,
@@ -155,6 +147,33 @@ class BuiltModule:
     box_notes: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, kw_only=True)
+class _BoxDecision:
+    """How a detector's outputs hold boxes. Without a `layout`, `graph_facts` say what is known."""
+
+    layout: BoxLayout | None = None
+    graph_facts: GraphFacts | None = None
+    notes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Findings:
+    """What the stages have found out, for the module's archive and record.
+
+    Attributes:
+        scales: The scales of the inputs and outputs whose summary has none.
+        updatable: The code and the weights apart, if the module can take new weights.
+        evidence: The results of linking and running the module.
+    """
+
+    model: ModelFacts
+    scales: dict[str, Quantization]
+    updatable: UpdatableParts | None
+    evidence: LinkAndRunOutcome
+    threshold: AnomalyThreshold | None
+    boxes: _BoxDecision
+
+
 class Stages:
     """Runs the build stages for one candidate, from compiling the model to packing the module."""
 
@@ -180,18 +199,6 @@ class Stages:
         # The compiler's estimates for this module, and for the same model with other options.
         self.estimate: Estimate | None = None
         self.variants: tuple[VariantEstimate, ...] = ()
-        # Whether the model was quantised from a float one, and converted between ONNX and TFLite.
-        self._from_float = self._converted = False
-        self._classes: tuple[str, ...] = ()  # the names of the model's classes
-        self._columns: tuple[InputColumn, ...] = ()  # of the table that the model takes, if any
-        self._readings: Readings | None = None  # how the first input holds a sensor's readings
-        self._user_tensor_names: dict[str, str] = {}  # the user's names, by the model's own
-        self._scales: dict[str, Quantization] = {}  # of tensors whose summary has none
-        self._model_members: dict[str, bytes] = {}  # empty unless the model is compressed
-        self._updatable: UpdatableParts | None = None  # if the module can take new weights later
-        self._box_layout: BoxLayout | None = None  # how an object detector's outputs hold boxes
-        self._graph_facts: GraphFacts | None = None  # of a detector without a layout
-        self._calibration: list[list[Array]] = []  # the samples that the compiler is given
 
     def prepare_reference(
         self, files: ModelFiles, run_if_idle: RunIfIdle | None
@@ -230,20 +237,11 @@ class Stages:
         task = self._task
         data = files.static
         check_installed(task.target.core)
-        # Read what the model file says about itself, for the header and the module's record.
-        self._from_float = was_quantised_from_float(data)
-        if self._job.compressed_from is not None:
-            self._model_members = {MODEL_PATH: files.source or data}
-        self._user_tensor_names = user_names.read_embedded(data) or self._job.signature_names
-        self._columns = input_columns.read_embedded(data)
-        self._readings = find_readings(task.summary, data, self._job.sensor)
-        embedded_classes = class_names.read_embedded(data)
-        self._classes = class_names.UserClassNames.from_names(self._job.classes, embedded_classes)
-        if max_samples := self._description.can.calibration_samples:
-            self._load_calibration(files, calibration, max_samples)
+        model = read_model_facts(self._job, files)
+        samples = self._load_calibration(files, calibration)
         self._announce("compiling")
-        output, self._updatable = split_off_weights(self._compile(data), self._job, data)
-        self._scales = read_graph_scales(task.summary, data)
+        output, updatable = split_off_weights(self._compile(data, samples), self._job, data)
+        scales = read_graph_scales(task.summary, data)
         compiled = output.compiled
         unlinkable = why_cannot_link(task.target.core, objects=bool(compiled.objects))
         if not unlinkable:
@@ -251,8 +249,8 @@ class Stages:
         self._announce("building the library")
         # Class names that are the label numbers themselves would give misleading constants: with
         # the classes 1, 2 and 3, NAME_CLASS_2 would be 1, while the module's label is 2.
-        numbered = class_names.are_output_numbers(self._classes, task.summary.outputs)
-        classes = self._job.classes if numbered else self._classes
+        numbered = class_names.are_output_numbers(model.classes, task.summary.outputs)
+        classes = self._job.classes if numbered else model.classes
         # The output whose highest score is the class, and any decision rule that the model states.
         scored = find_classification_output(task.summary, len(classes))
         decision = class_names.read_decision(data)
@@ -267,16 +265,16 @@ class Stages:
         )
         check_static_data(library, compiled)
         # Link the module, run it, and compare it with the reference.
-        evidence = self._verification.run(files, output, library, unlinkable, self._classes)
+        evidence = self._verification.run(files, output, library, unlinkable, model.classes)
         threshold = self._job.anomaly.known if self._job.anomaly else None
         if normal is not None:
             threshold = self._compute_anomaly_threshold(files, normal, compiled, library, evidence)
-        sensor = self._readings or self._job.sensor
+        sensor = model.readings or self._job.sensor
         labels = (
-            class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
+            class_names.find_label_numbers(model.classes, task.summary.outputs) if classes else ()
         )
-        graph_scale = self._scales.get(task.summary.inputs[0].name) if self._readings else None
-        box_notes = self._decide_box_layout(files)
+        graph_scale = scales.get(task.summary.inputs[0].name) if model.readings else None
+        boxes = self._decide_box_layout(files, model)
         # The header has facts on which the library does not depend, so it is written again.
         header = c_interface.generate_header(
             task.name,
@@ -288,57 +286,71 @@ class Stages:
             detector=self._job.detector,
             logit=self._job.logit,
             decision=decision,
-            user_names=self._user_tensor_names,
+            user_names=model.user_tensor_names,
             labels=labels,
-            columns=self._columns,
-            code_id=self._updatable.code.code_id if self._updatable else None,
-            readings=self._readings,
+            columns=model.columns,
+            code_id=updatable.code.code_id if updatable else None,
+            readings=model.readings,
             graph_scale=graph_scale,
-            box_layout=self._box_layout,
+            box_layout=boxes.layout,
         )
         library = replace(library, header=header.encode())
-        box_notes += self._verify_box_decoder(files, library, compiled)
-        return replace(self._pack_module(output, library, evidence, threshold), box_notes=box_notes)
+        box_notes = boxes.notes + self._verify_box_decoder(files, library, compiled, boxes.layout)
+        findings = _Findings(
+            model=model,
+            scales=scales,
+            updatable=updatable,
+            evidence=evidence,
+            threshold=threshold,
+            boxes=boxes,
+        )
+        return replace(self._pack_module(output, library, findings), box_notes=box_notes)
 
-    def _decide_box_layout(self, files: ModelFiles) -> tuple[str, ...]:
-        """Set the layout if the model is an object detector, and return the note on that."""
+    def _decide_box_layout(self, files: ModelFiles, model: ModelFacts) -> _BoxDecision:
+        """Return how the outputs hold boxes, if the model is an object detector."""
         meanings = self._job.box_meanings
         if not may_be_detector(self._task.summary, meanings):
-            return ()
+            return _BoxDecision()
         words = self._task.build_options().get("box_layout")
-        facts = describe_detector(files, self._classes, meanings, words)
+        facts = describe_detector(files, model.classes, meanings, words)
         try:
             golden = self._verification.load_reference(files).golden
         except (Rejection, CompilerCrashed):  # a module that needs a reference has failed already
             reason = "no reference runs the model, so its outputs are unknown"
-            return (Code.NO_BOXES(why=reason),) if facts.is_stated else ()
-        self._box_layout, note, warning = facts.decide(list_real_outputs(facts, golden))
-        if note is not None and self._box_layout is None:
-            self._graph_facts = facts.graph
-        return tuple(filter(None, (note, warning)))
+            return _BoxDecision(notes=(Code.NO_BOXES(why=reason),) if facts.is_stated else ())
+        layout, note, warning = facts.decide(list_real_outputs(facts, golden))
+        return _BoxDecision(
+            layout=layout,
+            graph_facts=facts.graph if note is not None and layout is None else None,
+            notes=tuple(filter(None, (note, warning))),
+        )
 
     def _verify_box_decoder(
-        self, files: ModelFiles, library: Library, compiled: Compiled
+        self, files: ModelFiles, library: Library, compiled: Compiled, layout: BoxLayout | None
     ) -> tuple[str, ...]:
         """Test the header's function that decodes a detector's boxes; return any note on that."""
-        if self._box_layout is None:
+        if layout is None:
             return ()
         self._announce("checking the decoder of boxes")
         golden = self._verification.load_reference(files).golden
         note = verify_decoder(
-            self._job, library.header, compiled.outputs, self._box_layout, golden, self._cache
+            self._job, library.header, compiled.outputs, layout, golden, self._cache
         )
         return (note,) if note else ()
 
-    def _load_calibration(self, files: ModelFiles, file: UserFile | None, max_samples: int) -> None:
-        """Select the compiler's samples, and run the reference on those that check its module."""
+    def _load_calibration(self, files: ModelFiles, file: UserFile | None) -> list[list[Array]]:
+        """Return the samples that the compiler asks for, if any, and run the reference on them."""
+        max_samples = self._description.can.calibration_samples
+        if not max_samples:
+            return []
         from tinymlaas.workers.build.compiling.calibration_samples import select_calibration
 
         if file is None:
             raise UnsupportedModel(Code.NEEDS_CALIBRATION())
         self._announce("reading the calibration samples")
-        self._calibration = select_calibration(file, self._job, files.static, max_samples)
-        self._verification.use_calibration(files, self._calibration)
+        samples = select_calibration(file, self._job, files.static, max_samples)
+        self._verification.use_calibration(files, samples)
+        return samples
 
     def _compute_anomaly_threshold(
         self,
@@ -391,13 +403,11 @@ class Stages:
         )
 
     def _pack_module(
-        self,
-        output: CompilerOutput,
-        library: Library,
-        evidence: LinkAndRunOutcome,
-        threshold: AnomalyThreshold | None,
+        self, output: CompilerOutput, library: Library, findings: _Findings
     ) -> BuiltModule:
         """Pack the module, with golden vectors if the reference has run."""
+        model = findings.model
+        evidence = findings.evidence
         members = archive_members(library, self._task) | self._other_abi_library(output, library)
         self._announce("packing")
         manifest = self._manifest(output.compiled, library, evidence)
@@ -412,20 +422,23 @@ class Stages:
             members[COVERAGE_PATH] = evidence.coverage.to_member()
         if evidence.view is not None:
             members |= evidence.view.to_members()
-        if self._box_layout is not None:
+        if findings.boxes.layout is not None:
             output_specs = [tensor.spec for tensor in manifest.outputs]
-            members |= encode_box_test(BoxDecoder(self._box_layout, output_specs))
-        if self._updatable is not None:
-            members |= self._updatable.members
-        record = self._make_record(output.compiled, evidence, threshold)
-        members |= self._model_members | encode_record(record)
+            members |= encode_box_test(BoxDecoder(findings.boxes.layout, output_specs))
+        if findings.updatable is not None:
+            members |= findings.updatable.members
+        record = self._make_record(output.compiled, findings)
+        members |= model.archive_members | encode_record(record)
         members[NOTICE_PATH] = notice(manifest.front_end)
         members[SBOM_PATH] = make_bill_of_materials(
-            manifest, self._task.format, from_float=self._from_float, converted=self._converted
+            manifest,
+            self._task.format,
+            from_float=model.from_float,
+            converted=self._converts_format(),
         )
         notes = (one_line(note[:_MAX_NOTE_CHARS]) for note in output.compiled.notes)
         converted = ""
-        if self._converted:
+        if self._converts_format():
             converted = f"compiled from the model converted to {self._task.format.other_format}"
         remarks = (evidence.remark, *notes, static_data_remark(library), converted)
         remark = "; ".join(filter(None, remarks))
@@ -439,48 +452,48 @@ class Stages:
             work=evidence.work,
             coverage=evidence.coverage,
             own_memory=memory,
-            threshold=threshold,
+            threshold=findings.threshold,
             own_arithmetic=evidence.own_arithmetic,
             sample_work=evidence.sample_work,
             movable_weights=movable,
             emulated=output.compiled.emulated,
         )
 
-    def _make_record(
-        self, compiled: Compiled, evidence: LinkAndRunOutcome, threshold: AnomalyThreshold | None
-    ) -> ModuleRecord:
+    def _make_record(self, compiled: Compiled, findings: _Findings) -> ModuleRecord:
+        model = findings.model
+        evidence = findings.evidence
         # Our ONNX reader bounds the sums of statically quantised layers, which the record notes.
         job = self._job
-        read_by_us = self._converted or self._description.name in WITH_OUR_ONNX_READER
+        read_by_us = self._converts_format() or self._description.name in WITH_OUR_ONNX_READER
         is_static = any(use.name in STATIC_ROUNDING for use in job.task.summary.operators)
         return ModuleRecord(
-            classes=tuple(map(to_utf8, self._classes)),
-            own_classes=tuple(map(to_utf8, class_names.find_own_names(self._classes))),
+            classes=tuple(map(to_utf8, model.classes)),
+            own_classes=tuple(map(to_utf8, class_names.find_own_names(model.classes))),
             tensor_names={
                 to_utf8(model_name): to_utf8(name)
-                for model_name, name in self._user_tensor_names.items()
+                for model_name, name in model.user_tensor_names.items()
             },
             logit=job.logit,
-            from_float=self._from_float,
+            from_float=model.from_float,
             missing_values=missing_values.model_accepts_nan(self._task.summary),
-            scales=self._scales,
+            scales=findings.scales,
             sensor=job.sensor,
             detector=job.detector,
-            anomaly_threshold=threshold,
+            anomaly_threshold=findings.threshold,
             own_arithmetic=evidence.own_arithmetic,
             export=evidence.coverage.export if evidence.coverage else None,
             compressed_from=job.compressed_from,
-            columns=self._columns,
-            readings=self._readings,
+            columns=model.columns,
+            readings=model.readings,
             stack_is_bound=evidence.stack_is_bound,
             emulated=bool(compiled.emulated),
             input_costs=evidence.input_costs,
             box_meanings=job.box_meanings,
             box_words=job.task.build_options().get("box_layout"),
-            box_layout=self._box_layout,
-            graph_facts=self._graph_facts,
+            box_layout=findings.boxes.layout,
+            graph_facts=findings.boxes.graph_facts,
             bounded_sums=read_by_us and is_static,
-            updatable=self._updatable.code if self._updatable else None,
+            updatable=findings.updatable.code if findings.updatable else None,
         )
 
     def _other_abi_library(self, output: CompilerOutput, library: Library) -> dict[str, bytes]:
@@ -514,7 +527,16 @@ class Stages:
         )
         self._progress.stage(name, stage)
 
-    def _compile(self, data: bytes) -> CompilerOutput:
+    def _task_for_compiler(self) -> CompileTask:
+        """Return the task, without the features, stream and state that its compiler cannot take."""
+        wraps = self._description.can.needs_wrapper(self._task.summary)
+        return network_only_task(self._task) if wraps else self._task
+
+    def _converts_format(self) -> bool:
+        """Return whether the model is converted between ONNX and TFLite for the compiler."""
+        return self._description.needs_converted(self._task_for_compiler().summary)
+
+    def _compile(self, data: bytes, calibration: Sequence[list[Array]] = ()) -> CompilerOutput:
         """Run the compiler on the model file `data`, and check its output.
 
         The model is first converted or unrolled if the compiler needs that. If the compiler takes
@@ -525,13 +547,12 @@ class Stages:
         if (self._job.compiler, self._task.kernels) == (TFLM, TFLM_ARM):
             decline_lost_state(self._task.summary)
         wraps = self._description.can.needs_wrapper(self._task.summary)
-        task = network_only_task(self._task) if wraps else self._task
+        task = self._task_for_compiler()
         original_summary = task.summary
         original_data = data
-        if self._description.needs_converted(task.summary):
+        if self._converts_format():
             self._announce(f"converting the model to {task.format.other_format}")
             task, data = convert_format(task, data)
-            self._converted = True
             check_operators(self._description, task.summary)
         elif self._description.needs_unrolled(task.summary):
             self._announce("unrolling the model's loops")
@@ -544,8 +565,8 @@ class Stages:
         if self.estimate is not None:
             check_estimate_fits(self.estimate, task.target)
         with relay_progress_to(self._announce):
-            output = self._call_compiler(task, data)
-        if self._converted:
+            output = self._call_compiler(task, data, calibration)
+        if self._converts_format():
             if output.compiled.unlinked:
                 raise UnsupportedModel(f"does not read {self._task.format} models")
             output = CompilerOutput(
@@ -569,10 +590,12 @@ class Stages:
         check_resources(output.compiled)
         return output
 
-    def _call_compiler(self, task: CompileTask, data: bytes) -> CompilerOutput:
+    def _call_compiler(
+        self, task: CompileTask, data: bytes, calibration: Sequence[list[Array]]
+    ) -> CompilerOutput:
         """Compile `task`, passing the calibration samples if the compiler has asked for any."""
         compiler = self._compiler
-        if not self._calibration:
+        if not calibration:
             return compiler.compile(task, data)
         if not isinstance(compiler, CalibratingCompiler):
             raise CompilerCrashed(
@@ -580,7 +603,7 @@ class Stages:
             )
         from tinymlaas.workers.build.compiling.calibration_samples import attach_calibration
 
-        task, samples = attach_calibration(task, self._calibration)
+        task, samples = attach_calibration(task, list(calibration))
         return compiler.compile_with_files(task, data, samples)
 
     def _manifest(
