@@ -179,7 +179,10 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     period = _mean_period(steps, usual_step)[0]
     # A pause is long in three ways: in usual steps, in readings, and in seconds if those are known.
     units_per_second = 1 / SECONDS_IN[unit] if unit else period * (rate or 0)
-    pause = max(3 * usual_step, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * units_per_second)
+    # Uneven stamps make the period too short, so the second also follows from the stamps' unit.
+    measured = None if unit else measure_rate(stamps, None)
+    second = max(units_per_second, 1 / SECONDS_IN[measured[1]] if measured else 0)
+    pause = max(3 * usual_step, _MIN_PAUSE_READINGS * period, _MIN_PAUSE_SECONDS * second)
     if rate and period * rate < units_per_second / _MAX_GUESS_RATIO:  # the stamps come in bursts
         pause = np.inf
     # A counter of 8, 16 or 32 bits that wraps around has made an ordinary step.
@@ -223,7 +226,19 @@ def find_packets(stamps: Array, unit: str | None, rate: float | None) -> Packets
     steps = stamps[1:] - stamps[:-1]
     if len(steps) < _MIN_PAUSES or not steps.max() > 3 * abs(steps.sum() / len(steps)) > 0:
         return None
-    is_pause = steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, 0.8)
+    # In small packets, the higher quantile is a pause or a late reading, and the median is not.
+    pauses = (steps > _PACKET_STEP_FACTOR * _find_usual_step(steps, x) for x in (0.8, 0.5))
+    return next(filter(None, (_measure_packets(stamps, x, unit, rate) for x in pauses)), None)
+
+
+def _measure_packets(
+    stamps: Array, is_pause: Array, unit: str | None, rate: float | None
+) -> Packets | None:
+    """Return the packets between the steps that `is_pause` marks; None if they are no packets."""
+    steps = stamps[1:] - stamps[:-1]
+    if is_pause.sum() < _MIN_PAUSES:
+        return None
+    is_pause = steps > max(steps[~is_pause].max(), np.median(steps[is_pause]) / 2)
     if is_pause.sum() < _MIN_PAUSES:
         return None
     # Here `period` is the usual time from packet to packet, and `size` the readings in one.
