@@ -237,7 +237,7 @@ def test_the_serial_monitors_time_stamps_give_the_rate(header: str) -> None:
 @pytest.mark.parametrize(
     ("text", "rate", "why"),
     [
-        (_table("x,y,z", XYZ), 50, "no column has time stamps"),
+        (_table("x,y,z", XYZ), 50, "no column is headed as the time"),
         (
             _text("time,x,y,z", (("noon", *row) for row in XYZ)),
             50,

@@ -159,7 +159,7 @@ def _best_time_column(
         reason = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is not a time: write seconds"
         return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps and rate is not None:
-        reason = "no column has time stamps: give one the heading 'time'"
+        reason = "no column is headed as the time: give that of the stamps the heading 'time'"
         return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps or len(table.values) < 2:
         return "", LogTiming()

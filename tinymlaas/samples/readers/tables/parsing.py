@@ -114,9 +114,10 @@ def read_table(
     lines, stamps = strip_serial_monitor(split_lines(text))
     marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
     value_names = tuple[str, ...]()
-    if log:
-        rewrite = strip_value_names if signal.as_in_0_5 else rewrite_printed_rows
-        lines, value_names = rewrite(lines)
+    if log and signal.as_in_0_5:
+        lines, value_names = strip_value_names(lines)
+    elif log:
+        lines, value_names = rewrite_printed_rows(lines, signal.columns or signal.known_headings)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines) if ";" in text else lines

@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, compress, islice
 
 import numpy as np
 
@@ -97,10 +97,13 @@ class _Style:
     shapes: tuple[_Shape, ...]
 
 
-def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
+def rewrite_printed_rows(
+    lines: list[str], wanted_names: Sequence[str] = ()
+) -> tuple[list[str], tuple[str, ...]]:
     """Rewrite printed readings as ``0.1,0.2``; return the lines, and the values' names if any.
 
-    Each line keeps its place. A table is returned as it is.
+    Each line keeps its place. A table is returned as it is. A capture may begin within a reading,
+    so a reading begins with the line that gives its values the `wanted_names`, if any does.
     """
     if not any(map(_may_be_printed, _list_probes(lines))):
         return lines, ()
@@ -124,17 +127,16 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     parts = [style.values.split(line) for line in printed]
     shapes = [*map(_get_shape, parts)]
     filled_indices = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
-    cycle = _rotate_to_start(style.shapes, shapes, printed, filled_indices)
+    beginnings = _list_first_readings(style.shapes, shapes, printed, filled_indices)
+    names = (_name_values(_list_texts(parts, reading)) for reading in beginnings)
+    fitting = compress(beginnings, (set(wanted_names) <= set(x) for x in names))
+    cycle = [shapes[index] for index in next(chain(fitting, beginnings), ())] or style.shapes
     rows = _find_rows(cycle, shapes, filled_indices)
     if not rows or (len(cycle) == 1 and _begin_with_label([printed[row[0]] for row in rows])):
         return lines, ()
     first_row = "\n".join(printed[index] for index in rows[0])
-    # Collect the text before each value of the first reading, and the text after its last value.
-    texts = [""]
-    for index in rows[0]:
-        texts[-1] += "\n" + parts[index][0]
-        texts += parts[index][2::2]
-    names = _name_values(texts)
+    texts = _list_texts(parts, rows[0])
+    value_names = _name_values(texts)
     # Unless each value has its own name, a line of headings above may name them.
     are_pairs = len(cycle) == 1 and all(map(_NAME.search, texts[:-1]))
     if (
@@ -144,8 +146,17 @@ def rewrite_printed_rows(lines: list[str]) -> tuple[list[str], tuple[str, ...]]:
     ):
         if len(headings_above) != len(texts) - 1 or not _is_mostly_printed(first_row):
             return lines, ()  # a table with some columns of text
-        names = headings_above
-    return _join_values(lines, parts, rows, first_row), names
+        value_names = headings_above
+    return _join_values(lines, parts, rows, first_row), value_names
+
+
+def _list_texts(parts: Sequence[list[str]], reading: Sequence[int]) -> list[str]:
+    """Return the text before each value in the lines of a `reading`, and after its last value."""
+    texts = [""]
+    for index in reading:
+        texts[-1] += "\n" + parts[index][0]
+        texts += parts[index][2::2]
+    return texts
 
 
 def _begin_with_label(lines: Sequence[str]) -> bool:
@@ -321,10 +332,10 @@ def _find_cycle(shapes: Sequence[_Shape], usual_shape: _Shape) -> tuple[tuple[_S
     return (usual_shape,), len(starts)
 
 
-def _rotate_to_start(
+def _list_first_readings(
     cycle: tuple[_Shape, ...], shapes: Sequence[_Shape], lines: Sequence[str], filled: Sequence[int]
-) -> tuple[_Shape, ...]:
-    """Return the `cycle` from a reading's first line on; a capture may begin with any of them."""
+) -> list[Sequence[int]]:
+    """Return the lines of the readings with which a capture may begin, the likeliest first."""
     rotations = {cycle[first:] + cycle[:first] for first in range(len(cycle))}
     ranks = dict[tuple[_Shape, ...], tuple[bool, bool, bool, int]]()
     for position, index in enumerate(filled[: HEAD_LINES * len(cycle)]):
@@ -336,7 +347,7 @@ def _rotate_to_start(
             # then one that is not a y or z axis, and then the earliest.
             rank = (not follows_gap, rotation[0][0] > 0, is_later_axis, position)
             ranks[rotation] = min(rank, ranks.get(rotation, rank))
-    return min(ranks, key=ranks.__getitem__, default=cycle)
+    return [filled[rank[-1] : rank[-1] + len(cycle)] for rank in sorted(ranks.values())]
 
 
 def _find_rows(
