@@ -6,11 +6,7 @@ Three other forms are repaired, and a remark tells the user of each:
 - Several sensors write their rows in turn.
 - The time stamps tell when a packet of readings arrived, and not when each was measured.
 
-A "burst" looks like a packet, but the sensor really paused after it. It is therefore a "take": an
-uninterrupted recording of its own.
-
-A table's `words` are its labels, and its `clock` has time stamps that were written as text.
-`signal` says which columns the user or the model wants.
+A "burst" looks like a packet, but the sensor really paused after it, so it is a take.
 """
 
 from __future__ import annotations
@@ -30,7 +26,7 @@ from tinymlaas.samples.readers.tables.sensor_turns import (
     is_sensor_name,
     join_sensors,
 )
-from tinymlaas.samples.readers.tables.time_stamps import Packets, find_packets
+from tinymlaas.samples.readers.tables.time_stamps import find_packets, spread_backlogs
 
 ReadCells = Callable[[str, int], Array | None]
 """Returns the first cells of a table's column of text, by its name and their count."""
@@ -155,21 +151,26 @@ def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
     for column in clocks:
         name = table.name_column(column)
         stamps = table.values[:, column]
-        if packets := find_packets(stamps, headings.time_unit(name), rate):
-            values = table.values.copy()
-            table, values[:, column] = _choose_stamps(table, name, stamps, packets)
-            table = replace(table, values=values)
-    clock = table.clock
-    if clock is not None and (packets := find_packets(clock.seconds, "s", rate)):
-        table, seconds = _choose_stamps(table, clock.heading, clock.seconds, packets)
+        table, even_stamps = _choose_stamps(table, name, stamps, headings.time_unit(name), rate)
+        if even_stamps is not stamps:
+            table = replace(table, values=table.values.copy())
+            table.values[:, column] = even_stamps
+    if (clock := table.clock) is not None:
+        table, seconds = _choose_stamps(table, clock.heading, clock.seconds, "s", rate)
         table = replace(table, clock=replace(clock, seconds=seconds))
     return table
 
 
 def _choose_stamps(
-    table: Table, heading: str, stamps: Array, packets: Packets
+    table: Table, heading: str, stamps: Array, unit: str | None, rate: float | None
 ) -> tuple[Table, Array]:
-    """Return `table` with a remark on its `packets`, and the stamps that it is to be read by."""
+    """Return `table` with a remark on any packets, and the stamps that it is to be read by."""
+    if (even_stamps := spread_backlogs(stamps, unit, rate)) is not None:
+        remark = f"'{heading[:40]}' shows a stalled link that then caught up, which is no pause"
+        table = replace(table, remarks=(*table.remarks, remark))
+        stamps = even_stamps
+    if (packets := find_packets(stamps, unit, rate)) is None:
+        return table, stamps
     are_bursts = packets.are_bursts
     if are_bursts is None:
         are_bursts = _look_like_bursts(table.values, stamps, packets.firsts)

@@ -2,13 +2,13 @@
 
 A "step" is the difference of two successive stamps. A coarse clock repeats its stamps, and a "tick"
 is a step that is not zero. A "packet" is several readings that were stamped when they arrived
-together. A "burst" looks the same, but the sensor really paused after it. A "take" is one
-uninterrupted recording within the log.
+together. A "burst" looks the same, but the sensor really paused after it.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import pairwise
 from math import log
 from typing import NamedTuple
 
@@ -199,6 +199,31 @@ def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> A
     return np.asarray(rows[1:][jumps])
 
 
+def spread_backlogs(stamps: Array, unit: str | None, rate: float | None) -> Array | None:
+    """Return `stamps` without the pauses of a stalled link; None if they have no such pause.
+
+    After a stall, the readings of that time arrive all at once, so the sensor has not paused.
+    """
+    steps = np.diff(stamps)
+    if not len(steps) or not steps.max() > _MIN_PAUSE_READINGS * steps.mean() > 0:
+        return None
+    even_stamps = stamps.copy()
+    for start, row in pairwise([0, *find_interruptions(stamps, unit, rate).tolist()]):
+        period = (even_stamps[row - 1] - even_stamps[start]) / max(row - 1 - start, 1)
+        pause = stamps[row] - stamps[row - 1]
+        if row - start < _MIN_PAUSE_READINGS or not min(period, pause) > 0:
+            continue
+        last = row + int(pause / period)
+        if last < len(stamps) and 0 <= stamps[last] - stamps[row] < pause / _PACKET_STEP_FACTOR:
+            # The backlog ends where the readings have caught up with the steady sensor.
+            lags = stamps[row:] - stamps[row - 1] - period * np.arange(len(stamps) - row)
+            last = row + int(lags[: 2 * (last - row)].argmin())
+            even_stamps[row - 1 : last + 1] = np.linspace(
+                stamps[row - 1], stamps[last], last - row + 2
+            )
+    return None if np.array_equal(even_stamps, stamps) else even_stamps
+
+
 class Packets(NamedTuple):
     """The readings of a log that arrived close together.
 
@@ -238,7 +263,8 @@ def _measure_packets(
     steps = stamps[1:] - stamps[:-1]
     if is_pause.sum() < _MIN_PAUSES:
         return None
-    is_pause = steps > max(steps[~is_pause].max(), np.median(steps[is_pause]) / 2)
+    # A late reading follows a long step too, but one of less than half a usual pause.
+    is_pause = is_pause & (steps > _find_usual_step(steps[is_pause], 0.75) / 2)
     if is_pause.sum() < _MIN_PAUSES:
         return None
     # Here `period` is the usual time from packet to packet, and `size` the readings in one.
