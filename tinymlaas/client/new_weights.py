@@ -46,6 +46,7 @@ from tinymlaas.contract.results.quantisation import (
     QuantisationReport,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.contract.text import respell
 from tinymlaas.devices import images
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.inputs.model_files import UserModelFile
@@ -312,7 +313,7 @@ def _has_new_names(model_classes: Sequence[str], first: ModuleRecord) -> bool:
 
 def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool) -> tuple[str, ...]:
     """Return a note if the new class names differ from the module's, or are inherited from it."""
-    if first.classes and new.classes != first.classes:
+    if first.classes and tuple(respell(x, first.classes) for x in new.classes) != first.classes:
         now = name_list(new.classes)
         former = name_list(first.classes)
         return (Code.OTHER_CLASS_NAMES(classes=now, former=former),)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import codecs
 import contextlib
 import re
+import unicodedata
+from collections.abc import Iterable
 
 # Windows PowerShell writes UTF-16 with `>`, Notepad either.
 _MARKS = (
@@ -79,6 +81,18 @@ def parse_encoding_name(value: object) -> str:
         with contextlib.suppress(LookupError):
             return codecs.lookup(name).name
     raise ValueError("write the name of an encoding, such as cp1252, cp1251, gbk or shift_jis")
+
+
+def fold_name(name: str) -> str:
+    """Return a key that is equal for names that differ only in letter case or Unicode form."""
+    # This is the canonical caseless match of the Unicode Standard, section 3.13, composed again.
+    return unicodedata.normalize("NFC", unicodedata.normalize("NFD", name).casefold())
+
+
+def respell(name: str, names: Iterable[str]) -> str:
+    """Return `name` as it is written among `names`, where it may have another Unicode form."""
+    composed = unicodedata.normalize("NFC", name)
+    return next((x for x in names if unicodedata.normalize("NFC", x) == composed), name)
 
 
 def path_text(name: object) -> str:

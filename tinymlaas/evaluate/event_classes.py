@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import MAX_IGNORED
+from tinymlaas.contract.text import fold_name
 from tinymlaas.evaluate.text import name_list
 
 # Usual names, after `_normalise`, for "no event" and for "the event".
@@ -22,7 +23,7 @@ _NUMBER = re.compile("-?[0-9]{1,18}")
 
 def _normalise(name: str) -> str:
     """Return a name without case and punctuation, so that ``Hey Jarvis`` is ``hey_jarvis``."""
-    return re.sub(r"[\W_]", "", name.casefold())
+    return re.sub(r"[\W_]", "", fold_name(name))
 
 
 def is_background_name(name: str) -> bool:
@@ -198,5 +199,5 @@ def _labels_matching(labels: Sequence[str], pattern: str) -> list[str]:
     return [
         label
         for label in labels
-        if label == pattern or fnmatchcase(label.casefold(), pattern.casefold())
+        if label == pattern or fnmatchcase(fold_name(label), fold_name(pattern))
     ]

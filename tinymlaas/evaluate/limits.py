@@ -29,6 +29,7 @@ from tinymlaas.contract.models.evaluation import (
     MetricLimit,
     MetricName,
 )
+from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.tasks import TASKS, damage_threshold
 from tinymlaas.evaluate.text import (
     count_text,
@@ -298,6 +299,7 @@ def _metrics_for_part(part: str | None, metrics: Sequence[Metric]) -> Sequence[M
     """Return the metrics of one class or channel, or all. An exact name is preferred."""
     if part is None:
         return metrics
+    part = part and respell(part, (metric.part for metric in metrics if metric.part))
     exact = [metric for metric in metrics if metric.part == part]
     return exact or [metric for metric in metrics if metric.answers_to(part)]
 

@@ -21,6 +21,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.classes import MAX_CLASSES
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import fold_name
 
 PLACE = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
@@ -101,9 +102,7 @@ def choose_names(user_names: Sequence[str] | None, model_names: Sequence[str]) -
     Raises:
         UsageError: they are its own in another order, which would exchange classes.
     """
-    model_keys, user_keys = (
-        [name.casefold() for name in names] for names in (model_names, user_names or ())
-    )
+    model_keys, user_keys = ([*map(fold_name, names)] for names in (model_names, user_names or ()))
     if model_keys != user_keys and sorted(model_keys) == sorted(user_keys):
         order = quote_argument(",".join(model_names)[:200])
         raise UsageError(f"--labels has the model's own classes in another order: give {order}")

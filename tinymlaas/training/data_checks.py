@@ -21,6 +21,7 @@ from tinymlaas.compression.splitting import LabelledFile, hash_samples, hold_out
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
+from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
@@ -417,7 +418,8 @@ def _choose_classes(
         return {old: new for new, old in enumerate(trained)}, (*(names[x] for x in trained),), False
     if request.data.is_table:
         raise UsageError("the rows for training are all of one class: add those of the others")
-    normal = next((label for label in trained if request.normal in (None, names[label])), None)
+    normal_name = request.normal and respell(request.normal, (names[label] for label in trained))
+    normal = next((label for label in trained if normal_name in (None, names[label])), None)
     if normal is None:
         class_list = name_list([names[label] for label in trained])
         raise UsageError(f"the normal class must be one of those for training: {class_list}")

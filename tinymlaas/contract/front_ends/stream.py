@@ -15,6 +15,7 @@ from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.text import respell
 
 MAX_STATES = 100
 MAX_SMOOTHED = 32  # hops, unless firmware says otherwise
@@ -159,11 +160,12 @@ class Detector(Model):
         """
         number_by_name = {str(n): n for n in range(scores)}
         number_by_name |= {name: n for n, name in enumerate(classes[:scores])}
-        for name in self.ignore:
+        ignored_names = [respell(name, classes) for name in self.ignore]
+        for name in ignored_names:
             if name not in number_by_name:
                 has = ", ".join(map(ascii, classes[:8])) or f"0 to {scores - 1}"
                 raise UsageError(f"{flag}: the module has no class {name[:80]!a}; it has {has}")
-        return [number_by_name[name] for name in self.ignore]
+        return [number_by_name[name] for name in ignored_names]
 
     def mask(self, scores: int, classes: Sequence[str], flag: str = "--ignore") -> int:
         """Return the ignored classes as the bit mask that the header's C detector takes.

@@ -20,6 +20,7 @@ import numpy as np
 from tinymlaas.compression.splitting import hash_samples
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
@@ -155,14 +156,15 @@ def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
         UsageError: ``--background`` names an unknown class, or no class of events is left.
     """
     data = request.data
-    unknown = [name for name in request.background if name not in data.classes]
+    background_names = [respell(name, data.classes) for name in request.background]
+    unknown = [name for name in background_names if name not in data.classes]
     # When a module is trained again, the new data may lack its earlier background classes.
     if unknown and request.design is None:
         raise UsageError(
             f"--background: there is no class {name_list(unknown)}; "
             f"the recordings have {name_list(data.classes)}"
         )
-    background = [x for x in data.classes if x in request.background or is_background_name(x)]
+    background = [x for x in data.classes if x in background_names or is_background_name(x)]
     # Takes with the labels 0 and 1 may as well be two gestures.
     is_flag = set(data.classes) == {"0", "1"} and any(map(is_continuous, data.recordings))
     if not background and (is_flag or set(data.classes) == {"False", "True"}):
